@@ -46,7 +46,10 @@ pub(super) async fn compare(
                 Some(own) => judge(broker, &own, &leaders.collect(), excluded),
                 None => Vec::new(),
             };
-            let may_recover = |it: &Finding| matches!(it, Finding::Broken(name, ListenerFault::Unreachable, _) if unawaited != Some(name));
+            let may_recover = |finding: &Finding| match finding {
+                Finding::Broken(name, ListenerFault::Unreachable, _) => unawaited != Some(name),
+                _ => false,
+            };
             if deadline.is_over() || !findings.iter().any(may_recover) {
                 break findings;
             }
