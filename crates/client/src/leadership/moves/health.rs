@@ -119,6 +119,8 @@ pub(crate) struct Gate {
     last_wave: BTreeSet<PartitionId>,
     /// Whether the last view was too old to act on.
     was_outdated: bool,
+    /// Whether the health check also follows the last wave.
+    pub(super) checks_result: bool,
 }
 
 impl Gate {
@@ -129,6 +131,7 @@ impl Gate {
             paused_at: None,
             last_wave: BTreeSet::new(),
             was_outdated: false,
+            checks_result: true,
         }
     }
 
@@ -256,7 +259,7 @@ impl Gate {
         work: &mut impl Work,
         notify: &mut impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let Some(mut health) = self.health else {
+        let (Some(mut health), true) = (self.health, self.checks_result) else {
             return Ok(());
         };
         let everything = Scope::Everything.into();

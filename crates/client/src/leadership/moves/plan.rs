@@ -107,6 +107,8 @@ pub struct Executor<'a> {
     /// The accepted differences between a new leader and the present ones, or `None` if the caller
     /// has compared them itself.
     pub(crate) accepted: Option<Accepted>,
+    /// Whether the run ends with a view of the whole cluster.
+    pub(crate) checks_result: bool,
     admissions: Vec<Admission>,
 }
 
@@ -149,6 +151,7 @@ impl<'a> Executor<'a> {
             firewalled: BTreeSet::new(),
             admitted: BTreeSet::new(),
             accepted: Some(Accepted::default()),
+            checks_result: true,
             admissions: Vec::new(),
         }
     }
@@ -220,7 +223,8 @@ impl<'a> Executor<'a> {
             recovery_wait: options.recovery_wait,
         };
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
-        let gate = Gate::new(Some(health), wait);
+        let mut gate = Gate::new(Some(health), wait);
+        gate.checks_result = self.checks_result;
         let waves = (options.batch_size, options.pause);
         if options.pace {
             let terms = Terms {

@@ -14,6 +14,15 @@ use crate::leadership::{
 };
 use crate::{ClientError, ElectLeadersError, TopicPartition};
 
+/// Why a plan is executed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Move,
+    /// The election of a trial. No view follows it, because the trial's requests would wait behind
+    /// that view's, for longer than the ISR may last.
+    Trial,
+}
+
 /// Why leadership has not moved.
 pub(super) enum Setback {
     /// Another attempt may succeed.
@@ -70,7 +79,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         plan: Plan,
         view: View,
-        pace: bool,
+        purpose: Purpose,
     ) -> Result<(), Setback> {
         if plan.moves().is_empty() {
             return Ok(());
@@ -86,6 +95,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut executor = self.roll.executor(plan, view);
         // The roll compares each broker with its own past.
         executor.accepted = None;
+        executor.checks_result = purpose == Purpose::Move;
         if drained.is_none() {
             // The roll has run their trials itself.
             executor.admitted = self.roll.select(|_| true);
@@ -99,7 +109,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         // The roll does the waiting, so that it also watches the rest of the cluster.
         let options = ExecuteOptions {
-            pace,
+            pace: self.roll.options.pace && purpose == Purpose::Move,
             leader_wait: Some(Duration::ZERO),
             recovery_wait: Duration::ZERO,
             ..Default::default()

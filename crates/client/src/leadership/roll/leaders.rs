@@ -7,7 +7,7 @@ use klamm_plan::{Partition, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
-use super::execute::Setback;
+use super::execute::{Purpose, Setback};
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, Topics, WaitReason};
 use crate::leadership::{LeadershipError, Poller, read_view};
@@ -30,7 +30,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let plan = (self.roll.plan).begin_drain(&view.cluster, &brokers, is_selected)?;
         self.save()?;
         self.emit(RollEvent::Draining(brokers));
-        self.execute(plan, view, self.roll.options.pace).await
+        self.execute(plan, view, Purpose::Move).await
     }
 
     /// Restores the brokers that were drained for a restart that is no longer planned.
@@ -105,8 +105,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let displaced = displaced.map(|(name, _, it)| (name.as_str(), it.index));
         let mut plan = klamm_plan::elect(cluster, displaced)?;
         plan.begin_apply(cluster)?;
-        self.execute(plan, self.view.clone(), self.roll.options.pace)
-            .await
+        self.execute(plan, self.view.clone(), Purpose::Move).await
     }
 
     /// Waits until `brokers` are ready for another attempt. Only the time between the attempts is
@@ -141,7 +140,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let is_selected = |topic: &str, index| !stranded.contains(&(topic.into(), index));
         if let Some(plan) = self.roll.plan.plan_restore(brokers, is_selected) {
             let view = self.roll.view_for_return().await?;
-            self.execute(plan, view, self.roll.options.pace).await?;
+            self.execute(plan, view, Purpose::Move).await?;
             if stranded.is_empty() {
                 self.roll.plan.finish_restore(brokers);
                 self.save()?;

@@ -9,7 +9,7 @@ use klamm_plan::{
 };
 use klamm_protocol::BrokerId;
 
-use super::execute::Setback;
+use super::execute::{Purpose, Setback};
 use super::run::Run;
 use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
@@ -195,11 +195,11 @@ impl<N: FnMut(RollEvent)> Command for RollStep<'_, Run<'_, '_, N>> {
                 plan
             }
         };
-        // The executor ends with a view of the whole cluster, which can outlast the ISR.
+        // The executor waits for the metadata of every broker, which can outlast the ISR.
         tokio::select! {
             biased;
             () = trial.wait_until_elected() => {}
-            result = self.run.execute(plan, self.view.clone(), false) => result?,
+            result = self.run.execute(plan, self.view.clone(), Purpose::Trial) => result?,
         }
         Ok(true)
     }
