@@ -93,7 +93,7 @@ fn execute(cluster: &Cluster, args: &[&str]) {
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let restored = report["restored"].to_string();
     for key in ["rate", "replicas"] {
-        let key = format!("follower.replication.throttled.{key}");
+        let key = format!("leader.replication.throttled.{key}");
         assert!(restored.contains(&key), "{report}");
     }
     assert!(klamm(cluster, &["check"]).status().unwrap().success());

@@ -254,7 +254,7 @@ pub(crate) fn preferred_replica_down_is_reported(context: &mut Context) {
           waiting-0: preferred broker 3 is down
           Server message: The preferred leader was not available.
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR
+          broker if it is down, wait until the replica is in the ISR
           ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT,127.0.0.1:PORT,127.0.0.1:PORT'),
           then run the election again.
 
