@@ -62,8 +62,12 @@ impl View {
 
     /// Describes a broker's failure since `before`, while the metadata still lists it as live.
     fn new_fault(&self, before: &Self, id: BrokerId) -> Option<Finding> {
-        let fault = self.fault(id).filter(|_| before.is_usable(id));
-        fault.or_else(|| self.newly_unreachable(before, id))
+        if before.is_usable(id)
+            && let Some(fault) = self.fault(id)
+        {
+            return Some(fault);
+        }
+        self.newly_unreachable(before, id)
     }
 
     /// Describes an unreachable broker that responded in `before`, which rules out a firewall.

@@ -101,7 +101,10 @@ impl View {
         let mut transfers = BTreeSet::new();
         for (_, _, partition) in self.cluster.partitions() {
             // A drained broker still leads its unreplicated partitions.
-            let Some(leader) = partition.leader.filter(|_| partition.replicas.len() > 1) else {
+            if partition.replicas.len() < 2 {
+                continue;
+            }
+            let Some(leader) = partition.leader else {
                 continue;
             };
             leaders.insert(leader);

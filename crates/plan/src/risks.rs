@@ -26,12 +26,18 @@ impl View {
         let has_several_brokers = self.cluster.broker_ids().len() > 1;
         let mut risks = Vec::new();
         for (name, topic) in &self.cluster.topics {
-            risks.extend(unreplicated_topic(name, topic).filter(|_| has_several_brokers));
-            risks.extend(self.single_rack(name, topic).filter(|_| racks.len() > 1));
+            if has_several_brokers {
+                risks.extend(unreplicated_topic(name, topic));
+            }
+            if racks.len() > 1 {
+                risks.extend(self.single_rack(name, topic));
+            }
             risks.extend(self.min_isr_too_high(name, topic));
         }
         for (&id, broker) in &self.brokers {
-            risks.extend(empty_broker(id, broker).filter(|_| has_partitions));
+            if has_partitions {
+                risks.extend(empty_broker(id, broker));
+            }
             risks.extend(nearly_full_disks(id, broker));
             risks.extend(slow_follower(id, broker));
         }

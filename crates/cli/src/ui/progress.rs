@@ -213,7 +213,7 @@ fn bar(done: usize, total: usize, terminal_width: usize) -> String {
 }
 
 /// Formats the remaining time as a suffix of the progress line, unless it is too short to matter.
-fn left_suffix(time: Duration) -> String {
+pub(crate) fn left_suffix(time: Duration) -> String {
     if time < SHORTEST_SHOWN {
         return String::new();
     }

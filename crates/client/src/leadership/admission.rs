@@ -30,8 +30,7 @@ use std::time::Duration;
 
 use klamm_plan::{Partition, View};
 
-use self::compare::compare_candidate;
-pub(super) use self::compare::{Accepted, compare, compare_settings};
+pub(super) use self::compare::{Accepted, Role, compare};
 pub(super) use self::drains::{DrainRecord, Evacuation};
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep};
@@ -106,33 +105,34 @@ pub(super) async fn admit<C: Command>(
 ) -> Result<Option<Admission>, C::Error> {
     let view = command.view();
     let search = Search::start(admin, view, &candidate).await;
-    let (mut warnings, mut suspicion) = (Vec::new(), None);
+    let mut warnings = Vec::new();
     if let Some(accepted) = &candidate.accepted {
         // The trial decides about the inter-broker listener, because only its failure allows a drain.
         let tested = match &search {
             Ok(search) if search.has_traffic() => search.broker.inter_broker_listener().await,
             _ => None,
         };
-        let comparison;
-        (comparison, suspicion) =
-            compare_candidate(admin, view, &candidate, accepted, tested.as_deref()).await;
-        if candidate.is_strict
-            && let Some(refusal) = comparison.refusal(candidate.broker)
-        {
-            return Ok(Some(refusal));
+        let role = Role::NewLeader {
+            tested: tested.as_deref(),
+        };
+        let incoming = [(candidate.broker, candidate.partitions.clone())].into();
+        let mut comparison = compare(admin, view, &incoming, accepted, role).await;
+        if comparison.suspicion.is_some() {
+            // The trial must not wait, because the ISRs of any partitions that it leads will soon shrink.
+            candidate.traffic = None;
         }
-        if let Some(objection) = comparison.objections.values().flatten().next() {
-            command.report(Progress::Differs(objection.step));
+        if candidate.is_strict {
+            if let Some(refusal) = comparison.refusal(candidate.broker) {
+                return Ok(Some(refusal));
+            }
+            if let Some(suspicion) = comparison.suspicion.take() {
+                candidate.doubt = Some(suspicion.detail);
+            }
         }
-        warnings = comparison.into_warnings();
-    }
-    if let Some(objection) = suspicion {
-        // The trial must not wait, because the ISRs of any partitions that it leads will soon shrink.
-        candidate.traffic = None;
-        match candidate.is_strict {
-            true => candidate.doubt = Some(objection.detail),
-            false => warnings.push(objection.detail),
+        if let Some(difference) = comparison.differences().next() {
+            command.report(Progress::Differs(difference.step));
         }
+        warnings = comparison.warnings();
     }
     let admission = Box::pin(examine(admin, command, candidate, search)).await?;
     Ok(admission.map(|it| Admission { warnings, ..it }))

@@ -100,7 +100,10 @@ impl Tier<'_> {
 
     fn sole_candidate(&self, item: usize) -> Option<usize> {
         let mut candidates = self.candidates(item);
-        candidates.next().filter(|_| candidates.next().is_none())
+        match (candidates.next(), candidates.next()) {
+            (first, None) => first,
+            _ => None,
+        }
     }
 
     fn cost(&self, item: usize, broker: usize) -> i64 {

@@ -117,8 +117,9 @@ impl View {
             false => Correction::FinishRoll,
         };
         let mut risk = risk(FindingKind::FinalizingLowersMinIsr, detail, correction);
-
-        risk.correction = risk.correction.filter(|_| self.is_settled());
+        if !self.is_settled() {
+            risk.correction = None;
+        }
         Some(risk)
     }
 }

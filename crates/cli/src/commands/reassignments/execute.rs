@@ -7,6 +7,7 @@ mod status;
 mod summary;
 mod unrecorded;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use self::status::Status;
 use self::summary::Summary;
 use super::file::{File, Targets};
 use super::volume::Volume;
-use super::{ReassignmentsArgs, journal};
+use super::{MAX_NAMED, ReassignmentsArgs, journal};
 use crate::connect::{block_on, broker_target, read_problem};
 use crate::engines::leadership::{Trials, conclude, note_untested};
 use crate::ui::errors::Problem;
@@ -30,7 +31,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::table::{command_lines, plural};
+use crate::ui::table::{abridged, command_lines, plural};
 use crate::ui::{command, unverified};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -108,7 +109,8 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let lowered = unrecorded::problem(&file, path, &reassigner);
         let rollback = rollback::keep(&reassigner, &targets, &journal)?;
         if let Some(path) = &rollback {
-            show_rollback(path, args, out);
+            let topics = rollback::topics_below_min_isr(&reassigner, &targets);
+            show_rollback(path, topics, args, out);
         }
         let (wait, known) = (
             args.wait.unwrap_or(DEFAULT_WAIT),
@@ -221,7 +223,8 @@ async fn confirm<'a>(
     Ok(reassigner)
 }
 
-fn show_rollback(path: &Path, args: &ReassignmentsArgs, out: &Output) {
+/// Prints the command that undoes the run. The `topics` need a lower min ISR first.
+fn show_rollback(path: &Path, topics: BTreeSet<String>, args: &ReassignmentsArgs, out: &Output) {
     let mut line = format!(
         "reassignments --execute {}",
         quoted(&path.to_string_lossy())
@@ -230,8 +233,14 @@ fn show_rollback(path: &Path, args: &ReassignmentsArgs, out: &Output) {
         line += &format!(" --journal {}", quoted(&journal.to_string_lossy()));
     }
     let commands = command_lines(&[command::klamm(&line)]);
+    let mut action = "run".to_owned();
+    if !topics.is_empty() {
+        let topics = abridged(topics, MAX_NAMED);
+        action =
+            format!("lower min.insync.replicas of {topics} to the old number of replicas, and run");
+    }
     out.talk(&format!(
-        "To undo this reassignment, run:\n{}",
+        "To undo this reassignment, {action}:\n{}",
         commands.trim_end()
     ));
 }

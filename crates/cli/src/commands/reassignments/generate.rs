@@ -295,6 +295,9 @@ pub(super) fn refusal(
         PlacementObstacle::OutOfSyncReplica(_) | PlacementObstacle::UnderMinIsr => {
             "repair the cluster as 'klamm check' advises".to_owned()
         }
+        PlacementObstacle::TooFewReplicas => {
+            "correct the file, or first lower the topic's min.insync.replicas".to_owned()
+        }
         _ => "correct the file".to_owned(),
     });
     let mut steps = Vec::from_iter(steps);

@@ -97,7 +97,7 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
     let (text, advice) = if is_offline && !clean.is_empty() {
         let text = format!("broker {clean} would allow a clean election, and {unknown}");
         (text, wait)
-    } else if let Some(Replica { broker, .. }) = last_leader.filter(|_| is_offline) {
+    } else if is_offline && let Some(Replica { broker, .. }) = last_leader {
         (
             format!("broker {broker} was the last leader, and {unknown}"),
             wait,
@@ -112,7 +112,10 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
 }
 
 fn below_min_isr(row: &Row, aftermath: &PartitionAftermath) -> Option<Note> {
-    let min_isr = aftermath.min_isr.filter(|_| aftermath.is_below_min_isr())?;
+    if !aftermath.is_below_min_isr() {
+        return None;
+    }
+    let min_isr = aftermath.min_isr?;
     let text = format!(
         "below min ISR {min_isr}, writes with acks=all fail and consumers may see no records"
     );

@@ -85,13 +85,16 @@ impl Report {
     pub(super) fn new(recovery: &Recovery<'_>, aftermath: &Aftermath, dry_run: bool) -> Self {
         let rows = recovery.partitions().iter().map(|(id, partition)| {
             let mut row = Row::new(id, partition, dry_run);
-            if let Some(error) = recovery.predicted_error(id).filter(|_| dry_run) {
+            if dry_run && let Some(error) = recovery.predicted_error(id) {
                 row.result = RowResult::Failed;
                 row.explain("", &error);
             }
             row.unrestored_order = recovery.unrestored_order(id).map(numbers);
-            let state = aftermath.partitions.get(id);
-            let state = state.filter(|_| row.result.has_leader());
+            let state = if row.result.has_leader() {
+                aftermath.partitions.get(id)
+            } else {
+                None
+            };
             row.usable = match (state, row.result) {
                 (Some(state), _) if !state.is_usable() => Some(false),
                 (Some(state), _) => {

@@ -93,8 +93,12 @@ async fn plan<'a>(
     admin: &'a Admin,
     out: &Output,
 ) -> Result<(Recovery<'a>, Aftermath, PathBuf), Problem> {
-    let wait = args.execution.wait.filter(|_| !args.execution.dry_run);
-    let (wait, started) = (wait.unwrap_or_default(), Instant::now());
+    let wait = if args.execution.dry_run {
+        Duration::ZERO
+    } else {
+        args.execution.wait.unwrap_or_default()
+    };
+    let started = Instant::now();
     let view = read_after_failover(args, admin, wait, out).await?;
     // This is no error, because a command that has removed the last replica may be repeated.
     let known = view.cluster.broker_ids();

@@ -12,6 +12,7 @@ use super::args::{RollArgs, flag};
 use super::changes::Printed;
 use crate::ui::command;
 use crate::ui::output::Output;
+use crate::ui::progress::left_suffix;
 use crate::ui::table::{plural, printable};
 use crate::ui::unverified;
 
@@ -29,6 +30,7 @@ pub(super) struct Progress<'a> {
     /// The steps that this run has begun.
     pub(super) steps: Vec<BTreeSet<BrokerId>>,
     overall: RollProgress,
+    election_time_left: Duration,
     warned: BTreeSet<String>,
     changes: Printed,
     next_report: Instant,
@@ -46,6 +48,7 @@ impl<'a> Progress<'a> {
             out,
             steps: Vec::new(),
             overall: RollProgress::default(),
+            election_time_left: Duration::ZERO,
             warned: BTreeSet::new(),
             changes: Printed::default(),
             next_report: Instant::now(),
@@ -60,6 +63,10 @@ impl<'a> Progress<'a> {
         let (line, pause) = match event {
             RollEvent::Progress(overall) => {
                 self.overall = overall;
+                return;
+            }
+            RollEvent::ElectionTimeLeft(time) => {
+                self.election_time_left = time;
                 return;
             }
             RollEvent::Restarting(step) => {
@@ -91,10 +98,13 @@ impl<'a> Progress<'a> {
                 ),
                 FIRST_REPORT,
             ),
-            RollEvent::Electing { done, total } if is_due => (
-                format!("  {done} of {total} leaders elected"),
-                REPORT_INTERVAL,
-            ),
+            RollEvent::Electing { done, total } if is_due => {
+                let left = left_suffix(self.election_time_left);
+                (
+                    format!("  {done} of {total} leaders elected{left}"),
+                    REPORT_INTERVAL,
+                )
+            }
             RollEvent::WaitingFor(wait) if wait.reason == WaitReason::Reading && !is_due => return,
             RollEvent::WaitingFor(wait) => {
                 // A setback may last for only one check.

@@ -107,7 +107,10 @@ impl Filter {
 fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
     let in_utc = || {
         // A civil time would parse with a zone name in brackets, and ignore it.
-        let time: civil::DateTime = text.parse().ok().filter(|_| !text.contains('['))?;
+        if text.contains('[') {
+            return None;
+        }
+        let time: civil::DateTime = text.parse().ok()?;
         Offset::UTC.to_timestamp(time).ok()
     };
     let ago = || now.checked_sub(duration::signed(text)?.abs()).ok();

@@ -159,8 +159,9 @@ impl<'a> Report<'a> {
             return None;
         }
         let mut awaited: BTreeMap<_, usize> = BTreeMap::new();
-        for row in self.partitions.iter_mut().filter(|_| !wait.is_zero()) {
-            if let Outcome::Skipped(it) = row.outcome
+        for row in &mut self.partitions {
+            if !wait.is_zero()
+                && let Outcome::Skipped(it) = row.outcome
                 && (it.is_overridable()
                     || matches!(it, Obstacle::NotInSync(_) | Obstacle::Faulty(..)))
             {

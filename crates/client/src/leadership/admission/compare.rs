@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{BrokerStatus, Unverified, View};
 use klamm_protocol::SmallString;
 
-use super::{Admission, AdmissionResult, AdmissionStep, Candidate};
+use super::{Admission, AdmissionResult, AdmissionStep};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The differences that the operator has accepted.
@@ -21,6 +21,17 @@ pub(crate) struct Accepted {
     pub(crate) listeners: BTreeSet<String>,
 }
 
+/// What the compared brokers are about to become.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role<'a> {
+    /// The hosts of new replicas.
+    Replica,
+    /// A leader, after a trial that uses the `tested` listener.
+    NewLeader { tested: Option<&'a str> },
+    /// The leaders of further partitions. Their listeners are in use, and are not compared.
+    ProvenLeader,
+}
+
 /// The result of [`compare`].
 #[derive(Debug, Default)]
 pub(crate) struct Comparison {
@@ -30,6 +41,8 @@ pub(crate) struct Comparison {
     pub(crate) unverified: Vec<Unverified>,
     /// The listeners that klamm cannot probe on a present leader either, as behind a firewall.
     pub(crate) inconclusive: Vec<Unverified>,
+    /// The objection to the listener that a trial is about to test.
+    pub(super) suspicion: Option<Objection>,
 }
 
 /// A way in which a broker would not serve a partition as its present leader does.
@@ -51,86 +64,52 @@ pub(crate) async fn compare(
     view: &View,
     incoming: &BTreeMap<BrokerId, Vec<TopicPartition>>,
     accepted: &Accepted,
+    role: Role<'_>,
 ) -> Comparison {
     let pairs = find_pairs(view, incoming);
-    let mut comparison = Comparison::default();
-    settings::compare(admin, view, &pairs, &accepted.keys, true, &mut comparison).await;
-    listeners::compare(
-        admin,
-        view,
-        &pairs,
-        &accepted.listeners,
-        None,
-        &mut comparison,
-    )
-    .await;
-    comparison
-}
-
-/// Like [`compare`], but only for the settings, and safe to run on a schedule: in ZooKeeper mode, it
-/// assumes that the topics set nothing.
-pub(crate) async fn compare_settings(
-    admin: &Admin,
-    view: &View,
-    incoming: &BTreeMap<BrokerId, Vec<TopicPartition>>,
-    accepted: &Accepted,
-) -> Comparison {
-    let (pairs, reads_topics) = (find_pairs(view, incoming), !view.uses_zookeeper);
-    let mut comparison = Comparison::default();
+    let mut result = Comparison::default();
+    // An election may run on a schedule, so in ZooKeeper mode it assumes that the topics set nothing.
+    let reads_topics = role == Role::Replica || !view.uses_zookeeper;
     settings::compare(
         admin,
         view,
         &pairs,
         &accepted.keys,
         reads_topics,
-        &mut comparison,
+        &mut result,
     )
     .await;
-    comparison
-}
-
-/// Runs both steps for `candidate`. An objection to the `tested` listener, which its trial will use,
-/// is not awaited, and is returned separately.
-pub(super) async fn compare_candidate(
-    admin: &Admin,
-    view: &View,
-    candidate: &Candidate,
-    accepted: &Accepted,
-    tested: Option<&str>,
-) -> (Comparison, Option<Objection>) {
-    let incoming = [(candidate.broker, candidate.partitions.clone())].into();
-    let mut comparison = compare_settings(admin, view, &incoming, accepted).await;
-    let pairs = find_pairs(view, &incoming);
+    let tested = match role {
+        Role::Replica => None,
+        Role::NewLeader { tested } => tested,
+        Role::ProvenLeader => return result,
+    };
     listeners::compare(
         admin,
         view,
         &pairs,
         &accepted.listeners,
         tested,
-        &mut comparison,
+        &mut result,
     )
     .await;
-    let objections = comparison.objections.entry(candidate.broker).or_default();
-    let suspicion = objections
-        .extract_if(.., |it| tested == Some(&it.name))
-        .next();
-    (comparison, suspicion)
+    result
 }
 
-/// An in-sync follower stands in for a leader that does not respond.
+/// An in-sync follower stands in for a leader that does not respond. Without one, the leader stays in
+/// the pair, and is reported as not verified.
 fn find_pairs(view: &View, incoming: &BTreeMap<BrokerId, Vec<TopicPartition>>) -> Pairs {
     let mut pairs = Pairs::new();
     for (&broker, names) in incoming {
         let is_peer =
             |id: &BrokerId| *id != broker && view.status(*id).is_some_and(BrokerStatus::responds);
         for name in names {
-            if let Some(partition) = view.cluster.partition(&name.topic, name.partition.0)
-                && partition.leader != Some(broker)
-                && let Some(&peer) = partition
-                    .leader
-                    .iter()
-                    .chain(&partition.isr)
-                    .find(|id| is_peer(id))
+            let Some(partition) = view.cluster.partition(&name.topic, name.partition.0) else {
+                continue;
+            };
+            let mut replicas = partition.leader.iter().chain(&partition.isr).copied();
+            if partition.leader != Some(broker)
+                && let Some(peer) = replicas.find(is_peer).or(partition.leader)
             {
                 let topics = pairs.entry(broker).or_default().entry(peer).or_default();
                 topics.insert(name.topic.clone());
@@ -149,7 +128,7 @@ impl Comparison {
     /// Returns why a strict run defers `broker`, which must be the only one that was compared.
     pub(super) fn refusal(&self, broker: BrokerId) -> Option<Admission> {
         let deferred = |detail: &str| Admission::new(broker, AdmissionResult::Deferred, detail);
-        let Some(objections) = self.objections.get(&broker).filter(|it| !it.is_empty()) else {
+        let Some(objections) = self.objections.get(&broker) else {
             let item = self.unverified.first()?;
             return Some(deferred(&format!("not verified: {item}")));
         };
@@ -157,8 +136,12 @@ impl Comparison {
         Some(deferred(&details.join("; ")).at(objections[0].step))
     }
 
-    pub(super) fn into_warnings(self) -> Vec<String> {
-        let objections = self.objections.into_values().flatten().map(|it| it.detail);
+    pub(super) fn differences(&self) -> impl Iterator<Item = &Objection> {
+        self.objections.values().flatten().chain(&self.suspicion)
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let objections = self.differences().map(|it| it.detail.clone());
         let doubts = self.unverified.iter().chain(&self.inconclusive);
         Vec::from_iter(objections.chain(doubts.map(|it| format!("not verified: {it}"))))
     }

@@ -48,11 +48,8 @@ impl Execution {
 
     /// Says why a move that is not settled has not happened.
     pub(crate) fn describe_omission(change: &Move, outcome: &Outcome) -> String {
-        let cause = match outcome {
-            Outcome::Skipped(obstacle) => obstacle.to_string(),
-            Outcome::Failed(error) => error.to_string(),
-            _ => "the change was not observed".to_owned(),
-        };
+        let cause = outcome.cause();
+        let cause = cause.as_deref().unwrap_or("the change was not observed");
         format!("{}-{}: {cause}", change.topic, change.partition)
     }
 

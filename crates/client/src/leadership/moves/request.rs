@@ -36,6 +36,15 @@ impl Outcome {
             Err(error) => Self::Failed(error),
         }
     }
+
+    /// Says why the change was skipped or rejected, if it was.
+    pub(crate) fn cause(&self) -> Option<String> {
+        match self {
+            Self::Skipped(obstacle) => Some(obstacle.to_string()),
+            Self::Failed(error) => Some(error.to_string()),
+            _ => None,
+        }
+    }
 }
 
 impl ElectLeadersError {

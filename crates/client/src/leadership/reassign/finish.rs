@@ -163,11 +163,7 @@ impl Reassigner<'_> {
 fn first_failure(execution: &Execution) -> Option<ReassignError> {
     let mut results = execution.plan.moves().iter().zip(&execution.outcomes);
     results.find_map(|(change, outcome)| {
-        let cause = match outcome {
-            Outcome::Skipped(obstacle) => obstacle.to_string(),
-            Outcome::Failed(error) => error.to_string(),
-            _ => return None,
-        };
+        let cause = outcome.cause()?;
         let partition = (change.topic.clone(), change.partition);
         Some(ReassignError::HandOver(topic_partition(&partition), cause))
     })

@@ -7,7 +7,7 @@ use klamm_protocol::SmallString;
 use tokio::time::Instant;
 
 use super::{Incompatibility, ReassignError, ReassignOptions, Reassigner, configs};
-use crate::leadership::admission::{Accepted, compare};
+use crate::leadership::admission::{Accepted, Role, compare};
 use crate::leadership::{LeadershipError, read_min_isr, require_alter, topic_partition};
 use crate::{Admin, BrokerId};
 
@@ -85,7 +85,8 @@ impl Reassigner<'_> {
         let incoming = incoming.into_iter();
         let incoming = incoming.map(|(id, it)| (id, it.iter().map(topic_partition).collect()));
         let (incoming, accepted) = (incoming.collect(), self.accepted());
-        let comparison = Box::pin(compare(self.admin, &self.view, &incoming, &accepted)).await;
+        let comparison = compare(self.admin, &self.view, &incoming, &accepted, Role::Replica);
+        let comparison = Box::pin(comparison).await;
         self.add_unverified(comparison.unverified);
         self.inconclusive = comparison.inconclusive;
         let mut differences = Vec::new();

@@ -74,7 +74,9 @@ impl Recovery<'_> {
     /// waves. Like the later steps, this removes from `open` the partitions that cannot proceed.
     async fn check_plans(&mut self, open: &mut Vec<PartitionId>) -> Result<(), LeadershipError> {
         let mut plans = self.plan_again(open).await?;
-        if let Some(item) = self.view.unverified.first().filter(|_| self.strict) {
+        if self.strict
+            && let Some(item) = self.view.unverified.first()
+        {
             return Err(LeadershipError::Unverified(item.clone()));
         }
         open.retain(|id| {

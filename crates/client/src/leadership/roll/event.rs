@@ -1,6 +1,7 @@
 //! The progress notifications of a roll, and the causes of its failure.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use klamm_plan::{Change, Mismatch, RollPhase, RollProgress, Unverified};
 use klamm_protocol::BrokerId;
@@ -43,6 +44,8 @@ pub enum RollEvent {
     /// The node has these changes since before its first restart. This can be reported twice: when
     /// a broker first responds, and when it is in sync.
     Compared(BrokerId, Vec<Change>),
+    /// The expected duration of the remaining paced elections. This precedes [`Self::Electing`].
+    ElectionTimeLeft(Duration),
 }
 
 /// Why a roll has [stopped](crate::leadership::LeadershipError::Roll).

@@ -117,8 +117,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut tested = Vec::new();
         let run = executor.run(options, |event| match event {
             Event::Trial { broker } => tested.push(broker),
-            Event::Paced { done, total, .. } if done > 0 => {
-                self.emit(RollEvent::Electing { done, total })
+            Event::Paced {
+                done,
+                total,
+                time_left,
+                ..
+            } if done > 0 => {
+                self.emit(RollEvent::ElectionTimeLeft(time_left));
+                self.emit(RollEvent::Electing { done, total });
             }
             _ => {}
         });

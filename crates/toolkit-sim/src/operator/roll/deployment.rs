@@ -478,7 +478,10 @@ impl<'a> Deployment<'a> {
             RollEvent::Unverified(item) | RollEvent::Inconclusive(item) => {
                 return operator.note_unverified(std::slice::from_ref(item));
             }
-            RollEvent::Waiting(_) | RollEvent::Electing { .. } | RollEvent::Progress(_) => return,
+            RollEvent::Waiting(_)
+            | RollEvent::ElectionTimeLeft(_)
+            | RollEvent::Electing { .. }
+            | RollEvent::Progress(_) => return,
             RollEvent::WaitingFor(wait) => {
                 let wait = (wait.node, wait.reason);
                 if history.run.last_wait.replace(wait) == Some(wait) {

@@ -51,6 +51,29 @@ pub(super) fn keep(
     }
 }
 
+/// Returns the topics whose rollback would be refused, because it lowers a replication factor below
+/// the min ISR.
+pub(super) fn topics_below_min_isr(
+    prepared: &Reassigner<'_>,
+    targets: &Targets,
+) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    for Assignment {
+        partition,
+        replicas,
+        ..
+    } in prepared.originals()
+    {
+        if let Some(target) = targets.get(&partition)
+            && let Some(topic) = prepared.view().cluster.topics.get(&partition.0)
+            && replicas.len() < target.len().min(topic.min_isr)
+        {
+            topics.insert(partition.0.to_string());
+        }
+    }
+    topics
+}
+
 /// Whether the file has the same replicas as `originals`. A drain may have changed their order,
 /// also that of a partition which already has its target replicas.
 fn covers(path: &Path, originals: &[Assignment], targets: &Targets) -> bool {

@@ -7,20 +7,20 @@ use std::time::Duration;
 use klamm_plan::{BrokerStatus, ListenerBaseline, ListenerFault, Listeners, Unverified, View};
 use tokio::time::sleep;
 
-use super::{AdmissionStep, Comparison, Pairs, brokers_of};
+use super::{AdmissionStep, Comparison, Objection, Pairs, brokers_of};
 use crate::leadership::read::listeners::{LISTENER_TIMEOUT, probe_brokers};
 use crate::retry::Deadline;
 use crate::{Admin, BrokerId};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Waits for each unreachable listener except the `unawaited` one.
+/// Waits for each unreachable listener except the `tested` one, whose fault is only a suspicion.
 pub(super) async fn compare(
     admin: &Admin,
     view: &View,
     pairs: &Pairs,
     excluded: &BTreeSet<String>,
-    unawaited: Option<&str>,
+    tested: Option<&str>,
     comparison: &mut Comparison,
 ) {
     // One leader cannot show whether all brokers share an address, so it gets a second broker.
@@ -47,7 +47,7 @@ pub(super) async fn compare(
                 None => Vec::new(),
             };
             let may_recover = |finding: &Finding| match finding {
-                Finding::Broken(name, ListenerFault::Unreachable, _) => unawaited != Some(name),
+                Finding::Broken(name, ListenerFault::Unreachable, _) => tested != Some(name),
                 _ => false,
             };
             if deadline.is_over() || !findings.iter().any(may_recover) {
@@ -59,7 +59,12 @@ pub(super) async fn compare(
         for finding in findings {
             match finding {
                 Finding::Broken(name, _, detail) | Finding::Missing(name, detail) => {
-                    comparison.object(broker, AdmissionStep::Listeners, &name, detail);
+                    let step = AdmissionStep::Listeners;
+                    if tested == Some(&name) {
+                        comparison.suspicion = Some(Objection { step, name, detail });
+                    } else {
+                        comparison.object(broker, step, &name, detail);
+                    }
                 }
                 Finding::Inconclusive(item) => comparison.inconclusive.push(item),
             }

@@ -11,8 +11,8 @@ use crate::leadership::admission::standing::{
     doubtful_leaders, mark_reassignments, proven_leaders,
 };
 use crate::leadership::admission::{
-    Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
-    compare_settings,
+    Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, Role, TrafficWatch, Trial,
+    admit, compare,
 };
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Gate;
@@ -57,8 +57,12 @@ impl<N: FnMut(Event)> Pacer<N> {
         if self.terms.is_strict
             && let Some(accepted) = &self.terms.accepted
         {
-            let comparison = compare_settings(work.admin(), work.view(), &incoming, accepted).await;
-            proven.retain(|id| !comparison.objections.contains_key(id));
+            let role = Role::ProvenLeader;
+            let comparison = compare(work.admin(), work.view(), &incoming, accepted, role).await;
+            // The admission then decides about each broker, and reports the cause.
+            proven.retain(|id| {
+                comparison.unverified.is_empty() && !comparison.objections.contains_key(id)
+            });
         }
         let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
         self.terms.admitted.extend(&proven - &doubtful);
@@ -337,8 +341,10 @@ fn skip<W: PacedWork>(
 
 /// Returns the broker with which `change` replaces a working leader, now or after a wait.
 fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<BrokerId> {
-    let moves = work.must_wait(change) && !work.is_blocked(change);
-    let broker = work.new_leader(change).filter(|_| moves)?;
+    if !work.must_wait(change) || work.is_blocked(change) {
+        return None;
+    }
+    let broker = work.new_leader(change)?;
     let (view, (topic, index)) = (work.view(), W::partition(change));
     let eligibility = view.may_lead(&topic, view.cluster.partition(&topic, index)?, broker);
     (eligibility.err().is_none_or(Obstacle::is_overridable)).then_some(broker)
