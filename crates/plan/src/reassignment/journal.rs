@@ -138,7 +138,7 @@ impl ReassignmentJournal {
         if let Some(min_isr) = entry.min_isr {
             return min_isr_obstacle(view, topic, min_isr);
         }
-        let in_use = entry.items_in_use(view, config);
+        let in_use = entry.items_of(config, |id| view.reassignments.contains_key(id));
         if !in_use.is_empty() {
             return (in_use == entry.written).then(|| IN_USE.to_owned());
         }
@@ -159,6 +159,26 @@ impl ReassignmentJournal {
         configs: &[TemporaryConfig],
         current: &ConfigValues,
     ) -> ConfigUpdates {
+        self.restore_and_unlist(view, configs, current, &BTreeSet::new())
+    }
+
+    /// Whether `config` is a list to which klamm has added one of `partitions`.
+    #[doc(hidden)]
+    pub fn lists_any(&self, config: &TemporaryConfig, partitions: &BTreeSet<PartitionId>) -> bool {
+        let entry = self.entries.get(config);
+        entry.is_some_and(|it| !it.items_of(config, |id| partitions.contains(id)).is_empty())
+    }
+
+    /// Like [`Self::restore`], but the lists also lose the running `unlisted` partitions.
+    #[doc(hidden)]
+    pub fn restore_and_unlist(
+        &mut self,
+        view: &View,
+        configs: &[TemporaryConfig],
+        current: &ConfigValues,
+        unlisted: &BTreeSet<PartitionId>,
+    ) -> ConfigUpdates {
+        let is_kept = |id: &_| view.reassignments.contains_key(id) && !unlisted.contains(id);
         let mut updates = ConfigUpdates::new();
         for config in configs {
             let now = current.get(config);
@@ -167,7 +187,7 @@ impl ReassignmentJournal {
             let Some(mut entry) = entry else {
                 continue;
             };
-            let in_use = entry.items_in_use(view, config);
+            let in_use = entry.items_of(config, is_kept);
             let remaining = &items(now) - &(&entry.written - &in_use);
             let value = if config.is_list() && remaining != items(entry.original.as_ref()) {
                 (!remaining.is_empty()).then(|| join(remaining))
@@ -267,13 +287,17 @@ impl Entry {
         }
     }
 
-    /// Returns the written items of a list whose partitions are still being reassigned.
-    fn items_in_use(&self, view: &View, config: &TemporaryConfig) -> BTreeSet<String> {
+    /// Returns the written items of a list whose partitions are selected.
+    fn items_of(
+        &self,
+        config: &TemporaryConfig,
+        is_selected: impl Fn(&PartitionId) -> bool,
+    ) -> BTreeSet<String> {
         let partition = |item: &str| -> Option<PartitionId> {
             Some((config.topic()?.into(), partition_of(item)?))
         };
         let mut items = self.written.clone();
-        items.retain(|item| partition(item).is_some_and(|id| view.reassignments.contains_key(&id)));
+        items.retain(|item| partition(item).is_some_and(|id| is_selected(&id)));
         items
     }
 }

@@ -17,6 +17,8 @@ pub(super) struct Relocation {
     pub(super) is_undo: bool,
     /// Whether the controller has accepted a list with all target replicas.
     pub(super) is_requested: bool,
+    /// Whether that list has only the target replicas, but in another order.
+    pub(super) lacks_order: bool,
     pub(super) stage: Stage,
     /// Why the next step has to wait.
     pub(super) obstacle: Option<String>,
@@ -57,6 +59,7 @@ impl Relocation {
             target: target.to_vec(),
             is_undo: false,
             is_requested: false,
+            lacks_order: false,
             stage: Stage::Waiting,
             obstacle: None,
         }
@@ -65,7 +68,7 @@ impl Relocation {
     /// Makes the original replicas the target.
     pub(super) fn reverse(&mut self) {
         std::mem::swap(&mut self.original, &mut self.target);
-        (self.is_undo, self.is_requested) = (true, false);
+        (self.is_undo, self.is_requested, self.lacks_order) = (true, false, false);
     }
 
     /// Looks up the partition, unless its topic has been deleted or recreated.
@@ -83,10 +86,22 @@ impl Relocation {
 
     /// Derives the stage from `view`.
     pub(super) fn update(&mut self, view: &View) {
-        if !matches!(self.stage, Stage::Failed(_)) {
-            self.stage = self.stage_in(view);
-            self.is_requested |= matches!(self.stage, Stage::Copying | Stage::Finished);
+        if matches!(self.stage, Stage::Failed(_)) {
+            return;
         }
+        self.stage = self.stage_in(view);
+        self.is_requested |= matches!(self.stage, Stage::Copying | Stage::Finished);
+        match self.stage {
+            Stage::Copying => self.begin_copy(&view.target_replicas(&self.id).unwrap_or_default()),
+            Stage::Finished => self.lacks_order = false,
+            _ => {}
+        }
+    }
+
+    /// Records a copy that ends with the replicas in `list`.
+    pub(super) fn begin_copy(&mut self, list: &[BrokerId]) {
+        self.stage = Stage::Copying;
+        self.lacks_order = is_same_set(list, &self.target) && list != self.target;
     }
 
     fn stage_in(&self, view: &View) -> Stage {
@@ -107,7 +122,7 @@ impl Relocation {
             } else {
                 Stage::Overruled
             }
-        } else if is_target && (self.is_requested || goal == self.target) {
+        } else if is_target && (self.is_requested && !self.lacks_order || goal == self.target) {
             Stage::Finished
         } else if is_target {
             Stage::Misordered

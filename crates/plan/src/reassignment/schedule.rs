@@ -8,6 +8,9 @@
 //! 2. **Hand over:** move the leadership to the first target replica (`hand_over`).
 //! 3. **Remove:** request the target.
 //!
+//! A broker that leads nothing yet also needs a hand-over if it replaces a lost preferred leader,
+//! or if only the order changes. Such a partition has no replica left to remove.
+//!
 //! Each partition's stage follows from the latest view and from its two replica lists. The journal
 //! has those lists from the first step to the last, so another run can continue or revert them.
 
@@ -204,7 +207,13 @@ impl ReassignmentSchedule {
             }
             if !relocation.is_undo && matches!(relocation.stage, Stage::Waiting | Stage::Misordered)
             {
-                relocation.stage = Stage::Failed("the run stopped before it started".to_owned());
+                let cause = match relocation.is_requested {
+                    true => {
+                        "the run stopped after the copy, so the new replicas are last in the list"
+                    }
+                    false => "the run stopped before it started",
+                };
+                relocation.stage = Stage::Failed(cause.to_owned());
             }
         }
     }
@@ -213,6 +222,7 @@ impl ReassignmentSchedule {
     pub fn accept(&mut self, id: &PartitionId) {
         if let Some(relocation) = self.relocations.get_mut(id) {
             relocation.is_requested = true;
+            relocation.lacks_order &= relocation.stage != Stage::Misordered;
         }
     }
 

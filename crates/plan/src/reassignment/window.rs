@@ -116,6 +116,14 @@ impl Windows {
         true
     }
 
+    /// Whether a running copy lacks no more than Kafka's quota would allow in one burst. Copies that
+    /// another tool has started can be too many for that.
+    pub(super) fn fits_into_burst(&self, demand: &Demand) -> bool {
+        let mut windows = demand.loads().filter_map(|(it, _)| self.windows.get(&it));
+        demand.remaining_bytes() <= self.burst
+            && windows.all(|it| it.load.written_copies <= MAX_WRITTEN_COPIES)
+    }
+
     fn has_room(&mut self, endpoint: Endpoint, new: Load) -> bool {
         let window = *self.window(endpoint);
         if window.credit <= 0 || (window.has_stalled_copy && !window.has_gaining_copy) {

@@ -189,6 +189,37 @@ fn first_request_is_the_target_unless_a_hand_over_follows() {
 }
 
 #[test]
+fn successor_of_a_lost_broker_gets_a_hand_over() {
+    // The command may be repeated during the copy, or after it.
+    for repeated_at in 0..3 {
+        let mut run = Run::new(1, &[3, 1, 2], 0);
+        *run.partition(0) = Partition::new(0, list(&[1, 2]));
+        run.partition(0).replicas = list(&[3, 1, 2]);
+        run = run.to(&[4, 1, 2]);
+        assert_eq!(run.start(), [list(&[1, 2, 4])]);
+        if repeated_at == 1 {
+            run = run.to(&[4, 1, 2]);
+        }
+        run.complete_copies();
+        if repeated_at == 2 {
+            run = run.to(&[4, 1, 2]);
+        }
+        assert_eq!((run.start(), run.next_leaders()), (vec![], list(&[4])));
+        run.set_replicas(0, &[4, 1, 2]);
+        assert_eq!(run.state(0), ReassignmentState::Completed);
+    }
+}
+
+#[test]
+fn promoted_replica_is_compared() {
+    let run = Run::new(1, &[1, 2, 3], 0).to(&[2, 3, 4]);
+    assert_eq!(
+        Vec::from_iter(run.schedule.incoming().into_keys()),
+        list(&[2, 4])
+    );
+}
+
+#[test]
 fn unadmitted_leader_hands_its_partition_back() {
     let mut run = copied();
     run.set_replicas(0, &[4, 1, 2]);
@@ -278,6 +309,8 @@ fn drain_of_a_finished_partition_is_undone_only_by_a_new_run() {
         run.plan.promoted_drained_brokers(&run.view),
         [BrokerId(1)].into()
     );
+    assert_eq!((run.start(), run.next_leaders()), (vec![], list(&[1])));
+    run.set_replicas(0, &[1, 3, 2]);
     assert_eq!(run.start(), [list(&[1, 2, 3])]);
 }
 
@@ -379,6 +412,29 @@ fn follower_is_throttled_only_if_its_leader_cannot_be() {
             .count(),
         2
     );
+}
+
+#[test]
+fn written_copy_finishes_without_its_throttle() {
+    for (written, copied, is_throttled) in [(1, 95, false), (1, 50, true), (0, 95, true)] {
+        let mut run = Run::new(1, &[1, 2], 100 * THROTTLE).to(&[1, 3]);
+        run.start();
+        let (list, applied) = (LeaderReplicas("t".into()), run.schedule.configs(&run.view));
+        run.journal.record(&run.view.cluster, &applied, &[].into());
+        run.append(1, 0, written);
+        run.append(3, 0, copied * THROTTLE);
+        run.observe(5);
+        assert_eq!(
+            run.schedule.configs(&run.view).contains_key(&list),
+            is_throttled
+        );
+        let finishing = run.schedule.finishing(&run.view);
+        assert_eq!(run.journal.lists_any(&list, &finishing), !is_throttled);
+        let updates = run
+            .journal
+            .restore_and_unlist(&run.view, &[list], &applied, &finishing);
+        assert_eq!(updates.values().all(Option::is_some), is_throttled);
+    }
 }
 
 #[test]

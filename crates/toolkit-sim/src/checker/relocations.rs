@@ -11,9 +11,12 @@ use super::changes::has_other_fault;
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition, Reorder, TICK};
 use crate::fault::BadChange;
+use crate::traffic::Traffic;
 
 /// A shorter copy may finish without a throttle.
 const MAX_UNTHROTTLED_RECORDS: usize = 50;
+/// The same for a written partition in a paced run: one burst of Kafka's quota at the default rate.
+const MAX_BURST_BYTES: u64 = 11 * 50_000_000;
 
 pub(crate) type Targets = BTreeMap<PartitionId, Vec<BrokerId>>;
 
@@ -113,10 +116,14 @@ impl RelocationRules {
 
     fn harm(&self, cluster: &Cluster, partition: &Partition) -> Option<Finding> {
         let leader = partition.replica(partition.state.leader())?;
+        let limit = match self.is_paced && partition.traffic != Traffic::Idle {
+            true => (MAX_BURST_BYTES / cluster.spec.record_bytes) as usize,
+            false => MAX_UNTHROTTLED_RECORDS,
+        };
         let is_unthrottled = |id| {
-            partition.replica(id).is_some_and(|it| {
-                it.allowance.is_none() && it.log.end() + MAX_UNTHROTTLED_RECORDS < leader.log.end()
-            })
+            partition
+                .replica(id)
+                .is_some_and(|it| it.allowance.is_none() && it.log.end() + limit < leader.log.end())
         };
         let is_untested = self.is_paced
             && partition.elected_by == Some(Why::Reassignment)

@@ -7,7 +7,6 @@ mod status;
 mod summary;
 mod unrecorded;
 
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +21,7 @@ use self::status::Status;
 use self::summary::Summary;
 use super::file::{File, Targets};
 use super::volume::Volume;
-use super::{MAX_NAMED, ReassignmentsArgs, journal};
+use super::{ReassignmentsArgs, journal};
 use crate::connect::{block_on, broker_target, read_problem};
 use crate::engines::leadership::{Trials, conclude, note_untested};
 use crate::ui::errors::Problem;
@@ -31,7 +30,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::table::{abridged, command_lines, plural};
+use crate::ui::table::{command_lines, plural};
 use crate::ui::{command, unverified};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -109,8 +108,8 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let lowered = unrecorded::problem(&file, path, &reassigner);
         let rollback = rollback::keep(&reassigner, &targets, &journal)?;
         if let Some(path) = &rollback {
-            let topics = rollback::topics_below_min_isr(&reassigner, &targets);
-            show_rollback(path, topics, args, out);
+            let steps = rollback::prerequisites(&reassigner, &targets);
+            show_rollback(path, steps, args, out);
         }
         let (wait, known) = (
             args.wait.unwrap_or(DEFAULT_WAIT),
@@ -223,8 +222,8 @@ async fn confirm<'a>(
     Ok(reassigner)
 }
 
-/// Prints the command that undoes the run. The `topics` need a lower min ISR first.
-fn show_rollback(path: &Path, topics: BTreeSet<String>, args: &ReassignmentsArgs, out: &Output) {
+/// Prints the command that undoes the run, after the other `steps` that it needs.
+fn show_rollback(path: &Path, mut steps: Vec<String>, args: &ReassignmentsArgs, out: &Output) {
     let mut line = format!(
         "reassignments --execute {}",
         quoted(&path.to_string_lossy())
@@ -233,12 +232,8 @@ fn show_rollback(path: &Path, topics: BTreeSet<String>, args: &ReassignmentsArgs
         line += &format!(" --journal {}", quoted(&journal.to_string_lossy()));
     }
     let commands = command_lines(&[command::klamm(&line)]);
-    let mut action = "run".to_owned();
-    if !topics.is_empty() {
-        let topics = abridged(topics, MAX_NAMED);
-        action =
-            format!("lower min.insync.replicas of {topics} to the old number of replicas, and run");
-    }
+    steps.push("run".to_owned());
+    let action = steps.join(", then ");
     out.talk(&format!(
         "To undo this reassignment, {action}:\n{}",
         commands.trim_end()

@@ -152,6 +152,40 @@ async fn lost_broker_is_replaced_at_the_same_min_isr() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn successor_of_a_lost_leader_is_tested() {
+    let builder = EmbeddedCluster::builder().brokers(4);
+    let mut f = Fixture::on(builder.start().await.unwrap(), &[&[3, 1, 2]]).await;
+    f.kill(3).await;
+    f.write_file(1, &[4, 1, 2]);
+    let report = f
+        .expect(
+            &format!("{EXECUTE} --output json"),
+            0,
+            "start broker 3, then run",
+        )
+        .await;
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["admissions"][0]["broker"], 4, "{report}");
+    f.assert_finished(&[4, 1, 2], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollback_below_the_min_isr_names_its_condition() {
+    let mut f = Fixture::with_slow_copy().await;
+    f.cluster.heal_all();
+    f.expect(
+        EXECUTE,
+        0,
+        "lower min.insync.replicas of t to the old number",
+    )
+    .await;
+    f.write_file(1, &[1]);
+    f.expect(EXECUTE, 1, "first lower the topic's min.insync.replicas")
+        .await;
+    f.assert_finished(&[1, 2, 3], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rerun_after_a_kill_at_each_step_restores_all_configs() {
     let mut f = Fixture::with_slow_copy().await;
     let topic = || ConfigResource::topic("t");

@@ -6,7 +6,7 @@ use super::*;
 
 impl Fixture {
     /// Writes a file that gives the first `count` partitions of `t` these replicas.
-    fn write_file(&self, count: usize, replicas: &[i32]) {
+    pub(super) fn write_file(&self, count: usize, replicas: &[i32]) {
         let entry =
             |index| serde_json::json!({"topic": "t", "partition": index, "replicas": replicas});
         let file = serde_json::json!({"partitions": Vec::from_iter((0..count).map(entry))});

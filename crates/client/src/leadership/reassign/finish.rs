@@ -11,7 +11,8 @@ use super::{ReassignError, ReassignEvent, Reassigner};
 use crate::TopicPartition;
 use crate::leadership::read::view::wait_for_followers;
 use crate::leadership::{
-    ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, topic_partition,
+    Admission, AdmissionResult, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
+    Pacing, topic_partition,
 };
 use crate::retry::Deadline;
 
@@ -60,9 +61,14 @@ impl Reassigner<'_> {
         let read_at = Instant::now().into_std();
         if returning.is_empty() {
             // A broker may have restarted with other settings since the run began.
-            let leaders = BTreeSet::from_iter(plan.moves().iter().map(|it| it.target[0]));
-            let mut incoming = self.schedule.incoming();
-            incoming.retain(|id, _| leaders.contains(id));
+            let mut incoming = BTreeMap::<_, Vec<_>>::new();
+            for change in plan.moves() {
+                let partition = (change.topic.clone(), change.partition);
+                incoming
+                    .entry(change.target[0])
+                    .or_default()
+                    .push(partition);
+            }
             self.compare_brokers(incoming).await?;
         }
         (plan.begin_apply(&self.view.cluster)).map_err(LeadershipError::Plan)?;
@@ -82,12 +88,26 @@ impl Reassigner<'_> {
         let execution = executor.finish();
         let has_advanced = execution.outcomes.contains(&Outcome::Changed);
         let failure = first_failure(&execution);
+        let mut refusals = execution.admissions.iter().filter(|it| !it.is_admitted());
+        let may_repeat = refusals.all(|it| self.may_repeat(it));
         self.record(execution);
-        result?;
+        match result {
+            Err(LeadershipError::NotAdmitted(_)) if may_repeat => return Ok(false),
+            result => result?,
+        }
         match failure {
             Some(failure) if !has_advanced => Err(failure),
             _ => Ok(has_advanced),
         }
+    }
+
+    /// Whether an admission gets a second attempt. Backing out discards the copies, and a deferral
+    /// may only mean that a follower has restarted during the trial.
+    fn may_repeat(&self, refusal: &Admission) -> bool {
+        let mut earlier = self.admissions.iter().filter(|it| !it.is_admitted());
+        refusal.result == AdmissionResult::Deferred
+            && refusal.stranded.is_none()
+            && earlier.all(|it| it.broker != refusal.broker)
     }
 
     fn record(&mut self, execution: Execution) {

@@ -81,7 +81,10 @@ impl Reassigner<'_> {
     fn restorable(&self) -> Vec<TemporaryConfig> {
         let journal = self.file.journal();
         let mut configs = Vec::from_iter(journal.configs().cloned());
-        configs.retain(|config| journal.obstacle(&self.view, config).is_none());
+        let finishing = self.schedule.finishing(&self.view);
+        configs.retain(|it| {
+            journal.obstacle(&self.view, it).is_none() || journal.lists_any(it, &finishing)
+        });
         configs
     }
 
@@ -92,7 +95,8 @@ impl Reassigner<'_> {
         mut journal: ReassignmentJournal,
     ) -> Result<(), ReassignError> {
         let current = configs::read(self.admin, &self.view, due).await?;
-        let updates = journal.restore(&self.view, due, &current);
+        let finishing = self.schedule.finishing(&self.view);
+        let updates = journal.restore_and_unlist(&self.view, due, &current, &finishing);
         let timeout = configs::api_timeout(self.admin);
         configs::write(self.admin, &self.view, &updates, timeout).await?;
         self.restored.extend(updates);

@@ -40,7 +40,10 @@ impl ReassignmentSchedule {
         if self.is_overruled() {
             return Lists::new();
         }
-        let misordered = self.in_stage(&Stage::Misordered);
+        let untested = self.untested_promotions(view);
+        let misordered = self
+            .in_stage(&Stage::Misordered)
+            .filter(|it| !untested.contains(&it.id));
         let mut requests =
             Lists::from_iter(misordered.map(|it| (it.id.clone(), it.target.clone())));
         let mut capacity = Capacity::new(view, self.options.batch_size);
@@ -75,9 +78,14 @@ impl ReassignmentSchedule {
                 capacity.add(view, relocation, &demand);
                 capacity.reserve_space(&demand);
                 (self.meter).record_remaining(&relocation.id, demand.remaining_bytes());
-                let list = first_list(view, relocation, now, self.options.pace);
+                let is_untested = untested.contains(&relocation.id);
+                let list = match self.options.pace {
+                    true => first_list(view, relocation, now, is_untested),
+                    false => relocation.target.clone(),
+                };
+                relocation.begin_copy(&list);
                 requests.insert(relocation.id.clone(), list);
-                (relocation.stage, self.gained_at) = (Stage::Copying, self.now);
+                self.gained_at = self.now;
             } else {
                 is_queued = true;
             }
@@ -93,15 +101,33 @@ impl ReassignmentSchedule {
     /// A follower applies its own throttle while its lag is unknown, as after a new leader epoch,
     /// even if it is in the ISR. A paced run therefore throttles only the leaders, where it can.
     pub fn configs(&self, view: &View) -> ConfigValues {
-        let copying = self.in_stage(&Stage::Copying);
-        self.configs_of(view, copying.map(|it| it.assignment(view)).collect())
+        self.configs_of(view, self.throttled(view).collect())
+    }
+
+    /// Returns the written partitions whose copies are about to finish, and must not be throttled.
+    ///
+    /// A leader's high watermark waits for a follower that has caught up once, but the throttle
+    /// delays that follower until it is in the ISR. The windows still limit the average rate.
+    pub fn finishing(&self, view: &View) -> BTreeSet<PartitionId> {
+        if self.throttles_followers {
+            return BTreeSet::new();
+        }
+        let finishing = self.in_stage(&Stage::Copying).filter(|it| {
+            let demand = self.meter.demand(view, it);
+            demand.write_rate > 0
+ && view.partition_bytes(&it.id).is_some()
+                && it.obstacle.is_none()
+                && self.windows.fits_into_burst(&demand)
+                // Without the journal, only its list reveals a lowered min ISR.
+                && !self.min_isrs.contains_key(&it.id.0)
+        });
+        finishing.map(|it| it.id.clone()).collect()
     }
 
     /// Returns the part of [`Self::configs`] that the copies need which Kafka already lists.
     pub fn configs_in_use(&self, view: &View) -> ConfigValues {
-        let copying = self.in_stage(&Stage::Copying);
-        let listed = copying.filter(|it| view.reassignments.contains_key(&it.id));
-        self.configs_of(view, listed.map(|it| it.assignment(view)).collect())
+        let is_listed = |it: &Assignment| view.reassignments.contains_key(&it.partition);
+        self.configs_of(view, self.throttled(view).filter(is_listed).collect())
     }
 
     /// Returns every config that the run may set. Each list has only one item, to keep it valid.
@@ -142,6 +168,14 @@ impl ReassignmentSchedule {
             }
         }
         self.windows.update(elapsed, running.into_iter());
+    }
+
+    fn throttled(&self, view: &View) -> impl Iterator<Item = Assignment> {
+        let finishing = self.finishing(view);
+        let copying = self.in_stage(&Stage::Copying);
+        copying
+            .filter(move |it| !finishing.contains(&it.id))
+            .map(|it| it.assignment(view))
     }
 
     fn configs_of(&self, view: &View, assignments: Vec<Assignment>) -> ConfigValues {
@@ -187,10 +221,17 @@ impl ReassignmentSchedule {
     }
 }
 
-/// Returns the list that starts a copy.
-fn first_list(view: &View, relocation: &Relocation, now: &Partition, pace: bool) -> Vec<BrokerId> {
+/// Returns the list that starts a paced copy, for a preferred leader that may be untested.
+fn first_list(
+    view: &View,
+    relocation: &Relocation,
+    now: &Partition,
+    is_untested: bool,
+) -> Vec<BrokerId> {
     let list = relocation.copy_list(now);
-    if pace && relocation.needs_hand_over(now) && view.first_cordoned(&list).is_none() {
+    let replaces_lost_leader = now.preferred_leader().is_some_and(|id| !list.contains(&id));
+    let needs_hand_over = relocation.needs_hand_over(now) || is_untested && replaces_lost_leader;
+    if needs_hand_over && view.first_cordoned(&list).is_none() {
         list
     } else {
         relocation.target.clone()

@@ -126,13 +126,40 @@ impl ReassignmentSchedule {
         leaders.retain(|_, leader| testable.contains(leader));
     }
 
+    /// Returns the waiting and misordered partitions whose new preferred leader leads nothing yet.
+    /// Kafka's rebalancing would elect it without a test.
+    pub(super) fn untested_promotions(&self, view: &View) -> BTreeSet<PartitionId> {
+        if !self.options.pace || self.is_overruled() {
+            return BTreeSet::new();
+        }
+        let trusted = self.trusted_leaders(view);
+        let is_untested = |relocation: &&Relocation| {
+            let first = relocation.target[0];
+            !relocation.is_undo
+                && !trusted.contains(&first)
+                && relocation.partition(view).is_some_and(|now| {
+                    now.preferred_leader() != Some(first) && now.leader != Some(first)
+                })
+        };
+        let open = self
+            .in_stage(&Stage::Waiting)
+            .chain(self.in_stage(&Stage::Misordered));
+        open.filter(is_untested).map(|it| it.id.clone()).collect()
+    }
+
     fn actions(&self, view: &View) -> Vec<(&Relocation, Action)> {
-        let mut copied = self.in_stage(&Stage::Copied).peekable();
-        if copied.peek().is_none() {
+        let mut due = Vec::from_iter(self.in_stage(&Stage::Misordered));
+        if !due.is_empty() {
+            let untested = self.untested_promotions(view);
+            due.retain(|it| untested.contains(&it.id));
+        }
+        due.extend(self.in_stage(&Stage::Copied));
+        if due.is_empty() {
             return Vec::new();
         }
         let trusted = self.trusted_leaders(view);
-        let actions = copied
+        let actions = due
+            .into_iter()
             .filter_map(|it| Some((it, self.action(view, it, it.partition(view)?, &trusted))));
         actions.collect()
     }
@@ -151,6 +178,10 @@ impl ReassignmentSchedule {
             let is_in_sync = now.reported_isr.contains(&id);
             fault(view, now, id).or((!is_in_sync).then(|| format!("replica {id} is not in sync")))
         };
+        if relocation.stage == Stage::Misordered {
+            let first = relocation.target[0];
+            return obstacle(&first).map_or(Action::HandOver(first), Action::Wait);
+        }
         let can_elect = self.options.pace && view.first_cordoned(&now.replicas).is_none();
         let old = match relocation.is_undo {
             true => &relocation.target,

@@ -76,7 +76,7 @@ impl ReassignmentSchedule {
                 Stage::Waiting | Stage::Copying => {
                     self.meter.demand(view, relocation).remaining_bytes()
                 }
-                Stage::Copied | Stage::Finished => 0,
+                Stage::Copied | Stage::Misordered | Stage::Finished => 0,
                 _ => continue,
             };
             let size = view.partition_bytes(&relocation.id).unwrap_or_default();

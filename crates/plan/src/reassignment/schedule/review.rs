@@ -19,11 +19,19 @@ impl ReassignmentSchedule {
         originals.collect()
     }
 
-    /// Returns the unfinished partitions of which each broker gets a new replica.
+    /// Returns the unfinished partitions of which each broker gets a new replica, or becomes the
+    /// preferred leader.
     pub fn incoming(&self) -> BTreeMap<BrokerId, Vec<PartitionId>> {
         let mut incoming: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for relocation in self.unfinished().filter(|it| !it.is_undo) {
-            for id in without(&relocation.target, &relocation.original) {
+            let Relocation {
+                original, target, ..
+            } = relocation;
+            let mut brokers = BTreeSet::from_iter(without(target, original));
+            if target.first() != original.first() {
+                brokers.extend(target.first());
+            }
+            for id in brokers {
                 incoming.entry(id).or_default().push(relocation.id.clone());
             }
         }

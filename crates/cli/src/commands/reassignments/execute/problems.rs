@@ -119,11 +119,19 @@ fn incompatible(what: &str, differences: &[Incompatibility]) -> Problem {
         AdmissionStep::Listeners => format!("--exclude-listener {}", quoted(&it.name)),
         _ => format!("--expect {}", quoted(&it.name)),
     }));
+    let mut next = format!(
+        "correct the broker's configuration, restart it, and repeat this command. Only if the \
+         difference is intended, add {}",
+        Vec::from_iter(flags).join(" ")
+    );
+    if differences
+        .iter()
+        .any(|it| it.step == AdmissionStep::Settings)
+    {
+        next += ". A broker that already has replicas, and has deleted records from them, must \
+                 first copy them again; see docs/reference/admission.md";
+    }
     Problem::failure(what)
         .because(details.join("\n"))
-        .next(format!(
-            "correct the broker's configuration, restart it, and repeat this command. Only if the \
-         difference is intended, add {}",
-            Vec::from_iter(flags).join(" ")
-        ))
+        .next(next)
 }

@@ -12,10 +12,12 @@ use klamm_client::leadership::Reassigner;
 use klamm_plan::Assignment;
 
 use super::NOT_STARTED;
+use crate::commands::reassignments::MAX_NAMED;
 use crate::commands::reassignments::file::{File, Targets};
 use crate::commands::reassignments::report::list;
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
+use crate::ui::table::abridged;
 
 /// Returns the rollback file of `targets`, and writes it unless an earlier run of the same
 /// reassignment has. There is none if the partitions had their targets from the start.
@@ -51,27 +53,28 @@ pub(super) fn keep(
     }
 }
 
-/// Returns the topics whose rollback would be refused, because it lowers a replication factor below
-/// the min ISR.
-pub(super) fn topics_below_min_isr(
-    prepared: &Reassigner<'_>,
-    targets: &Targets,
-) -> BTreeSet<String> {
-    let mut topics = BTreeSet::new();
-    for Assignment {
-        partition,
-        replicas,
-        ..
-    } in prepared.originals()
-    {
-        if let Some(target) = targets.get(&partition)
-            && let Some(topic) = prepared.view().cluster.topics.get(&partition.0)
-            && replicas.len() < target.len().min(topic.min_isr)
+/// Lists what the operator must do before `--execute` accepts the rollback file.
+pub(super) fn prerequisites(prepared: &Reassigner<'_>, targets: &Targets) -> Vec<String> {
+    let cluster = &prepared.view().cluster;
+    let (mut down, mut topics) = (BTreeSet::new(), BTreeSet::new());
+    for original in prepared.originals() {
+        if let Some(target) = targets.get(&original.partition)
+            && let Some((name, topic)) = cluster.topics.get_key_value(&original.partition.0)
+            && original.replicas.len() < target.len().min(topic.min_isr)
         {
-            topics.insert(partition.0.to_string());
+            topics.insert(name);
         }
+        down.extend(original.replicas);
     }
-    topics
+    down.retain(|id| !cluster.brokers.contains_key(id));
+    let mut steps = Vec::from_iter(down.iter().map(|id| format!("start broker {id}")));
+    if !topics.is_empty() {
+        let topics = abridged(topics, MAX_NAMED);
+        steps.push(format!(
+            "lower min.insync.replicas of {topics} to the old number of replicas"
+        ));
+    }
+    steps
 }
 
 /// Whether the file has the same replicas as `originals`. A drain may have changed their order,
