@@ -8,7 +8,7 @@ use klamm_plan::{Assessment, Controllers, NodeProfile, Unverified, Verdict, View
 use tokio::time::{Instant, sleep};
 
 use super::read::profile::survey;
-use super::read::view::Query;
+use super::read::view::{Query, Scope, evidence_timeout, reread_brokers};
 use super::{
     Event, LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, report_download,
     unreachable_voters,
@@ -184,7 +184,9 @@ impl<'a> Check<'a> {
         mut notify: impl FnMut(CheckEvent<'_>),
     ) -> Result<CheckOutcome, LeadershipError> {
         let (mut passing_since, mut next) = (None, Attempt::Poll);
+        let mut is_repeated = false;
         loop {
+            let started = Instant::now();
             let attempt = std::mem::replace(&mut next, Attempt::Poll);
             let progress = |event| notify(CheckEvent::Progress(event));
             let result = match report_download(admin, self.read(admin, attempt), progress).await {
@@ -211,6 +213,13 @@ impl<'a> Check<'a> {
                 let mut outcome = result?;
                 if self.options.stop.is_empty() {
                     outcome.profiles = survey(admin, &outcome.view).await;
+                } else if outcome.passed
+                    && !is_repeated
+                    && is_outdated(admin, &outcome.view, started).await
+                {
+                    is_repeated = true;
+                    self.views.reset();
+                    continue;
                 }
                 return Ok(outcome);
             }
@@ -301,6 +310,15 @@ impl<'a> Check<'a> {
             unfiltered,
         })
     }
+}
+
+/// Whether a broker has failed while the read of `view` waited for another node.
+async fn is_outdated(admin: &Admin, view: &View, read_at: Instant) -> bool {
+    if read_at.elapsed() < evidence_timeout(admin) {
+        return false;
+    }
+    let latest = reread_brokers(admin, &Scope::Partitions(BTreeSet::new()), view).await;
+    !latest.is_ok_and(|it| it.regression(view, &BTreeSet::new()).is_none())
 }
 
 impl fmt::Debug for Check<'_> {

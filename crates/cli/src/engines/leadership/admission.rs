@@ -146,9 +146,9 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
         )),
         (None, _, Some(_)) => problem
             .next(
-                "if the difference is intended, omit --strict. Otherwise, drain the broker before \
-                 you correct it, because it must not lead until it has copied any deleted records \
-                 again; see docs/reference/admission.md",
+                "if the difference is intended, omit --strict. Otherwise, give both brokers the same \
+                 value. Only if this broker has deleted records by mistake, drain it first, because \
+                 it must copy them again before it leads; see docs/reference/admission.md",
             )
             .commands(vec![command::klamm(&drain_args(broker))]),
         (None, _, None) => problem.next(format!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_plan::View;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::POLL_INTERVAL;
 use super::sample::Replica;
@@ -15,11 +15,7 @@ use crate::ReplicaOffsetKind::HighWatermark;
 use crate::leadership::read::view::{forwarder, read_reassignments};
 use crate::{Admin, BrokerId, TopicPartition};
 
-/// The most partitions of one broker that are searched for a committed record.
-const SEARCHED_PARTITIONS: usize = 100;
-/// The most partitions that a broker is assumed to keep from earlier trials.
-const FEW_PARTITIONS: usize = 10;
-/// How long these may receive no record before the broker needs a trial.
+/// How long a broker's partitions may receive no record before it needs a trial.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
 /// Returns the brokers that need no trial, because they lead a partition with a follower in its
@@ -45,14 +41,12 @@ pub(crate) async fn doubtful_leaders(
     for (id, incoming) in incoming {
         let partitions = view.cluster.partitions();
         let led = partitions.filter(|(.., it)| it.leader == Some(id) && it.reported_isr.len() > 1);
-        let led = Vec::from_iter(led.take(SEARCHED_PARTITIONS));
+        let led = Vec::from_iter(led);
         let is_new = (led.iter()).all(|(.., it)| it.leader_epoch.is_some_and(|epoch| epoch.0 == 0));
         let led = Vec::from_iter(
             (led.into_iter()).map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)),
         );
-        if (is_new || led.len() <= FEW_PARTITIONS)
-            && let Some(broker) = Replica::new(admin, view, id)
-        {
+        if let Some(broker) = Replica::new(admin, view, id) {
             tests.spawn(async move {
                 let is_doubtful = match is_new {
                     true => has_committed_nothing(&broker, &led, &incoming).await,
@@ -77,16 +71,19 @@ async fn has_committed_nothing(
         && (broker.log_ends(incoming).await.values()).any(|it| it.offset.0 > 0)
 }
 
-/// Whether an `incoming` partition is being written, but none that `broker` leads. Those may be left
-/// from the trial of a broker that rejects its producers.
+/// Whether an `incoming` partition is being written, but none that `broker` leads. An idle
+/// partition keeps its ISR even under a broker that rejects its producers.
 async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPartition]) -> bool {
     let incoming_ends = broker.log_ends(incoming).await;
     if incoming_ends.values().all(|it| it.offset.0 == 0) {
         return false;
     }
     let (led_ends, started) = (broker.log_ends(led).await, Instant::now());
-    while started.elapsed() < MAX_SILENCE {
-        sleep(POLL_INTERVAL).await;
+    let mut waited = Duration::ZERO;
+    while waited < MAX_SILENCE {
+        // A broker can have thousands of partitions, so the polls become less frequent.
+        waited = (2 * waited).max(POLL_INTERVAL);
+        sleep_until(started + waited).await;
         if !growth(&led_ends, &broker.log_ends(led).await).is_empty() {
             return false;
         }

@@ -90,13 +90,19 @@ impl Search {
         };
         let id = self.broker.id;
         let best = self.suitable.iter().max_by_key(|&(name, partition)| {
+            let (is_complete, has_two_followers) = quality(partition);
+            let (is_led, is_internal) =
+                (partition.leader == Some(id), name.topic.starts_with("__"));
             (
                 traffic(name) > Traffic::Idle,
                 view.may_lead(&name.topic, partition, id).is_ok(),
-                quality(partition),
-                partition.leader == Some(id),
+                is_complete,
+                // Only these show whether the broker accepts the applications' records.
+                !is_internal && (is_led || traffic(name) == Traffic::Steady),
+                has_two_followers,
+                is_led,
                 // A failure on an internal topic would affect the most applications.
-                !name.topic.starts_with("__"),
+                !is_internal,
                 traffic(name),
                 self.siblings(name).next().is_some(),
                 written.get(name),

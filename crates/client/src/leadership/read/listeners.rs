@@ -160,7 +160,7 @@ async fn is_shared(broker: &Admin, id: BrokerId, address: &ServerAddress) -> boo
         match identify(broker.clone(), id, None).await {
             Identity::Verified { .. } => {}
             Identity::OtherBroker => return true,
-            Identity::Unknown(_) => break,
+            Identity::NoResponse(_) | Identity::Unknown(_) => break,
         }
     }
     false

@@ -262,9 +262,9 @@ async fn add_evidence(
 ) -> Result<View, ClientError> {
     let started = Instant::now();
     let identities = identity::verify(admin, &view).await;
-    // A broker that has frozen since its metadata was read would otherwise count as responding.
+    // A broker that has failed since its metadata was read would otherwise count as responding.
     let has_timed_out = started.elapsed() >= evidence_timeout(admin);
-    if has_timed_out || !identities.faults.is_empty() {
+    if has_timed_out || identities.has_failed_request || !identities.faults.is_empty() {
         reader.faults.extend(identities.faults);
         view = reader.read().await?;
     }

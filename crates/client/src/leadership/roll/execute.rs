@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_plan::{Obstacle, Operation, Plan, PlanError, Step, Unverified, View};
+use klamm_plan::{Obstacle, Operation, Plan, PlanError, RollNode, Step, Unverified, View};
 use klamm_protocol::ErrorCode;
 use tokio::time::Instant;
 
@@ -96,7 +96,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         // The roll compares each broker with its own past.
         executor.accepted = None;
         executor.checks_result = purpose == Purpose::Move;
-        if drained.is_none() {
+        if let Some(id) = drained {
+            // A successor with the same change is no worse, and must not block the repair of both.
+            let repeated = self.roll.select(RollNode::is_repeat_pending);
+            if repeated.contains(&id) {
+                executor.admitted = &repeated - &self.roll.select(|it| it.failure.is_some());
+            }
+        } else {
             // The roll has run their trials itself.
             executor.admitted = self.roll.select(|_| true);
             if !self.roll.options.strict {

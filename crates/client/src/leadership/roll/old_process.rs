@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{ChangeKind, DrainReason, RollNode, RollPhase, Unverified};
+use klamm_plan::{ChangeKind, DrainReason, Expectation, RollNode, RollPhase, Unverified};
 
 use super::exit_proof::{Mark, Probe};
 use super::run::Run;
@@ -102,8 +102,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             && let Ok(profile) = self.await_profile(node.id).await?
             && self.roll.options.expect.are_proven_by(&profile)
         {
+            let mut expected = self.roll.options.expect.iter();
             return Ok(Some(
-                "it still runs its old process, which already has the expected change",
+                match expected.any(|it| matches!(it, Expectation::Release(_))) {
+                    true => {
+                        "it still runs its old process, which already has the expected change; \
+                         klamm cannot verify its patch version"
+                    }
+                    false => "it still runs its old process, which already has the expected change",
+                },
             ));
         }
         Ok(None)

@@ -108,6 +108,18 @@ fn judge(
             findings.push(Finding::Missing(name.clone(), detail));
             continue;
         };
+        // A client uses one protocol for all brokers, but the probe has used the broker's own.
+        let protocols = BTreeSet::from_iter(leaders.values().map(|it| &it[name].protocol));
+        if let [usual] = Vec::from_iter(protocols)[..]
+            && *usual != listener.protocol
+        {
+            let detail = format!(
+                "broker {broker} lacks listener {name} with {usual}, because it uses {}",
+                listener.protocol
+            );
+            findings.push(Finding::Missing(name.clone(), detail));
+            continue;
+        }
         // If the leaders share the address too, it is a load balancer's, or local to each host.
         let sharing = leaders
             .iter()
@@ -142,9 +154,13 @@ mod tests {
     use super::*;
 
     /// An address that ends in `!` refuses connections, and an empty one stands for no listener.
+    /// One that ends in `s` uses TLS.
     fn listeners(address: &str) -> Listeners {
         let mut listener = Listener::default();
         listener.address = address.trim_end_matches('!').to_owned();
+        if address.ends_with('s') {
+            listener.protocol = "SSL".to_owned();
+        }
         if address.ends_with('!') {
             (listener.faults).insert(ListenerFault::Unreachable, "refused".to_owned());
         }
@@ -161,6 +177,8 @@ mod tests {
             ("", ["b", ""], false),
             ("b", ["b", "c"], true),
             ("b", ["b", "b"], false),
+            ("a", ["bs", "cs"], true),
+            ("a", ["bs", "c"], false),
         ] {
             let peers = (2..).map(BrokerId).zip(leaders.map(listeners)).collect();
             let objects = |excluded| {

@@ -17,11 +17,15 @@ use crate::{Admin, ConfigResource, ConfigSource, DescribeConfigsOptions};
 const POLICY: &str = "cleanup.policy";
 
 /// The broker's keys that can make it lose records, each with the topic config that overrides it.
-const KEYS: [(&str, &str); 7] = [
+const KEYS: [(&str, &str); 8] = [
     ("log.cleanup.policy", POLICY),
     ("log.retention.ms", "retention.ms"),
     ("log.retention.bytes", "retention.bytes"),
     ("message.max.bytes", "max.message.bytes"),
+    (
+        "max.decompressed.message.bytes",
+        "max.decompressed.message.bytes",
+    ),
     (
         "log.message.timestamp.after.max.ms",
         "message.timestamp.after.max.ms",
@@ -161,6 +165,7 @@ mod tests {
                 Some("delete"),
             ),
             ("message.max.bytes", "2000", "1000", Some("reject")),
+            ("max.decompressed.message.bytes", "20", "10", Some("reject")),
             ("num.io.threads", "16", "8", None),
         ] {
             for source in [SettingSource::File, SettingSource::Node] {

@@ -17,6 +17,7 @@ pub(super) struct Identities {
     /// The brokers whose responses do not count.
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
     pub(super) unverified: Vec<Unverified>,
+    pub(super) has_failed_request: bool,
     /// The configuration that the brokers returned as their proof.
     pub(super) settings: BTreeMap<BrokerId, Settings>,
 }
@@ -25,6 +26,7 @@ pub(super) struct Identities {
 pub(crate) enum Identity {
     Verified { settings: Settings },
     OtherBroker,
+    NoResponse(String),
     Unknown(String),
 }
 
@@ -45,16 +47,17 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
     for (id, identity) in BTreeMap::from_iter(responses.join_all().await) {
         let address = &addresses[&id];
         let is_shared = addresses.values().filter(|it| *it == address).count() > 1;
+        identities.has_failed_request |= matches!(identity, Identity::NoResponse(_));
         let reason = match identity {
             Identity::Verified { settings } => {
                 identities.settings.insert(id, settings);
                 continue;
             }
             Identity::OtherBroker => format!("its address, {address}, leads to another broker"),
-            Identity::Unknown(_) if is_shared => {
+            Identity::NoResponse(_) | Identity::Unknown(_) if is_shared => {
                 format!("several brokers advertise its address, {address}")
             }
-            Identity::Unknown(reason) => {
+            Identity::NoResponse(reason) | Identity::Unknown(reason) => {
                 let subject = format!("that {address} is broker {id}");
                 (identities.unverified).push(Unverified::new(Some(id), subject, reason));
                 continue;
@@ -117,7 +120,7 @@ pub(crate) async fn identify(broker: Admin, id: BrokerId, led: Option<TopicParti
                 _ => error.to_string(),
             },
         },
-        Err(error) => return Identity::Unknown(Failure::new(&error).reason),
+        Err(error) => return Identity::NoResponse(Failure::new(&error).reason),
     };
     if let Some(led) = led
         && let timeout = broker.deadline(None).total()

@@ -81,7 +81,7 @@ impl Probe {
         for probe in Vec::from_iter(probes.filter(|it| it.connection.is_some())) {
             match identify(probe.pinned(), broker, None).await {
                 Identity::Verified { .. } => return Some(probe),
-                Identity::Unknown(_) => unidentified = Some(probe),
+                Identity::NoResponse(_) | Identity::Unknown(_) => unidentified = Some(probe),
                 Identity::OtherBroker => {}
             }
         }
