@@ -57,8 +57,8 @@ impl Clients {
             false => &[JAVA, TRANSACTIONS, ACKS_ONE],
         };
         let mut commands = vec![(java, TOPIC, [partitions, rate], java_ids)];
-        if let Some(rate) = size.background_rate() {
-            commands.push((librdkafka(), BACKGROUND_TOPIC, [1, rate], &[]));
+        if let Some(load) = size.background_load() {
+            commands.push((librdkafka(), BACKGROUND_TOPIC, load, &[]));
         }
         if !java_only {
             let load = [partitions, LIBRDKAFKA_RATE];

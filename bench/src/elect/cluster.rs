@@ -54,12 +54,13 @@ impl Direction {
 }
 
 impl Cluster {
-    /// Creates [`TOPIC`], and one partition of each fixed topic, which [`PREFERRED`] leads.
+    /// Creates [`TOPIC`], and the fixed topics with their numbers of partitions. Those have their
+    /// leaders in turn, beginning with [`PREFERRED`].
     pub(super) fn start(
         spec: Spec,
         partitions: u16,
         layout: Direction,
-        fixed_topics: &[&str],
+        fixed_topics: &[(&str, u16)],
     ) -> Result<Self> {
         let cluster = Self {
             nodes: spec.start_nodes(|_| true),
@@ -69,11 +70,10 @@ impl Cluster {
         cluster.wait_for("all brokers", |it| it.brokers.len() == BROKERS.len())?;
         let replicas = Vec::from_iter((0..partitions).map(|it| layout.order(it.into())));
         let mut topics = vec![new_topic(TOPIC, &replicas, &[])];
-        topics.extend(
-            fixed_topics
-                .iter()
-                .map(|it| new_topic(it, &replicas[..1], &[])),
-        );
+        for &(name, count) in fixed_topics {
+            let lists = Vec::from_iter((0..count).map(|it| Direction::Spread.order(it.into())));
+            topics.push(new_topic(name, &lists, &[]));
+        }
         let (runtime, admin) = (&cluster.runtime, cluster.admin()?);
         runtime.block_on(create_topics(&admin, &topics))?;
         cluster.wait_for_preferred_leaders()?;

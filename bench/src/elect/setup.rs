@@ -145,13 +145,13 @@ impl Size {
         }
     }
 
-    /// The records per second of the background application, if there is one. In a skewed load, it
-    /// only proves that the drained broker works as a leader, so that the restore needs no trial.
-    pub(super) fn background_rate(self) -> Option<u16> {
+    /// The partitions and the records per second of the background application, if there is one. In
+    /// a skewed load, it only proves that each broker works as a leader, so that none needs a trial.
+    pub(super) fn background_load(self) -> Option<[u16; 2]> {
         match self {
-            Self::Small | Self::Large => Some(250),
+            Self::Small | Self::Large => Some([1, 250]),
             Self::Even => None,
-            Self::Skewed { .. } => Some(1),
+            Self::Skewed { .. } => Some([3, 3]),
         }
     }
 

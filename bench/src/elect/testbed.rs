@@ -35,7 +35,8 @@ pub(super) struct Testbed {
 
 impl Testbed {
     pub(super) fn start(setup: Setup, java_only: bool, baseline: Option<PathBuf>) -> Result<Self> {
-        let fixed_topics = [BACKGROUND_TOPIC, "__transaction_state"];
+        let [background, _] = setup.size.background_load().unwrap_or([1, 0]);
+        let fixed_topics = [(BACKGROUND_TOPIC, background), ("__transaction_state", 1)];
         let layout = match setup.size {
             Size::Small | Size::Large | Size::Skewed { .. } => Direction::Back,
             Size::Even => Direction::Spread,
