@@ -27,7 +27,7 @@ use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::network::bootstrap_servers;
 use crate::report::Milestone;
-use crate::scenario::{Command, Reaction, Scenario};
+use crate::scenario::{Command, REQUEST_TIMEOUT, Reaction, Scenario};
 use crate::steps::StepKind;
 use crate::world::World;
 
@@ -85,6 +85,8 @@ impl Operator {
             None => Box::pin(self.run_command()).await,
         }
         self.world.cluster().end_faults();
+        // After a failover, a broker can lead without having been tested.
+        self.world.cluster().repair_defect();
         self.world.wait_until(Cluster::is_healthy).await;
     }
 
@@ -111,6 +113,13 @@ impl Operator {
             if self.turn_back().is_some() {
                 return false;
             }
+            exit = self.execute(name, &command).await;
+        }
+        // The rival may have begun only during the repetition.
+        let has_met_rival = self
+            .world
+            .check(|checker, cluster| cluster.has_overlapped_since(checker.started_at));
+        if exit.is_err() && has_met_rival && self.repair_faults().await {
             exit = self.execute(name, &command).await;
         }
         self.require(name, exit);
@@ -207,7 +216,7 @@ impl Operator {
         let servers = bootstrap_servers(&self.world.cluster());
         let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
         config.default_api_timeout = Duration::from_secs(30);
-        config.request_timeout = Duration::from_secs(15);
+        config.request_timeout = REQUEST_TIMEOUT;
         let admin = Admin::connect_with(config, Arc::new(self.world.clone())).await?;
         Ok(admin.simulating_scale(self.scenario.scale))
     }
@@ -227,9 +236,7 @@ impl Operator {
     async fn heal(&self) {
         self.world.check(|checker, cluster| {
             checker.end_command(cluster);
-            if let Some(id) = cluster.defective_broker() {
-                cluster.repair(id);
-            }
+            cluster.repair_defect();
             cluster.spec.small_disk = None;
         });
         self.end_faults().await;

@@ -16,6 +16,9 @@ use crate::traffic::Traffic;
 /// When the first command starts. The cluster boots before that, and some faults begin.
 pub(crate) const START: Duration = Duration::from_secs(30);
 
+/// The binary's default.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Makes the toolkit read everything at most once a minute.
 pub(crate) const LARGE_SCALE: usize = 20_000;
 

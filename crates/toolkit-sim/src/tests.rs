@@ -47,7 +47,9 @@ impl Report {
 /// Each of these seeds has found a fault in the toolkit that the default seeds do not reach.
 #[test]
 fn regression_seeds_pass() {
-    for seed in [1831, 2943, 3161, 3472, 3805, 4789] {
+    for seed in [
+        1831, 2943, 3161, 3472, 3805, 4789, 9_100_097, 9_100_391, 9_101_038, 9_101_463, 9_104_691,
+    ] {
         let report = crate::run(seed);
         assert!(report.violations.is_empty(), "seed {seed}: {report}");
     }

@@ -9,6 +9,7 @@ use klamm_protocol::BrokerId;
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Node, Partition, TICK};
 use crate::fault::{BadChange, Fault, ScheduledFault};
+use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi};
 use crate::traffic::Traffic;
 
@@ -217,10 +218,17 @@ impl Checker {
                 && it.traffic == Traffic::Steady
                 && !self.stop_rules.excluded_topics.contains(&it.topic)
         });
+        // An earlier roll has warned that it could not test a broker, which a failover then elects.
+        let was_warned = cluster
+            .report
+            .count(Milestone::Unverified(Check::BadChange))
+            > 0;
         let findings = Vec::from_iter(unwritable.map(|it| {
             Finding::new(format!("{it} has been unwritable for {limit:?}"))
                 .witnessed_by(Evidence::Followers, it.state.leader().known())
+                .witnessed_by(Evidence::Liveness, it.state.leader().known())
                 .explained(match self.election_rules.takes_back {
+                    _ if was_warned && it.elected_by != Some(Why::PreferredRequested) => true,
                     true => has_untested_fault(cluster, it, began_at),
                     false => has_other_fault(cluster, began_at),
                 })
@@ -252,7 +260,8 @@ fn interferes(fault: &ScheduledFault) -> bool {
 }
 
 /// Returns the fault that cuts followers off from the partition's leader, if the toolkit has
-/// elected that broker for all its partitions since the fault began.
+/// elected that broker for all its partitions since the fault began. A trial tests only the
+/// followers of its own partition.
 fn tested_fault<'a>(cluster: &'a Cluster, partition: &Partition) -> Option<&'a ScheduledFault> {
     let id = partition.state.leader().known()?;
     let partitions = cluster.partitions.values();
@@ -260,6 +269,7 @@ fn tested_fault<'a>(cluster: &'a Cluster, partition: &Partition) -> Option<&'a S
     cluster.faults_since(partition.leader_since).find(|fault| {
         fault.node == id
             && matches!(fault.fault, Fault::FollowerCut | Fault::LinkCut)
+            && cluster.nodes[id].passed_trial_at < Some(fault.period.start)
             && led.clone().all(|it| {
                 it.elected_by == Some(Why::PreferredRequested)
                     && it.leader_since >= fault.period.start

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_controller::LeaderChange;
+use klamm_controller::{LeaderChange, Why};
 use klamm_protocol::BrokerId;
 
-use super::{Check, Checker, Evidence, Finding};
+use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::Fault;
-use crate::scenario::Access;
+use crate::scenario::{Access, REQUEST_TIMEOUT};
 use crate::traffic::Traffic;
 
 /// The promises of the running command. A plain `elect` makes none, like Apache Kafka's tool.
@@ -38,6 +38,9 @@ impl Checker {
         change: &LeaderChange,
         sent_at: Duration,
     ) {
+        if !leads_replicated(cluster, change.to) && can_replicate(cluster, change) {
+            cluster.nodes[change.to].passed_trial_at = Some(cluster.now);
+        }
         if !self.confirmed.is_empty() {
             self.check_unclean_election(cluster, change, sent_at);
         }
@@ -101,14 +104,21 @@ impl ElectionRules {
         }
         // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.
         let is_visible = self.is_careful && access != Access::Tunnel && !node.has(Fault::ClientCut);
+        // A new firewall rule can drop an election, which the client then sends to another broker.
+        let is_retry = node
+            .fault_since(Fault::ClientCut)
+            .zip(partition.reorders.last())
+            .is_some_and(|(since, it)| {
+                since >= it.at && sent_at.abs_diff(it.at + REQUEST_TIMEOUT) < OBSERVATION_TIME
+            });
         for (fault, is_obstacle, excuse) in [
             (
                 Fault::ClosedPort,
-                is_visible || self.is_strict,
+                is_visible && !node.has(Fault::ReusedAddress) || self.is_strict,
                 Some(Evidence::Reachability),
             ),
             (Fault::ReusedAddress, is_visible, Some(Evidence::Identity)),
-            (Fault::ClientCut, self.is_strict, None),
+            (Fault::ClientCut, self.is_strict && !is_retry, None),
         ] {
             if is_obstacle && let Some(since) = node.fault_since(fault) {
                 let mut finding = finding(&format!("has {fault:?}")).aged(age(since));
@@ -116,10 +126,12 @@ impl ElectionRules {
                 findings.push(finding);
             }
         }
-        if self.is_paced && is_failing_trial(cluster, node) {
+        if self.is_paced
+            && let Some(since) = failing_trial_since(cluster, node)
+        {
             findings.push(
                 finding("a follower cannot fetch its first partition")
-                    .aged(age(Duration::ZERO))
+                    .aged(age(since))
                     .witnessed_by(Evidence::Followers, [id])
                     .witnessed_by(Evidence::Liveness, [id]),
             );
@@ -158,8 +170,9 @@ impl ElectionRules {
     }
 }
 
-/// Whether a broker that a follower cannot reach has received one partition, a written one.
-fn is_failing_trial(cluster: &Cluster, node: &Node) -> bool {
+/// Returns since when the toolkit can know that a broker which a follower cannot reach has received
+/// one partition, a written one.
+fn failing_trial_since(cluster: &Cluster, node: &Node) -> Option<Duration> {
     let led = cluster
         .partitions
         .values()
@@ -170,12 +183,19 @@ fn is_failing_trial(cluster: &Cluster, node: &Node) -> bool {
     match (cut_at, &Vec::from_iter(led)[..]) {
         (Some(since), [trial]) => {
             let mut followers = trial.replicas.iter().map(|it| &cluster.nodes[it.broker]);
-            followers.any(|it| !it.can_fetch_from(node, &cluster.spec))
+            let is_failing = followers.any(|it| !it.can_fetch_from(node, &cluster.spec))
                 && trial.traffic == Traffic::Steady
                 && cluster.is_stable(trial)
-                && trial.leader_since > since.max(trial.created_at)
+                && trial.leader_since > since.max(trial.created_at);
+            // A failover can elect the broker after the toolkit's last read.
+            let is_requested = trial.elected_by == Some(Why::PreferredRequested);
+            is_failing.then_some(if is_requested {
+                Duration::ZERO
+            } else {
+                trial.leader_since
+            })
         }
-        _ => false,
+        _ => None,
     }
 }
 
@@ -205,6 +225,13 @@ fn stalled_successor(cluster: &Cluster, change: &LeaderChange) -> Option<Finding
             .witnessed_by(Evidence::Offsets, [change.to, leader.id])
             .explained(has_other_fault)
     })
+}
+
+fn can_replicate(cluster: &Cluster, change: &LeaderChange) -> bool {
+    let replicas = &cluster.partitions[&change.place].replicas;
+    let mut hosts = replicas.iter().map(|it| &cluster.nodes[it.broker]);
+    replicas.len() > 1
+        && hosts.all(|it| it.can_fetch_from(&cluster.nodes[change.to], &cluster.spec))
 }
 
 fn works(node: &Node) -> bool {

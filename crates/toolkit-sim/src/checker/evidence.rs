@@ -57,11 +57,20 @@ impl Checker {
             _ if cluster.spec.access == Access::Tunnel => true,
             None if warning.subject == format!("the values of {SECRET_KEY}") => true,
             Some((Evidence::Restart, id)) if self.unwatched.contains(&id) => true,
+            Some((Evidence::Followers, id)) if self.leads_only_excluded(cluster, id) => true,
             Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
             None => cluster.spec.denied.is_some() || cluster.was_disturbed_since(since),
         };
         let detail = format_args!("nothing kept klamm from verifying {warning}");
         self.require(cluster, Check::Warning, is_founded, detail);
+    }
+
+    fn leads_only_excluded(&self, cluster: &Cluster, id: BrokerId) -> bool {
+        let mut own = cluster
+            .partitions
+            .values()
+            .filter(|it| it.assignment[0] == id);
+        own.all(|it| self.stop_rules.excluded_topics.contains(&it.topic))
     }
 }
 

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use klamm_controller::LeaderChange;
+use klamm_protocol::BrokerId;
 
 use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::Cluster;
+use crate::fault::Fault;
 
 impl Checker {
     /// The operator must have accepted the winner. No replica whose broker runs, or is starting,
@@ -22,6 +24,7 @@ impl Checker {
         let if_starting = |id| {
             Some(id).filter(|&id| cluster.nodes[id].unavailable_at + OBSERVATION_TIME >= sent_at)
         };
+        let is_misdirected = |id: &BrokerId| cluster.nodes[*id].has(Fault::ReusedAddress);
         let better = partition
             .replicas
             .iter()
@@ -37,6 +40,10 @@ impl Checker {
             Finding::new(detail)
                 .aged(sent_at.saturating_sub(node.disconnected_at))
                 .witnessed_by(Evidence::Start, if_starting(node.id))
+                .witnessed_by(
+                    Evidence::Identity,
+                    [change.to, node.id].into_iter().filter(is_misdirected),
+                )
         });
         let planned = self
             .confirmed

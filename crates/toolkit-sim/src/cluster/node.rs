@@ -47,6 +47,8 @@ pub(crate) struct Node {
     pub(crate) last_crashed: Option<Range<Duration>>,
     /// When the last fault that [impairs a leader](Fault::impairs_leader) ended.
     pub(crate) recovered_at: Duration,
+    /// When it last got a first partition whose followers could all fetch from it.
+    pub(crate) passed_trial_at: Option<Duration>,
     /// The open client connections.
     pub(crate) connections: Vec<oneshot::Sender<Disconnect>>,
 }
@@ -190,6 +192,7 @@ impl Nodes {
             disconnected_at: Duration::ZERO,
             last_crashed: None,
             recovered_at: Duration::ZERO,
+            passed_trial_at: None,
             connected_at: Duration::ZERO,
             connections: Vec::new(),
         };

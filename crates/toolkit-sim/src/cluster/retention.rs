@@ -66,7 +66,10 @@ impl Cluster {
     }
 
     /// Restarts a broker without its defect, and with the records that it has deleted.
-    pub(crate) fn repair(&mut self, id: BrokerId) {
+    pub(crate) fn repair_defect(&mut self) {
+        let Some(id) = self.defective_broker() else {
+            return;
+        };
         let partitions = self.partitions.values();
         let names = Vec::from_iter(partitions.map(|it| format!("{}-{}", it.topic, it.index)));
         self.recopy(id, &names);

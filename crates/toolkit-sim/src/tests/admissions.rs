@@ -9,7 +9,9 @@ use klamm_protocol::BrokerId;
 
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone::{Admission, Continuation};
-use crate::scenario::{Access, ClusterSpec, Command, ElectSpec, LARGE_SCALE, RollSpec, Scenario};
+use crate::scenario::{
+    Access, ClusterSpec, Command, ElectSpec, LARGE_SCALE, OFFSETS_TOPIC, RollSpec, Scenario,
+};
 use crate::traffic::Traffic;
 use crate::{Producers, Report, simulate};
 
@@ -78,6 +80,46 @@ fn healthy_broker_is_admitted() {
             "seed {seed}"
         );
     }
+}
+
+/// Runs scheduled elections for broker 1, which rejects the steady producers of `t1`.
+fn elect_rejecting_broker(factors: &[usize], vary: impl Fn(&mut Scenario)) -> Report {
+    let command = Command::Elect(ElectSpec {
+        runs: 2,
+        has_plan: true,
+    });
+    let mut elect = Scenario::new(command, &[1], factors);
+    elect.cluster.returned = Some(BrokerId(1));
+    elect.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+    vary(&mut elect);
+    let report = simulate(0, |_| elect.clone());
+    assert_eq!(report.count(Admission("failed")), 1, "{:#?}", report.trace);
+    report
+}
+
+#[test]
+fn idle_partitions_prove_no_leader() {
+    // The first run finds only the idle partitions in sync.
+    let report = elect_rejecting_broker(&[3, 3], |it| {
+        let idle = &mut it.cluster.topics[0];
+        (idle.partitions, idle.traffic) = (36, Traffic::Idle);
+        (it.cluster.max_lag, it.cluster.catch_up_rate) = (Duration::from_secs(12), Some(2));
+        it.inject(Fault::Stall, 1, Duration::ZERO, 27);
+    });
+    assert_eq!(
+        report.count(Admission("untested")),
+        1,
+        "{:#?}",
+        report.trace
+    );
+}
+
+#[test]
+fn trial_prefers_a_steady_application_topic() {
+    let report = elect_rejecting_broker(&[3, 2], |it| {
+        it.cluster.topics[0].name = OFFSETS_TOPIC.to_owned();
+    });
+    assert!(report.time_of("t1-0 was written steadily").is_some());
 }
 
 #[test]

@@ -204,17 +204,18 @@ impl<'a> Deployment<'a> {
         (reason == WaitReason::UnsafeStop).then_some(node)
     }
 
-    /// Whether a corrected node cannot fetch from a leader that still has the bad change. That leader
+    /// Whether a node cannot fetch from a leader that still has the bad change. That leader
     /// has not failed, so only a revert tells the roll that it is at fault.
     pub(super) fn is_correction_stuck(&self) -> bool {
-        let Some((id, WaitReason::NotInSync | WaitReason::Degraded)) =
+        let Some((_, WaitReason::NotInSync | WaitReason::Degraded)) =
             self.history.borrow().run.last_wait
         else {
             return false;
         };
         let Cluster { nodes, spec, .. } = &*self.operator.world.cluster();
         let mut unsuspected = nodes.iter().filter(|it| !self.failed.contains(&it.id));
-        !self.is_revert && unsuspected.any(|it| !nodes[id].can_fetch_from(it, spec))
+        !self.is_revert
+            && unsuspected.any(|leader| nodes.iter().any(|it| !it.can_fetch_from(leader, spec)))
     }
 
     /// A good roll may stop at a harmful fault, at a failed or hidden restart, when its producers

@@ -36,9 +36,15 @@ impl Operator {
             }
             self.end_faults().await;
             deployment.remove_defect();
-            deployment.choose(|it| matches!(it, RollChoice::Correct(nodes) if nodes.contains(&id)));
-            self.finish_half(deployment, RollPart::Before(id)).await?;
-            self.finish_half(deployment, RollPart::After(id)).await?;
+            // A node that had already finished may have failed instead.
+            let is_correction = |it: &RollChoice, id| matches!(it, RollChoice::Correct(nodes) if nodes.contains(&id));
+            let mut nodes = self.scenario.nodes.clone();
+            nodes.retain(|&node| node == id || deployment.offers(|it| is_correction(it, node)));
+            for id in nodes {
+                deployment.choose(|it| is_correction(it, id));
+                self.finish_half(deployment, RollPart::Before(id)).await?;
+                self.finish_half(deployment, RollPart::After(id)).await?;
+            }
         }
         Ok(())
     }
