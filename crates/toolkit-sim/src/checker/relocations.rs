@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
 use klamm_client::leadership::plan::PartitionId;
 use klamm_controller::Why;
 use klamm_protocol::BrokerId;
 
 use super::changes::has_other_fault;
-use super::{Check, Checker, Finding};
+use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition, Reorder, TICK};
 use crate::fault::BadChange;
 use crate::traffic::Traffic;
@@ -17,6 +18,8 @@ use crate::traffic::Traffic;
 const MAX_UNTHROTTLED_RECORDS: usize = 50;
 /// The same for a written partition in a paced run: one burst of Kafka's quota at the default rate.
 const MAX_BURST_BYTES: u64 = 11 * 50_000_000;
+/// The rounds of removals share a view for this long.
+const MAX_VIEW_AGE: Duration = Duration::from_secs(3);
 
 pub(crate) type Targets = BTreeMap<PartitionId, Vec<BrokerId>>;
 
@@ -112,6 +115,39 @@ impl RelocationRules {
         Some(Finding::new(format!(
             "broker {id} must get no replica of {partition}"
         )))
+    }
+
+    /// A paced run removes an original replica only once the others work, and the leader too.
+    pub(super) fn early_removal(
+        &self,
+        cluster: &Cluster,
+        partition: &Partition,
+        reorder: &Reorder,
+        sent_at: Duration,
+    ) -> Option<Finding> {
+        let Reorder { from, to, .. } = reorder;
+        let is_removed = |id: &BrokerId| from.contains(id) && !to.contains(id);
+        let is_removal =
+            to.iter().all(|id| from.contains(id)) && partition.assignment.iter().any(is_removed);
+        if !self.is_paced || !is_removal {
+            return None;
+        }
+        to.iter().find_map(|&id| {
+            let node = &cluster.nodes[id];
+            let finding = Finding::new(format!(
+                "{partition} loses a copy, but broker {id} is faulty"
+            ));
+            if !node.is_serving() {
+                let age = sent_at.saturating_sub(node.served_at + MAX_VIEW_AGE);
+                return Some(finding.aged(age).witnessed_by(Evidence::Liveness, [id]));
+            }
+            // A trial can miss a cut link, if its partition lacks that follower.
+            let is_unfit = matches!(
+                node.memory.defect,
+                Some(BadChange::Isolates | BadChange::RejectsWrites)
+            );
+            (is_unfit && partition.state.leader() == id).then_some(finding)
+        })
     }
 
     fn harm(&self, cluster: &Cluster, partition: &Partition) -> Option<Finding> {

@@ -53,6 +53,7 @@ impl Checker {
             };
             if let Some(rules) = &self.relocation {
                 findings.extend(rules.stray_replica(cluster, partition, &reorder));
+                findings.extend(rules.early_removal(cluster, partition, &reorder, sent_at));
             } else {
                 findings.extend(replaced_replicas(partition, &reorder, sent_at));
                 findings.extend(overwritten_order(partition, &reorder, sent_at));

@@ -89,6 +89,13 @@ fn elections() -> Vec<Base> {
         base("elect-plan", 8.0, &elect, |it| it.strict = true),
         base("elect-idle", 2.0, &elect, make_idle),
         base("elect-sticky", 1.0, &elect, make_sticky),
+        // Another tool reassigns the partition during its trial.
+        base("elect-reassigned", 0.2, &elect, |it| {
+            it.cluster.brokers = 4;
+            it.cluster.topics.truncate(1);
+            it.inject(Fault::FollowerCut, 1, Duration::ZERO, WHOLE_RUN);
+            it.inject(Fault::Reassignment, 1, START + Duration::from_secs(15), 25);
+        }),
         // The brokers share no partition, because an urgent drain does not test its successors.
         base("elect-two-brokers", 1.0, &elect, |it| {
             it.cluster.brokers = 6;
@@ -138,6 +145,9 @@ fn moves() -> Vec<Base> {
         base("restore-FollowerCut", 1.0, &drain, |it| {
             let drained_at = START + Duration::from_secs(12);
             it.inject(Fault::FollowerCut, 1, drained_at, WHOLE_RUN);
+        }),
+        base("restore-Lag", 0.3, &drain, |it| {
+            it.inject(Fault::Lag, 1, START + Duration::from_secs(12), 40);
         }),
         base("restore-RejectsWrites", 0.3, &drain, |it| {
             it.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
@@ -223,10 +233,21 @@ fn reassignments() -> Vec<Base> {
         }),
     ];
     for defect in DEFECTS.into_iter().chain([BadChange::ClosesPort]) {
-        bases.push(base(&format!("reassign-{defect:?}"), 0.1, &replace, |it| {
-            it.cluster.defect = Some((new, defect));
-            it.cluster.has_second_listener = true;
-        }));
+        // Only a trial finds this defect, and a kill must not end that trial in the broker's favour.
+        let density = if defect == BadChange::RejectsWrites {
+            1.0
+        } else {
+            0.1
+        };
+        bases.push(base(
+            &format!("reassign-{defect:?}"),
+            density,
+            &replace,
+            |it| {
+                it.cluster.defect = Some((new, defect));
+                it.cluster.has_second_listener = true;
+            },
+        ));
     }
     bases
 }
@@ -257,7 +278,7 @@ fn good_rolls() -> Vec<Base> {
     vec![
         base("roll", 0.3, &plain, |_| {}),
         base("roll-drain", 1.0, &drain, |_| {}),
-        base("roll-idle", 0.4, &drain, make_idle),
+        base("roll-idle", 1.0, &drain, make_idle),
         base("roll-expect", 0.3, &expect, |it| it.strict = true),
         base("roll-upgrade", 0.1, &expect, |it| {
             it.cluster.change = Change::Release;
