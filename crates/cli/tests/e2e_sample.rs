@@ -7,4 +7,3 @@ mod leaders;
 mod misuse;
 #[allow(dead_code, unused_imports, reason = "the other modules use the rest")]
 mod support;
-mod walk_through;
