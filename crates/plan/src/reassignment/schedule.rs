@@ -8,7 +8,7 @@
 //! 2. **Hand over:** move the leadership to the first target replica (`hand_over`).
 //! 3. **Remove:** request the target.
 //!
-//! A broker that leads nothing yet also needs a hand-over if it replaces a lost preferred leader,
+//! A broker that leads nothing else also needs a hand-over if it replaces a lost preferred leader,
 //! or if only the order changes. Such a partition has no replica left to remove.
 //!
 //! Each partition's stage follows from the latest view and from its two replica lists. The journal

@@ -120,7 +120,7 @@ impl Windows {
     /// another tool has started can be too many for that.
     pub(super) fn fits_into_burst(&self, demand: &Demand) -> bool {
         let mut windows = demand.loads().filter_map(|(it, _)| self.windows.get(&it));
-        demand.remaining_bytes() <= self.burst
+        demand.remaining_bytes() <= self.bytes_in(BURST)
             && windows.all(|it| it.load.written_copies <= MAX_WRITTEN_COPIES)
     }
 

@@ -211,10 +211,18 @@ fn successor_of_a_lost_broker_gets_a_hand_over() {
 }
 
 #[test]
+fn interrupted_trial_earns_no_promotion() {
+    let mut run = Run::new(2, &[1, 2, 4], 0);
+    *run.partition(0) = Partition::new(0, list(&[4, 1, 2]));
+    run = run.to(&[4, 1, 2]);
+    assert_eq!((run.start(), run.next_leaders()), (vec![], list(&[4])));
+}
+
+#[test]
 fn promoted_replica_is_compared() {
     let run = Run::new(1, &[1, 2, 3], 0).to(&[2, 3, 4]);
     assert_eq!(
-        Vec::from_iter(run.schedule.incoming().into_keys()),
+        Vec::from_iter(run.schedule.incoming(&run.view).into_keys()),
         list(&[2, 4])
     );
 }
@@ -423,7 +431,7 @@ fn written_copy_finishes_without_its_throttle() {
         run.journal.record(&run.view.cluster, &applied, &[].into());
         run.append(1, 0, written);
         run.append(3, 0, copied * THROTTLE);
-        run.observe(5);
+        run.observe(60);
         assert_eq!(
             run.schedule.configs(&run.view).contains_key(&list),
             is_throttled

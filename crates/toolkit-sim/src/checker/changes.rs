@@ -228,7 +228,7 @@ impl Checker {
                 .witnessed_by(Evidence::Followers, it.state.leader().known())
                 .witnessed_by(Evidence::Liveness, it.state.leader().known())
                 .explained(match self.election_rules.takes_back {
-                    _ if was_warned && it.elected_by != Some(Why::PreferredRequested) => true,
+                    _ if was_warned && has_failed_over_to_defect(cluster, it) => true,
                     true => has_untested_fault(cluster, it, began_at),
                     false => has_other_fault(cluster, began_at),
                 })
@@ -253,6 +253,14 @@ fn has_untested_fault(cluster: &Cluster, partition: &Partition, time: Duration) 
         .filter(is_untested)
         .any(interferes)
         || cluster.has_overlapped_since(time)
+}
+
+fn has_failed_over_to_defect(cluster: &Cluster, partition: &Partition) -> bool {
+    let leader = partition.state.leader().known();
+    partition
+        .elected_by
+        .is_some_and(|why| why != Why::PreferredRequested)
+        && leader.is_some_and(|id| cluster.nodes[id].memory.defect.is_some())
 }
 
 fn interferes(fault: &ScheduledFault) -> bool {

@@ -97,8 +97,8 @@ impl Search {
                 traffic(name) > Traffic::Idle,
                 view.may_lead(&name.topic, partition, id).is_ok(),
                 is_complete,
-                // Only these show whether the broker accepts the applications' records.
-                !is_internal && (is_led || traffic(name) == Traffic::Steady),
+                // An internal topic cannot show whether the broker accepts the applications' records.
+                !is_internal && (has_two_followers || traffic(name) == Traffic::Steady),
                 has_two_followers,
                 is_led,
                 // A failure on an internal topic would affect the most applications.

@@ -72,7 +72,7 @@ impl Reassigner<'_> {
 
         self.unverified = schedule.unverified_disks(&self.view);
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
-        self.compare_brokers(schedule.incoming()).await?;
+        self.compare_brokers(schedule.incoming(&self.view)).await?;
         (self.plan, self.schedule, self.scheduled_at) = (plan, schedule, scheduled_at);
         Ok(())
     }

@@ -115,7 +115,7 @@ impl ReassignmentSchedule {
         let finishing = self.in_stage(&Stage::Copying).filter(|it| {
             let demand = self.meter.demand(view, it);
             demand.write_rate > 0
- && view.partition_bytes(&it.id).is_some()
+                && view.partition_bytes(&it.id).is_some()
                 && it.obstacle.is_none()
                 && self.windows.fits_into_burst(&demand)
                 // Without the journal, only its list reveals a lowered min ISR.

@@ -126,13 +126,13 @@ impl ReassignmentSchedule {
         leaders.retain(|_, leader| testable.contains(leader));
     }
 
-    /// Returns the waiting and misordered partitions whose new preferred leader leads nothing yet.
-    /// Kafka's rebalancing would elect it without a test.
+    /// Returns the waiting and misordered partitions whose new preferred leader leads nothing
+    /// outside this run. An interrupted trial may have left it the partitions that it has.
     pub(super) fn untested_promotions(&self, view: &View) -> BTreeSet<PartitionId> {
         if !self.options.pace || self.is_overruled() {
             return BTreeSet::new();
         }
-        let trusted = self.trusted_leaders(view);
+        let trusted = self.leaders_except(view, |_| true);
         let is_untested = |relocation: &&Relocation| {
             let first = relocation.target[0];
             !relocation.is_undo
@@ -213,14 +213,22 @@ impl ReassignmentSchedule {
     /// Returns the brokers that this run has admitted, or that lead a partition which has a
     /// follower and is not underway.
     fn trusted_leaders(&self, view: &View) -> BTreeSet<BrokerId> {
-        let mut trusted = self.admitted.clone();
+        &self.admitted | &self.leaders_except(view, Relocation::is_underway)
+    }
+
+    /// Returns the leaders of the partitions that have a follower, apart from the excluded ones.
+    fn leaders_except(
+        &self,
+        view: &View,
+        is_excluded: fn(&Relocation) -> bool,
+    ) -> BTreeSet<BrokerId> {
+        let mut leaders = BTreeSet::new();
         for (name, _, partition) in view.cluster.partitions() {
             let relocation = self.relocations.get(&(name.clone(), partition.index));
-            if partition.reported_isr.len() > 1 && !relocation.is_some_and(Relocation::is_underway)
-            {
-                trusted.extend(partition.leader);
+            if partition.reported_isr.len() > 1 && !relocation.is_some_and(is_excluded) {
+                leaders.extend(partition.leader);
             }
         }
-        trusted
+        leaders
     }
 }

@@ -20,15 +20,18 @@ impl ReassignmentSchedule {
     }
 
     /// Returns the unfinished partitions of which each broker gets a new replica, or becomes the
-    /// preferred leader.
-    pub fn incoming(&self) -> BTreeMap<BrokerId, Vec<PartitionId>> {
+    /// leader or the preferred leader.
+    pub fn incoming(&self, view: &View) -> BTreeMap<BrokerId, Vec<PartitionId>> {
         let mut incoming: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for relocation in self.unfinished().filter(|it| !it.is_undo) {
             let Relocation {
                 original, target, ..
             } = relocation;
             let mut brokers = BTreeSet::from_iter(without(target, original));
-            if target.first() != original.first() {
+            let now = relocation.partition(view);
+            if target.first() != original.first()
+                || now.is_some_and(|it| relocation.needs_hand_over(it))
+            {
                 brokers.extend(target.first());
             }
             for id in brokers {
