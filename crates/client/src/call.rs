@@ -10,6 +10,9 @@ use crate::blocked::may_block;
 use crate::client::{Client, Route};
 use crate::retry::{Backoff, Deadline, server_timeout_ms};
 
+/// A sleep can last this much longer. A retry at the deadline would only hide the last result.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+
 /// A request's side effect, which decides whether it is retried after a lost response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
@@ -136,7 +139,7 @@ impl Call {
                 .deadline
                 .at
                 .min(Instant::now() + backoff.after(attempts));
-            let ends = out_of_retries || next >= self.deadline.at;
+            let ends = out_of_retries || next + TIMER_RESOLUTION > self.deadline.at;
             match result {
                 Ok(answer) => match verdict {
                     Verdict::Retry(code) if !ends => {

@@ -281,6 +281,25 @@ async fn elect_leaders_is_retried_after_a_disconnect_mid_response() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_retry_starts_at_the_deadline() {
+    let cluster = Cluster::new(1);
+    cluster.broker(1).on(|_, _: ElectLeadersRequest| {
+        let mut response = elected([("a", 0, ErrorCode::REQUEST_TIMED_OUT)]);
+        response.error_code = ErrorCode::REQUEST_TIMED_OUT.0;
+        Reply::Answer(response)
+    });
+    let admin = cluster.admin_with(|config| {
+        // The timer rounds each backoff up to a millisecond.
+        config.retry_backoff_max = Duration::from_micros(500);
+        config.default_api_timeout = Duration::from_millis(20);
+        config.request_timeout = config.default_api_timeout;
+    });
+    let result = elect(&admin.await, &[("a", 0)]).partitions().await;
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("REQUEST_TIMED_OUT"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn elect_leaders_keeps_partial_results_from_a_request_timed_out_response() {
     let timed_out = ErrorCode::REQUEST_TIMED_OUT;
     let cluster = Cluster::new(1);

@@ -37,7 +37,6 @@ impl Operator {
             self.end_faults().await;
             deployment.remove_defect();
             // A node that had already finished may have failed instead.
-            let is_correction = |it: &RollChoice, id| matches!(it, RollChoice::Correct(nodes) if nodes.contains(&id));
             let mut nodes = self.scenario.nodes.clone();
             nodes.retain(|&node| node == id || deployment.offers(|it| is_correction(it, node)));
             for id in nodes {
@@ -65,4 +64,8 @@ impl Operator {
             Err(_) => Ok(()),
         }
     }
+}
+
+fn is_correction(choice: &RollChoice, id: BrokerId) -> bool {
+    matches!(choice, RollChoice::Correct(nodes) if nodes.contains(&id))
 }
