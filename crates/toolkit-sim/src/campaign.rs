@@ -48,11 +48,11 @@ impl Campaign {
         for base in bases().iter().filter(|it| self.cases.concerns(it)) {
             let listing = Job::Case(base.case().into()).run();
             // The steps of a failed run are incomplete.
-            if listing.violations.is_empty() {
+            if listing.has_passed() {
                 let cases = self.cases.select(base, &listing).into_iter();
                 jobs.extend(cases.map(|it| Job::Case(it.into())));
             }
-            if self.cases.includes_base(base) || !listing.violations.is_empty() {
+            if self.cases.includes_base(base) || !listing.has_passed() {
                 let flow = observe(&listing);
                 total.add(listing);
                 if flow.is_break() {
@@ -116,6 +116,14 @@ impl Job {
 /// Runs one seed.
 pub fn run(seed: u64) -> Report {
     Job::Seed(seed).run()
+}
+
+/// Runs a range of seeds to its end, as a [`Campaign`] without cases.
+pub fn run_all(seeds: Range<u64>, mut observe: impl FnMut(&Report)) -> Report {
+    run_in_parallel(seeds.map(Job::Seed).collect(), |report| {
+        observe(report);
+        ControlFlow::Continue(())
+    })
 }
 
 fn run_in_parallel(jobs: Vec<Job>, mut observe: impl FnMut(&Report) -> ControlFlow<()>) -> Report {

@@ -33,7 +33,7 @@ use std::ops::Range;
 
 use fastrand::Rng;
 
-pub use crate::campaign::{Campaign, Cases, run};
+pub use crate::campaign::{Campaign, Cases, run, run_all};
 pub use crate::checker::Violation;
 use crate::cluster::Cluster;
 use crate::operator::Operator;
@@ -76,9 +76,7 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
         let mut report = std::mem::take(&mut cluster.report);
         (report.runs, report.elapsed) = (1, cluster.now);
         let violation = checker.violation.take();
-        report
-            .violations
-            .extend(violation.map(|it| (format!("--seed {seed}"), it)));
+        report.violations.extend(violation.map(|it| (seed, it)));
         report.steps = std::mem::take(&mut world.steps().taken);
         if is_listing {
             let steps = report.steps.iter().enumerate();

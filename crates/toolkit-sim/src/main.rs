@@ -33,7 +33,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     println!("{report}");
-    match report.violations.is_empty() {
+    match report.has_passed() {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     }
@@ -71,7 +71,7 @@ fn run_default() -> Report {
         seeds: DEFAULT_SEEDS,
         cases: Cases::Sample(0),
     };
-    campaign.run(|report| match report.violations.is_empty() {
+    campaign.run(|report| match report.has_passed() {
         true => ControlFlow::Continue(()),
         false => ControlFlow::Break(()),
     })
@@ -101,7 +101,7 @@ fn print_trace(report: &Report) {
 }
 
 fn print_violations(report: &Report) {
-    for (replay, violation) in &report.violations {
-        eprintln!("{replay}: {violation}");
+    for failure in report.failures() {
+        eprintln!("{failure}");
     }
 }

@@ -15,8 +15,10 @@ use crate::steps::Step;
 /// The result of one run, or the sum of several.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The first violation of each run that failed, by the arguments that replay it.
-    pub violations: BTreeMap<String, Violation>,
+    /// The first failed check of each seed that has one.
+    pub violations: BTreeMap<u64, Violation>,
+    /// The same for the cases of the sweep, by name.
+    pub(crate) failed_cases: BTreeMap<String, Violation>,
     /// The scenario and the events of a single run.
     pub trace: Vec<String>,
     /// The steps of a single run.
@@ -74,6 +76,18 @@ impl Report {
         self.runs
     }
 
+    /// Whether every run has passed its checks.
+    pub fn has_passed(&self) -> bool {
+        self.failures().next().is_none()
+    }
+
+    /// Describes each failed run, beginning with the arguments that replay it.
+    pub fn failures(&self) -> impl Iterator<Item = String> {
+        let (seeds, cases) = (self.violations.iter(), self.failed_cases.iter());
+        let seeds = seeds.map(|(seed, it)| format!("--seed {seed}: {it}"));
+        seeds.chain(cases.map(|(name, it)| format!("--case {name}: {it}")))
+    }
+
     pub(crate) fn record_request(
         &mut self,
         now: Duration,
@@ -95,6 +109,7 @@ impl Report {
     /// Adds the counts and violations of other runs.
     pub fn add(&mut self, other: Self) {
         self.violations.extend(other.violations);
+        self.failed_cases.extend(other.failed_cases);
         self.runs += other.runs;
         self.elapsed += other.elapsed;
         self.requests += other.requests;
@@ -110,8 +125,8 @@ impl fmt::Display for Report {
         for (milestone, count) in &self.milestones {
             writeln!(f, "{count:7} {milestone:?}")?;
         }
-        for (replay, violation) in &self.violations {
-            writeln!(f, "{replay}: {violation}")?;
+        for failure in self.failures() {
+            writeln!(f, "{failure}")?;
         }
         let Self {
             runs,
@@ -119,7 +134,7 @@ impl fmt::Display for Report {
             response_bytes,
             ..
         } = self;
-        let (failed, seconds) = (self.violations.len(), self.elapsed.as_secs());
+        let (failed, seconds) = (self.failures().count(), self.elapsed.as_secs());
         write!(
             f,
             "{failed} of {runs} runs failed; {seconds} simulated seconds, {requests} requests, \

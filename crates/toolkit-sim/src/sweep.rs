@@ -31,7 +31,7 @@ impl Case {
     pub(crate) fn run(&self) -> Report {
         let mut report = simulate(0, |_| self.scenario.clone());
         let violations = std::mem::take(&mut report.violations).into_values();
-        report.violations = BTreeMap::from_iter(violations.map(|it| (self.replay(), it)));
+        report.failed_cases = violations.map(|it| (self.name.clone(), it)).collect();
         report
     }
 

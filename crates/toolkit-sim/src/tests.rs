@@ -5,14 +5,13 @@ mod roll_settings;
 mod rolls;
 mod sweep;
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::checker::Check;
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
 use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi, Mistake, Restart, Scenario};
-use crate::{Campaign, DEFAULT_SEEDS, Report, run, simulate};
+use crate::{DEFAULT_SEEDS, Report, run, run_all, simulate};
 
 impl Scenario {
     /// Asserts that all checks pass, and that no command has to be repeated.
@@ -20,10 +19,7 @@ impl Scenario {
         let report = simulate(seed, |_| self.clone());
         let is_repeated = report.milestones.contains_key(&Milestone::Continuation);
         let trace = report.trace.join("\n");
-        assert!(
-            report.violations.is_empty() && !is_repeated,
-            "{trace}\n{report}"
-        );
+        assert!(report.has_passed() && !is_repeated, "{trace}\n{report}");
         report
     }
 }
@@ -51,19 +47,15 @@ fn regression_seeds_pass() {
         1831, 2943, 3161, 3472, 3805, 4789, 9_100_097, 9_100_391, 9_101_038, 9_101_463, 9_104_691,
     ] {
         let report = crate::run(seed);
-        assert!(report.violations.is_empty(), "seed {seed}: {report}");
+        assert!(report.has_passed(), "seed {seed}: {report}");
     }
 }
 
 #[test]
 fn seeds_pass_and_cover_every_fault() {
-    let campaign = Campaign {
-        seeds: DEFAULT_SEEDS,
-        ..Default::default()
-    };
-    let report = campaign.run(|_| ControlFlow::Continue(()));
+    let report = run_all(DEFAULT_SEEDS, |_| {});
     assert!(
-        report.violations.is_empty(),
+        report.has_passed(),
         "{report}\nreplay with: cargo run -p klamm-toolkit-sim -- --seed N"
     );
 

@@ -7,7 +7,7 @@ use klamm_toolkit_sim::{Campaign, Cases};
 fn assert_passes(campaign: &Campaign) {
     let report = campaign.run(|_| ControlFlow::Continue(()));
     assert!(
-        report.runs() > 0 && report.violations.is_empty(),
+        report.runs() > 0 && report.has_passed(),
         "{report}\nreplay with: cargo run -p klamm-toolkit-sim -- ARGUMENTS"
     );
 }

@@ -35,7 +35,7 @@ fn elect_beside(fault: Fault, spec: ElectSpec, seed: u64) -> Report {
         elect
     });
     let trace = report.trace.join("\n");
-    assert!(report.violations.is_empty(), "{trace}\n{report}");
+    assert!(report.has_passed(), "{trace}\n{report}");
     let led = before_repair(&report).filter(|it| it.contains("(leader 1,"));
     let led = BTreeSet::from_iter(led.filter_map(|it| it.split_whitespace().nth(1)));
     assert_eq!(led.len(), 1, "{trace}");
@@ -125,7 +125,7 @@ fn trial_prefers_a_steady_application_topic() {
 #[test]
 fn steady_producers_stop_no_roll() {
     let report = Producers::Steady.survey(0..1).report;
-    assert!(report.violations.is_empty(), "{report}");
+    assert!(report.has_passed(), "{report}");
     assert_eq!(report.count(Continuation), 0);
 }
 

@@ -48,7 +48,7 @@ fn drain_tries_a_broken_successor_only_once() {
         roll.inject(Fault::FollowerCut, successor, Duration::ZERO, 3_600);
     }
     let report = simulate(0, |_| roll);
-    assert!(report.violations.is_empty(), "{report}");
+    assert!(report.has_passed(), "{report}");
     let stop = report.time_of("was not admitted as a leader").unwrap();
     assert_eq!(report.time_of("klamm fails"), Some(stop));
     assert!(report.time_of("Restarting") > Some(stop));

@@ -142,7 +142,7 @@ fn refusing_broker_that_led_nothing_is_not_elected() {
     ) = (1, true);
     roll.inject(Fault::ClosedPort, 1, Duration::ZERO, 3_600);
     let report = simulate(0, |_| roll);
-    assert!(report.violations.is_empty(), "{report}");
+    assert!(report.has_passed(), "{report}");
     // The fault ends only once the first run has failed.
     assert!(report.milestones.contains_key(&Milestone::Continuation));
 }

@@ -51,7 +51,7 @@ fn pattern_selects_cases_and_observer_ends_them() {
 fn pass(name: &str) -> Report {
     let base = bases().into_iter().find(|it| it.name == name).unwrap();
     let report = base.case().run();
-    assert_eq!(report.violations, [].into(), "{}", report.trace.join("\n"));
+    assert!(report.has_passed(), "{}\n{report}", report.trace.join("\n"));
     report
 }
 
