@@ -219,6 +219,15 @@ fn interrupted_trial_earns_no_promotion() {
 }
 
 #[test]
+fn untested_broker_replaces_no_faulty_leader() {
+    let mut run = copied();
+    run.view.brokers.get_mut(&BrokerId(1)).unwrap().status = BrokerStatus::Silent;
+    assert_eq!((run.next_leaders(), run.removals()), (vec![], vec![]));
+    run.schedule.record_hand_over(ids(&[4]), run.now);
+    assert_eq!(run.next_leaders(), list(&[4]));
+}
+
+#[test]
 fn promoted_replica_is_compared() {
     let run = Run::new(1, &[1, 2, 3], 0).to(&[2, 3, 4]);
     assert_eq!(

@@ -112,10 +112,17 @@ impl Reassigner<'_> {
 
     fn record(&mut self, execution: Execution) {
         let results = execution.plan.moves().iter().zip(&execution.outcomes);
-        let elected = results.filter(|(_, outcome)| **outcome == Outcome::Changed);
+        // A leader that has failed meanwhile was replaced without an admission.
+        let elected = results.filter(|(change, outcome)| {
+            let before = execution.before.partition(&change.topic, change.partition);
+            let leader = before.and_then(|it| it.leader);
+            **outcome == Outcome::Changed && leader.is_some_and(|id| execution.view.is_usable(id))
+        });
         let mut admitted = BTreeSet::from_iter(elected.map(|(change, _)| change.target[0]));
         for admission in execution.admissions {
-            if !admission.is_admitted() {
+            if admission.is_admitted() {
+                admitted.insert(admission.broker);
+            } else {
                 admitted.remove(&admission.broker);
             }
             self.admissions.retain(|it| it.broker != admission.broker);

@@ -178,9 +178,16 @@ impl ReassignmentSchedule {
             let is_in_sync = now.reported_isr.contains(&id);
             fault(view, now, id).or((!is_in_sync).then(|| format!("replica {id} is not in sync")))
         };
+        let first = relocation.target[0];
+        // The successor of a faulty leader is elected without an admission.
+        let hand_over = || match view.has_working_leader(now) || trusted.contains(&first) {
+            true => Action::HandOver(first),
+            false => Action::Wait(format!(
+                "the leader is faulty, and broker {first} is untested"
+            )),
+        };
         if relocation.stage == Stage::Misordered {
-            let first = relocation.target[0];
-            return obstacle(&first).map_or(Action::HandOver(first), Action::Wait);
+            return obstacle(&first).map_or_else(hand_over, Action::Wait);
         }
         let can_elect = self.options.pace && view.first_cordoned(&now.replicas).is_none();
         let old = match relocation.is_undo {
@@ -204,7 +211,7 @@ impl ReassignmentSchedule {
         if let Some(cause) = relocation.target.iter().find_map(obstacle) {
             Action::Wait(cause)
         } else if can_elect && relocation.needs_hand_over(now) {
-            Action::HandOver(relocation.target[0])
+            hand_over()
         } else {
             Action::Remove
         }
