@@ -228,6 +228,17 @@ fn untested_broker_replaces_no_faulty_leader() {
 }
 
 #[test]
+fn untested_leader_keeps_old_replicas_that_are_down() {
+    let mut run = Run::new(1, &[1], 0).to(&[4]);
+    run.start();
+    run.set_replicas(0, &[4, 1]);
+    run.view.cluster.brokers.remove(&BrokerId(1));
+    assert!(run.removals().is_empty());
+    run.options.pace = false;
+    assert_eq!(run.to(&[4]).removals(), [list(&[4])]);
+}
+
+#[test]
 fn promoted_replica_is_compared() {
     let run = Run::new(1, &[1, 2, 3], 0).to(&[2, 3, 4]);
     assert_eq!(

@@ -207,6 +207,12 @@ impl ReassignmentSchedule {
             if !running.is_empty() {
                 return Action::Wait(format!("no old replica follows broker {leader}"));
             }
+            if !relocation.is_undo {
+                return Action::Wait(format!(
+                    "broker {leader} is untested, and the old replicas are down; if they are \
+                     lost, add --no-pace"
+                ));
+            }
         }
         if let Some(cause) = relocation.target.iter().find_map(obstacle) {
             Action::Wait(cause)
