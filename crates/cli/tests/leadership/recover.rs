@@ -316,6 +316,26 @@ async fn unclean_recovery_fails_if_a_broker_is_fenced_while_the_command_runs() {
 }
 
 #[tokio::test]
+async fn silent_leader_fails_a_recovery() {
+    let properties = [
+        ("broker.session.timeout.ms", "20000"),
+        ("klamm.broker.connection.loss.grace.ms", "0"),
+        ("klamm.broker.silence.timeout.ms", "0"),
+    ];
+    let mut f = Fixture::with(&[&[1, 2, 3], &[3, 2, 1]], &properties).await;
+    f.cluster.pause_broker(BrokerId(3)).unwrap();
+    let command = format!("{RECOVER} --yes");
+    let unaffected = "recover --topic t --partition 0 --journal @other";
+    tokio::join!(
+        f.expect(&command, 1, "no leader responds for t-1"),
+        f.run(unaffected),
+    );
+    f.run(&format!("{command} --wait 1m")).await;
+    f.wait(|cluster| cluster.partition("t", 1).unwrap().leader == Some(BrokerId(2)))
+        .await;
+}
+
+#[tokio::test]
 async fn unclean_recovery_fails_if_a_concurrent_election_picks_another_replica() {
     let f = Fixture::offline().await;
     let mut terminal = Terminal::start(&f.line(RECOVER), (140, 50));

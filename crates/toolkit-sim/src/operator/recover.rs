@@ -4,9 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{
-    BrokerStatus, PartitionId, RecoveryObstacle, RecoveryOptions,
-};
+use klamm_client::leadership::plan::{PartitionId, RecoveryObstacle, RecoveryOptions};
 use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptions};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
@@ -113,11 +111,8 @@ impl Operator {
                 return Err(format!("the outcome of {id:?} is {:?}", partition.outcome).into());
             }
         }
-        // The binary warns of such a leader, whose partitions may be offline once it is fenced.
-        let view = recovery.view();
-        let mut leaders = view.cluster.partitions().filter_map(|(.., it)| it.leader);
-        if let Some(id) = leaders.find(|&id| view.status(id) == Some(BrokerStatus::Silent)) {
-            return Err(format!("broker {id} is silent, but still leads").into());
+        if let [id, ..] = &recovery.unplanned(is_selected)[..] {
+            return Err(format!("{id:?} has no working leader").into());
         }
         self.world.check(|checker, cluster| {
             checker.check_recovered(cluster);

@@ -24,6 +24,7 @@ use crate::ui::table::plural;
 use crate::ui::unverified;
 
 const UNCHANGED: &str = "nothing was changed";
+const INCOMPLETE: &str = "the recovery is incomplete";
 const UNCLEAN_ENABLED: &str = "unclean.leader.election.enable";
 
 /// Runs `klamm recover`.
@@ -71,20 +72,34 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
         let path = journal.display();
         out.talk(&format!("The original replica orders are in {path}."));
     }
-    let what = "the recovery is incomplete";
     let repeat = "repeat this command to finish";
     let result = match result {
-        Ok(Ok(())) if report.is_complete() => Ok(Exit::Done),
+        Ok(Ok(())) if report.is_complete() => require_all_planned(&recovery, args),
         Ok(Ok(())) => Ok(Exit::Failed),
         Ok(Err(LeadershipError::Journal(error))) => {
             let what = format!("failed to save journal {}", journal.display());
             let next = "repeat this command with --journal and a writable path";
             Err(Problem::failure(what).because(error.to_string()).next(next))
         }
-        Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
-        Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
+        Ok(Err(error)) => Err(execution_problem(INCOMPLETE, repeat, error)),
+        Err(by) => Err(Problem::interrupted(by, INCOMPLETE).next(repeat)),
     };
     conclude(result, shown, out)
+}
+
+/// Fails if a selected partition outside the plan may be offline.
+fn require_all_planned(recovery: &Recovery<'_>, args: &RecoverArgs) -> Result<Exit, Problem> {
+    let unplanned = recovery.unplanned(|topic, partition| args.selects(topic, partition));
+    if unplanned.is_empty() {
+        return Ok(Exit::Done);
+    }
+    let names = unplanned
+        .iter()
+        .map(|(topic, index)| format!("{topic}-{index}"));
+    let names = render::abridged(names.collect());
+    Err(Problem::failure(INCOMPLETE)
+        .because(format!("no leader responds for {names}"))
+        .next("repeat this command with --wait 1m, which waits for a failover"))
 }
 
 /// Does everything that only reads. Also returns the journal's path.
