@@ -32,6 +32,7 @@ pub(crate) use brokers::{Brokers, evidence_timeout, forwarder, pinned};
 pub(crate) use identity::{Identity, identify, read_setting};
 pub(crate) use liveness::failure_reason;
 pub use metadata::observe_merged;
+pub(crate) use min_isr::caps_min_isr;
 pub use min_isr::read_min_isr;
 pub use platform::PlatformError;
 pub use poller::ViewPoller;
@@ -41,6 +42,7 @@ pub(crate) use refresh::{Coverage, Focus, Reading, Refresher};
 pub use replication::compare_followers;
 pub(crate) use replication::wait_for_followers;
 pub(crate) use scope::{Scope, partitions_where};
+pub(crate) use settings::MIN_ISR;
 pub(crate) use starting::find_starting;
 
 use self::metadata::MetadataReader;

@@ -10,14 +10,16 @@ use klamm_plan::{Change, ChangeKind, Expectation, Expectations, Hazard, Unverifi
 use klamm_protocol::SmallString;
 
 use super::{AdmissionStep, Comparison, Pairs, brokers_of};
+use crate::leadership::admission::sample::Replica;
 use crate::leadership::read::profile::read_profiles;
-use crate::leadership::read::view::forwarder;
-use crate::{Admin, ConfigResource, ConfigSource, DescribeConfigsOptions};
+use crate::leadership::read::view::{MIN_ISR, caps_min_isr, forwarder};
+use crate::{Admin, BrokerId, ConfigResource, ConfigSource, DescribeConfigsOptions};
 
 const POLICY: &str = "cleanup.policy";
 
 /// The broker's keys that can make it lose records, each with the topic config that overrides it.
-const KEYS: [(&str, &str); 8] = [
+const KEYS: [(&str, &str); 9] = [
+    (MIN_ISR, MIN_ISR),
     ("log.cleanup.policy", POLICY),
     ("log.retention.ms", "retention.ms"),
     ("log.retention.bytes", "retention.bytes"),
@@ -65,7 +67,13 @@ pub(super) async fn compare(
             if let (Ok(own), Ok(other)) = (&profiles[&broker], &profiles[&leader]) {
                 let mut changes = own.changes_since(other);
                 changes.retain(|it| harm(it).is_some() && !accepted.covers_key(&it.key));
-                differences.extend(changes.into_iter().map(|it| (broker, leader, it, topics)));
+                for change in changes {
+                    let topics = match change.key == MIN_ISR {
+                        true => unwritable_topics(admin, view, broker, &change, topics).await,
+                        false => topics.clone(),
+                    };
+                    differences.push((broker, leader, change, topics));
+                }
             }
         }
     }
@@ -103,7 +111,36 @@ fn harm(change: &Change) -> Option<&'static str> {
     if change.hazard() == Some(Hazard::ShorterRetention) {
         return Some("delete");
     }
-    (limit(&change.after)? < limit(&change.before)?).then_some("reject")
+    let (before, after) = (limit(&change.before)?, limit(&change.after)?);
+    let is_stricter = match change.key == MIN_ISR {
+        true => after > before,
+        false => after < before,
+    };
+    is_stricter.then_some("reject")
+}
+
+/// Returns those `topics` that have too few replicas for the higher min ISR of `broker`. From
+/// Kafka 3.7, there are none, because a leader caps that value.
+async fn unwritable_topics(
+    admin: &Admin,
+    view: &View,
+    broker: BrokerId,
+    change: &Change,
+    topics: &BTreeSet<SmallString>,
+) -> BTreeSet<SmallString> {
+    let (Ok(before), Ok(after)) = (change.before.parse(), change.after.parse::<usize>()) else {
+        return BTreeSet::new();
+    };
+    if let Some(broker) = Replica::new(admin, view, broker)
+        && let Ok(true) = caps_min_isr(&broker.admin).await
+    {
+        return BTreeSet::new();
+    }
+    let has_too_few = |name: &&SmallString| {
+        let mut partitions = view.cluster.topics[*name].partitions.iter();
+        partitions.any(|it| (before..after).contains(&it.replicas.len()))
+    };
+    topics.iter().filter(has_too_few).cloned().collect()
 }
 
 /// Whether the broker's `key` applies to a topic that sets the `own` configs.
@@ -166,6 +203,7 @@ mod tests {
             ),
             ("message.max.bytes", "2000", "1000", Some("reject")),
             ("max.decompressed.message.bytes", "20", "10", Some("reject")),
+            (MIN_ISR, "1", "2", Some("reject")),
             ("num.io.threads", "16", "8", None),
         ] {
             for source in [SettingSource::File, SettingSource::Node] {

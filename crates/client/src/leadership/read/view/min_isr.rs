@@ -103,9 +103,7 @@ async fn read_topics(
         let open = open.clone();
         async move {
             let values = open.describe(&broker).await?;
-            let versions = broker.api_versions(Default::default()).await?;
-            let is_capped = versions.offered(ApiKey::PRODUCE).max >= CAPPING_PRODUCE_VERSION;
-            Ok::<_, ClientError>((values, is_capped))
+            Ok::<_, ClientError>((values, caps_min_isr(&broker).await?))
         }
     });
     let mut reported = BTreeMap::new();
@@ -155,6 +153,12 @@ async fn read_topics(
         topic.min_isr_by_broker = lower.filter_map(|(id, value)| Some((id?, value))).collect();
     }
     Ok(())
+}
+
+/// Whether `broker` caps the min ISR at the replication factor.
+pub(crate) async fn caps_min_isr(broker: &Admin) -> Result<bool, ClientError> {
+    let versions = broker.api_versions(Default::default()).await?;
+    Ok(versions.offered(ApiKey::PRODUCE).max >= CAPPING_PRODUCE_VERSION)
 }
 
 impl OpenTopics {

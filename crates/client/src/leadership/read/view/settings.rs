@@ -11,7 +11,7 @@ use klamm_protocol::SmallString;
 use crate::ConfigEntry;
 
 const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
-pub(super) const MIN_ISR: &str = "min.insync.replicas";
+pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
