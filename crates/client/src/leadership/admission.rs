@@ -89,7 +89,7 @@ pub(super) enum Progress<'a> {
     Differs(AdmissionStep),
     /// The trial of this partition has no result yet.
     Watching(&'a TopicPartition),
-    /// The partition is being taken back to this state, or has kept it because that has failed.
+    /// The partition is being taken back to this state, or may have it because that has failed.
     TakingBack(&'a TopicPartition, &'a Partition),
 }
 

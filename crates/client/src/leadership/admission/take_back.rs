@@ -79,7 +79,9 @@ pub(super) async fn take_back(
         command.report(Progress::TakingBack(&trial.name, &restored));
         let moved = elect_first(&admin, trial, &order, &restored.replicas).await;
         if moved.is_err() {
-            command.report(Progress::TakingBack(&trial.name, latest));
+            // The reorder may have taken effect all the same.
+            restored.leader = latest.leader;
+            command.report(Progress::TakingBack(&trial.name, &restored));
         }
         moved.map(|()| TakeBack::Moved(successor))
     };
