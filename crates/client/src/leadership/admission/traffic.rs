@@ -22,10 +22,10 @@ pub(super) enum Traffic {
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
 
-type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
+pub(super) type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
 
 /// The number of new offsets of each partition that has grown.
-type Growth = BTreeMap<TopicPartition, i64>;
+pub(super) type Growth = BTreeMap<TopicPartition, i64>;
 
 /// The partitions that can serve as a broker's trial.
 pub(super) struct Search {
@@ -150,8 +150,6 @@ impl Search {
         let timeout = self.timeout;
         let names = Vec::from_iter(self.suitable.keys().cloned());
         let first = self.broker.log_ends(&names).await;
-        let started = Instant::now();
-        let (mut written, mut waited) = (Growth::new(), Duration::ZERO);
         let best_quality = self.suitable.values().map(quality).max();
         let time_limit = |written: &Growth| {
             let grown = written.keys().filter_map(|name| self.suitable.get(name));
@@ -161,18 +159,31 @@ impl Search {
                 _ => Duration::ZERO,
             }
         };
-        while waited < time_limit(&written) {
-            // A broker can have thousands of partitions, so the polls become less frequent.
-            waited = (2 * waited).max(POLL_INTERVAL).min(timeout);
-            sleep_until(started + waited).await;
-            let latest = self.broker.log_ends(&names).await;
-            if first.is_empty() || latest.is_empty() {
-                return Err("its log end offsets could not be read");
-            }
-            written = growth(&first, &latest);
-        }
-        Ok(written)
+        let written = watch_growth(&self.broker, &first, time_limit).await;
+        written.ok_or("its log end offsets could not be read")
     }
+}
+
+/// Polls the logs that had the `first` ends on `broker`, until the time limit for their growth so
+/// far has passed. Returns `None` if they could not be read.
+pub(super) async fn watch_growth(
+    broker: &Replica,
+    first: &LogEnds,
+    time_limit: impl Fn(&Growth) -> Duration,
+) -> Option<Growth> {
+    let (names, started) = (Vec::from_iter(first.keys().cloned()), Instant::now());
+    let (mut grown, mut waited) = (Growth::new(), Duration::ZERO);
+    while waited < time_limit(&grown) {
+        // A broker can have thousands of partitions, so the polls become less frequent.
+        waited = (2 * waited).max(POLL_INTERVAL).min(time_limit(&grown));
+        sleep_until(started + waited).await;
+        let latest = broker.log_ends(&names).await;
+        if latest.is_empty() {
+            return None;
+        }
+        grown = growth(first, &latest);
+    }
+    Some(grown)
 }
 
 /// Ranks a partition by how conclusive its trial would be.

@@ -151,8 +151,10 @@ pub(crate) async fn run_waves<W: Work>(
                     .await?
             };
             if !ready.is_empty() {
-                gate.begin::<W>(&ready);
-                succeeded += ready.len() - work.apply(&ready).await?;
+                match gate.apply(work, &ready).await? {
+                    Some(failed) => succeeded += ready.len() - failed,
+                    None => open.extend(ready),
+                }
             }
         }
         waves.finish(wave.len() - succeeded);

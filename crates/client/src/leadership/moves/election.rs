@@ -303,6 +303,9 @@ impl<'a> Election<'a> {
     ) -> Result<Vec<TopicPartition>, LeadershipError> {
         let mut kept = Vec::new();
         for &id in wave {
+            if self.is_elected(id) {
+                continue;
+            }
             let outcome = match self.obstacle(id) {
                 Some(obstacle @ Obstacle::Faulty(broker, _)) => {
                     let fault = self.view.as_ref().and_then(|view| view.fault(broker));
@@ -330,6 +333,11 @@ impl<'a> Election<'a> {
             self.outcomes.insert(id.clone(), outcome);
         }
         Ok(kept)
+    }
+
+    /// Whether this run has elected a leader, in a wave that it may since have abandoned.
+    fn is_elected(&self, id: &TopicPartition) -> bool {
+        self.outcomes.get(id) == Some(&Outcome::Changed)
     }
 
     /// Returns what the last view shows against the broker that the election would choose.
@@ -403,6 +411,9 @@ impl Work for Election<'_> {
     }
 
     fn hold(&mut self, id: &TopicPartition) -> Option<Obstacle> {
+        if self.is_elected(id) {
+            return None;
+        }
         let obstacle = self.obstacle(id).filter(|it| it.is_overridable());
         let outcome = obstacle.map_or(Outcome::Pending, Outcome::Skipped);
         self.outcomes.insert(id.clone(), outcome);

@@ -119,6 +119,8 @@ pub(crate) struct Gate {
     last_wave: BTreeSet<PartitionId>,
     /// Whether the last view was too old to act on.
     was_outdated: bool,
+    /// Whether the last wave was abandoned.
+    has_timed_out: bool,
     /// Whether the health check also follows the last wave.
     pub(super) checks_result: bool,
 }
@@ -131,6 +133,7 @@ impl Gate {
             paused_at: None,
             last_wave: BTreeSet::new(),
             was_outdated: false,
+            has_timed_out: false,
             checks_result: true,
         }
     }
@@ -189,6 +192,28 @@ impl Gate {
     /// Records the changes that are made next.
     pub(super) fn begin<W: Work>(&mut self, wave: &[&W::Change]) {
         self.last_wave = wave.iter().copied().map(W::partition).collect();
+    }
+
+    /// Makes the changes of `wave`, and returns how many of them have failed.
+    ///
+    /// After a request timeout, the client would send the same changes to another broker, although
+    /// their view is outdated by then. A run that checks its new leaders abandons the wave instead,
+    /// and gets `None`. A second timeout in a row is left to the client, so that the run ends.
+    pub(super) async fn apply<W: Work>(
+        &mut self,
+        work: &mut W,
+        wave: &[&W::Change],
+    ) -> Result<Option<usize>, LeadershipError> {
+        self.begin::<W>(wave);
+        let timeout = work.admin().client.config().request_timeout;
+        let may_abandon = self.wait.is_some() && !self.has_timed_out;
+        let failed = tokio::select! {
+            biased;
+            () = sleep(timeout), if may_abandon => None,
+            failed = work.apply(wave) => Some(failed?),
+        };
+        self.has_timed_out = failed.is_none();
+        Ok(failed)
     }
 
     /// Removes the changes that can be made now from `open`, and returns them. If there are none,
