@@ -127,7 +127,11 @@ impl Handler for ApiVersionsRequest {
         let api_keys = offered.map(|(key, versions)| ApiVersion {
             api_key: key.0,
             min_version: versions.min,
-            max_version: versions.max,
+            max_version: match (key, context.cluster.spec.is_old) {
+                (ApiKey::PRODUCE, true) => 9,
+                (ApiKey::ALTER_PARTITION_REASSIGNMENTS, true) => 0,
+                _ => versions.max,
+            },
             ..Default::default()
         });
         let release = SupportedFeatureKey {

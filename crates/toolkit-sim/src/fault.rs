@@ -217,6 +217,9 @@ pub(crate) enum BadChange {
     Compacts,
     /// The new process has a harmless setting that the operator has not declared.
     AddsSetting,
+    /// The broker's default min ISR exceeds every replication factor. Only the topics of an
+    /// [old](crate::scenario::ClusterSpec::is_old) cluster inherit it, and no roll deploys it.
+    RaisesMinIsr,
 }
 
 impl BadChange {
@@ -247,7 +250,11 @@ impl BadChange {
     pub(crate) fn shows_in_comparison(self) -> bool {
         matches!(
             self,
-            Self::ShortensRetention | Self::Compacts | Self::ClosesPort | Self::ClosesSecondPort
+            Self::ShortensRetention
+                | Self::Compacts
+                | Self::ClosesPort
+                | Self::ClosesSecondPort
+                | Self::RaisesMinIsr
         )
     }
 

@@ -27,7 +27,7 @@ use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::network::bootstrap_servers;
 use crate::report::Milestone;
-use crate::scenario::{Command, REQUEST_TIMEOUT, Reaction, Scenario};
+use crate::scenario::{Command, Reaction, Scenario};
 use crate::steps::StepKind;
 use crate::world::World;
 
@@ -216,7 +216,7 @@ impl Operator {
         let servers = bootstrap_servers(&self.world.cluster());
         let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
         config.default_api_timeout = Duration::from_secs(30);
-        config.request_timeout = REQUEST_TIMEOUT;
+        config.request_timeout = Duration::from_secs(15);
         let admin = Admin::connect_with(config, Arc::new(self.world.clone())).await?;
         Ok(admin.simulating_scale(self.scenario.scale))
     }

@@ -16,9 +16,6 @@ use crate::traffic::Traffic;
 /// When the first command starts. The cluster boots before that, and some faults begin.
 pub(crate) const START: Duration = Duration::from_secs(30);
 
-/// The binary's default.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-
 /// Makes the toolkit read everything at most once a minute.
 pub(crate) const LARGE_SCALE: usize = 20_000;
 
@@ -109,7 +106,8 @@ pub(crate) struct ClusterSpec {
     /// `replica.lag.time.max.ms`.
     pub(crate) max_lag: Duration,
     /// Whether a follower's shutdown raises the leader epoch, as in ZooKeeper mode and before
-    /// Kafka 3.6. Such a cluster has no eligible leader replicas.
+    /// Kafka 3.6. Such a cluster has no eligible leader replicas, and does not guard a
+    /// reassignment's replication factor.
     pub(crate) is_old: bool,
     /// The most records that a follower outside the ISR copies in a tick, in which its leader gets one.
     pub(crate) catch_up_rate: Option<usize>,
@@ -319,6 +317,11 @@ impl ClusterSpec {
     /// Whether a topic exists for the whole run.
     pub(crate) fn has_topic(&self, name: &str) -> bool {
         self.topics.iter().any(|it| it.name == name)
+    }
+
+    /// Returns the min ISR in the config of `topic`, unless it inherits the brokers' default.
+    pub(crate) fn own_min_isr(&self, topic: &TopicSpec) -> Option<String> {
+        (!self.is_old || topic.min_isr > 1).then(|| topic.min_isr.to_string())
     }
 
     pub(crate) fn voters(&self) -> Range<i32> {

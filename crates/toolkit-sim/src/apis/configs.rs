@@ -105,7 +105,7 @@ fn topic_configs(context: &Context<'_>, name: &str) -> Configs {
     let topic = context.node().memory.metadata.image.topics().by_name(name);
     topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     Ok(vec![
-        (MIN_ISR, "1".to_owned()),
+        (MIN_ISR, context.node().default_min_isr().to_string()),
         ("cleanup.policy", context.node().cleanup_policy().to_owned()),
         ("retention.ms", context.node().retention_ms().to_string()),
     ])
@@ -141,6 +141,7 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
     Ok(vec![
         ("num.io.threads", threads.to_string()),
         ("log.cleanup.policy", node.cleanup_policy().to_owned()),
+        (MIN_ISR, node.default_min_isr().to_string()),
         ("broker.id", name.to_owned()),
         (key, value.to_owned()),
         ("log.retention.ms", node.retention_ms().to_string()),

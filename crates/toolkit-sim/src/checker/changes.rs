@@ -268,8 +268,7 @@ fn interferes(fault: &ScheduledFault) -> bool {
 }
 
 /// Returns the fault that cuts followers off from the partition's leader, if the toolkit has
-/// elected that broker for all its partitions since the fault began. A trial tests only the
-/// followers of its own partition.
+/// elected that broker for all its partitions since the fault began.
 fn tested_fault<'a>(cluster: &'a Cluster, partition: &Partition) -> Option<&'a ScheduledFault> {
     let id = partition.state.leader().known()?;
     let partitions = cluster.partitions.values();
@@ -277,7 +276,6 @@ fn tested_fault<'a>(cluster: &'a Cluster, partition: &Partition) -> Option<&'a S
     cluster.faults_since(partition.leader_since).find(|fault| {
         fault.node == id
             && matches!(fault.fault, Fault::FollowerCut | Fault::LinkCut)
-            && cluster.nodes[id].passed_trial_at < Some(fault.period.start)
             && led.clone().all(|it| {
                 it.elected_by == Some(Why::PreferredRequested)
                     && it.leader_since >= fault.period.start

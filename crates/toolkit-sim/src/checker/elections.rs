@@ -6,10 +6,10 @@ use std::time::Duration;
 use klamm_controller::{LeaderChange, Why};
 use klamm_protocol::BrokerId;
 
-use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
+use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::Fault;
-use crate::scenario::{Access, REQUEST_TIMEOUT};
+use crate::scenario::Access;
 use crate::traffic::Traffic;
 
 /// The promises of the running command. A plain `elect` makes none, like Apache Kafka's tool.
@@ -38,9 +38,6 @@ impl Checker {
         change: &LeaderChange,
         sent_at: Duration,
     ) {
-        if !leads_replicated(cluster, change.to) && can_replicate(cluster, change) {
-            cluster.nodes[change.to].passed_trial_at = Some(cluster.now);
-        }
         if !self.confirmed.is_empty() {
             self.check_unclean_election(cluster, change, sent_at);
         }
@@ -104,13 +101,6 @@ impl ElectionRules {
         }
         // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.
         let is_visible = self.is_careful && access != Access::Tunnel && !node.has(Fault::ClientCut);
-        // A new firewall rule can drop an election, which the client then sends to another broker.
-        let is_retry = node
-            .fault_since(Fault::ClientCut)
-            .zip(partition.reorders.last())
-            .is_some_and(|(since, it)| {
-                since >= it.at && sent_at.abs_diff(it.at + REQUEST_TIMEOUT) < OBSERVATION_TIME
-            });
         for (fault, is_obstacle, excuse) in [
             (
                 Fault::ClosedPort,
@@ -118,7 +108,7 @@ impl ElectionRules {
                 Some(Evidence::Reachability),
             ),
             (Fault::ReusedAddress, is_visible, Some(Evidence::Identity)),
-            (Fault::ClientCut, self.is_strict && !is_retry, None),
+            (Fault::ClientCut, self.is_strict, None),
         ] {
             if is_obstacle && let Some(since) = node.fault_since(fault) {
                 let mut finding = finding(&format!("has {fault:?}")).aged(age(since));
@@ -225,13 +215,6 @@ fn stalled_successor(cluster: &Cluster, change: &LeaderChange) -> Option<Finding
             .witnessed_by(Evidence::Offsets, [change.to, leader.id])
             .explained(has_other_fault)
     })
-}
-
-fn can_replicate(cluster: &Cluster, change: &LeaderChange) -> bool {
-    let replicas = &cluster.partitions[&change.place].replicas;
-    let mut hosts = replicas.iter().map(|it| &cluster.nodes[it.broker]);
-    replicas.len() > 1
-        && hosts.all(|it| it.can_fetch_from(&cluster.nodes[change.to], &cluster.spec))
 }
 
 fn works(node: &Node) -> bool {

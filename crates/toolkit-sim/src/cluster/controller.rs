@@ -269,7 +269,7 @@ impl Cluster {
             resource_type: ConfigResourceKind::TOPIC.0,
             resource_name: name.into(),
             name: MIN_ISR.into(),
-            value: Some(topic.min_isr.to_string().into()),
+            value: self.spec.own_min_isr(topic).map(Into::into),
             ..Default::default()
         });
         let hosts = self.spec.brokers - self.spec.empty_brokers;

@@ -47,8 +47,6 @@ pub(crate) struct Node {
     pub(crate) last_crashed: Option<Range<Duration>>,
     /// When the last fault that [impairs a leader](Fault::impairs_leader) ended.
     pub(crate) recovered_at: Duration,
-    /// When it last got a first partition whose followers could all fetch from it.
-    pub(crate) passed_trial_at: Option<Duration>,
     /// The open client connections.
     pub(crate) connections: Vec<oneshot::Sender<Disconnect>>,
 }
@@ -134,6 +132,13 @@ impl Node {
         self.memory.defect == Some(BadChange::RejectsWrites)
     }
 
+    pub(crate) fn default_min_isr(&self) -> usize {
+        match self.memory.defect {
+            Some(BadChange::RaisesMinIsr) => 4,
+            _ => 1,
+        }
+    }
+
     pub(crate) fn has(&self, fault: Fault) -> bool {
         self.faults.contains_key(&fault)
     }
@@ -192,7 +197,6 @@ impl Nodes {
             disconnected_at: Duration::ZERO,
             last_crashed: None,
             recovered_at: Duration::ZERO,
-            passed_trial_at: None,
             connected_at: Duration::ZERO,
             connections: Vec::new(),
         };

@@ -61,10 +61,10 @@ impl Cluster {
         }
         for topic in &self.spec.topics {
             let resource = ConfigResource::new(ConfigResourceKind::TOPIC, &topic.name);
-            let value = topic.min_isr.to_string();
-            if configs.value(&resource, MIN_ISR) != Some(&value) {
+            let value = self.spec.own_min_isr(topic);
+            if configs.value(&resource, MIN_ISR) != value.as_deref() {
                 changed.push(ConfigRecord {
-                    value: Some(value.into()),
+                    value: value.map(Into::into),
                     ..original(&resource, MIN_ISR)
                 });
             }

@@ -33,6 +33,23 @@ pub(crate) struct Base {
     pub(super) density: f32,
 }
 
+/// A property of a cluster under which a command must keep all its promises.
+type Environment = (&'static str, fn(&mut Scenario));
+
+const ENVIRONMENTS: [Environment; 5] = [
+    ("old", make_old),
+    ("proxies", |it| it.cluster.access = Access::Proxies),
+    ("large", |it| it.scale = LARGE_SCALE),
+    ("combined", |it| it.cluster.is_combined = true),
+    ("short-backoff", |it| {
+        it.cluster.fetch_backoff = Duration::from_millis(50);
+    }),
+];
+/// The density of a base in another environment, relative to its own.
+const ENVIRONMENT_SHARE: f32 = 0.05;
+
+/// Returns the bases, and their variants `BASE+ENVIRONMENT`. Rolls have no variants, because they
+/// take long, and most seeds vary them.
 pub(crate) fn bases() -> Vec<Base> {
     let groups = [
         elections(),
@@ -40,10 +57,19 @@ pub(crate) fn bases() -> Vec<Base> {
         checks(),
         recoveries(),
         reassignments(),
-        good_rolls(),
-        bad_rolls(),
     ];
-    groups.into_iter().flatten().collect()
+    let mut bases = Vec::new();
+    for original in groups.into_iter().flatten() {
+        for (environment, vary) in ENVIRONMENTS {
+            let name = format!("{}+{environment}", original.name);
+            let density = original.density * ENVIRONMENT_SHARE;
+            bases.push(base(&name, density, &original.scenario, vary));
+        }
+        bases.push(original);
+    }
+    bases.extend(good_rolls());
+    bases.extend(bad_rolls());
+    bases
 }
 
 /// Creates a base from a variant of `scenario`.
@@ -54,6 +80,14 @@ fn base(name: &str, density: f32, scenario: &Scenario, vary: impl FnOnce(&mut Sc
         name: name.to_owned(),
         scenario,
         density,
+    }
+}
+
+/// An old release does not cap the min ISR, so a working topic has enough replicas for it.
+fn make_old(scenario: &mut Scenario) {
+    scenario.cluster.is_old = true;
+    for topic in &mut scenario.cluster.topics {
+        topic.min_isr = topic.min_isr.min(topic.replication_factor);
     }
 }
 
@@ -89,6 +123,11 @@ fn elections() -> Vec<Base> {
         base("elect-plan", 8.0, &elect, |it| it.strict = true),
         base("elect-idle", 2.0, &elect, make_idle),
         base("elect-sticky", 1.0, &elect, make_sticky),
+        base("elect-RaisesMinIsr", 0.2, &elect, |it| {
+            make_old(it);
+            (it.command, it.strict) = (command(2, true), true);
+            it.cluster.defect = Some((BrokerId(1), BadChange::RaisesMinIsr));
+        }),
         // Another tool reassigns the partition during its trial.
         base("elect-reassigned", 0.2, &elect, |it| {
             it.cluster.brokers = 4;
@@ -224,6 +263,16 @@ fn reassignments() -> Vec<Base> {
         base("reassign-busy", 0.05, &replace, |it| {
             it.cluster.topics.truncate(1);
             it.cluster.topics[0].partitions = 12;
+        }),
+        // The partition grows beyond one burst of the throttle during the prompt.
+        base("reassign-long-copy", 0.05, &replace, |it| {
+            it.cluster.topics.truncate(1);
+            it.cluster.topics[0].partitions = 1;
+            it.prompt = Duration::from_secs(150);
+        }),
+        base("reassign-RaisesMinIsr", 0.05, &replace, |it| {
+            make_old(it);
+            it.cluster.defect = Some((new, BadChange::RaisesMinIsr));
         }),
         base("reassign-small-disk", 0.15, &replace, |it| {
             for topic in &mut it.cluster.topics {

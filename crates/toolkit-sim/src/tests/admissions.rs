@@ -93,6 +93,7 @@ fn elect_rejecting_broker(factors: &[usize], vary: impl Fn(&mut Scenario)) -> Re
     elect.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
     vary(&mut elect);
     let report = simulate(0, |_| elect.clone());
+    assert!(report.has_passed(), "{}\n{report}", report.trace.join("\n"));
     assert_eq!(report.count(Admission("failed")), 1, "{:#?}", report.trace);
     report
 }

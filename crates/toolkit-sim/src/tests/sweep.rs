@@ -77,7 +77,12 @@ fn broker_that_rejects_writes_fails_its_trial() {
 
 #[test]
 fn strict_election_defers_a_broker_that_differs() {
-    for defect in ["ShortensRetention", "Compacts", "ClosesSecondPort"] {
+    for defect in [
+        "ShortensRetention",
+        "Compacts",
+        "ClosesSecondPort",
+        "RaisesMinIsr",
+    ] {
         let report = pass(&format!("elect-{defect}"));
         assert_eq!(
             report.count(Milestone::Admission("deferred")),
@@ -85,5 +90,24 @@ fn strict_election_defers_a_broker_that_differs() {
             "{defect}"
         );
         assert!(report.time_of("(leader 1,") > report.time_of("node 1 exits"));
+    }
+}
+
+/// Each of these cases has found a fault in the toolkit.
+#[test]
+fn regression_cases_pass() {
+    for name in [
+        "elect-CutsLink+proxies/3/Crash-2-early",
+        "restore-RejectsWrites+combined/15/ControllerCut-3-late",
+    ] {
+        let campaign = Campaign {
+            seeds: 0..0,
+            cases: Cases::Matching(name.to_owned()),
+        };
+        let report = campaign.run(|_| ControlFlow::Continue(()));
+        assert!(
+            report.runs() == 1 && report.has_passed(),
+            "{name}: {report}"
+        );
     }
 }
