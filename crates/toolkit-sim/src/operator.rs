@@ -27,7 +27,7 @@ use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::network::bootstrap_servers;
 use crate::report::Milestone;
-use crate::scenario::{Command, Reaction, Scenario};
+use crate::scenario::{Command, Reaction, Restart, Scenario};
 use crate::steps::StepKind;
 use crate::world::World;
 
@@ -51,6 +51,8 @@ pub(crate) struct Operator {
     reaction: Cell<Reaction>,
     /// The brokers that the latest election has left drained.
     drained: RefCell<BTreeSet<BrokerId>>,
+    /// Those of them that have failed a trial.
+    failed: RefCell<BTreeSet<BrokerId>>,
 }
 
 impl Operator {
@@ -64,6 +66,7 @@ impl Operator {
         Self {
             reaction: scenario.reaction.into(),
             drained: RefCell::default(),
+            failed: RefCell::default(),
             world,
             scenario,
             plan_file,
@@ -77,6 +80,11 @@ impl Operator {
             self.reach(Milestone::Denied(api));
         }
         self.world.checker().stop_rules.excluded_topics = self.fragile_topics();
+        if let Some((id, defect)) = self.scenario.cluster.defect
+            && let Some(delay) = self.scenario.cluster.defect_at
+        {
+            (self.world.cluster()).restart_after(delay, id, Restart::Graceful, Some(defect));
+        }
         match self.scenario.rival {
             Some(rival) => {
                 let plan_file = self.plan_file.with_file_name("rival.json");

@@ -73,7 +73,7 @@ pub(crate) struct Rival {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RivalCommand {
-    /// The scheduled `elect --pace --plan`.
+    /// The scheduled `elect --pace --strict --plan`.
     Elect,
     /// A paced drain, which is restored at the end.
     Drain(BrokerId),
@@ -123,8 +123,10 @@ pub(crate) struct ClusterSpec {
     /// A broker with a second log directory, and the capacity of that.
     pub(crate) small_disk: Option<(BrokerId, u64)>,
     pub(crate) change: Change,
-    /// The defect that a broker has from the start, until the operator repairs it.
+    /// The defect that a broker has until the operator repairs it.
     pub(crate) defect: Option<(BrokerId, BadChange)>,
+    /// When that broker restarts with its defect, unless it has it from the start.
+    pub(crate) defect_at: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
@@ -305,6 +307,7 @@ impl Default for ClusterSpec {
             denied: None,
             change: Change::Setting,
             defect: None,
+            defect_at: None,
         }
     }
 }

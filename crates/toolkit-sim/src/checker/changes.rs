@@ -31,6 +31,16 @@ impl Checker {
         let findings = passed.iter().filter_map(|&id| {
             let change = cluster.nodes[id].installed?;
             let finding = Finding::new(format!("the roll passed broker {id} despite {change:?}"));
+            // Neither a trial nor `--verify` reaches a broker that the rival has drained.
+            let is_untestable = matches!(
+                change,
+                BadChange::RejectsWrites | BadChange::CrashesAsLeader
+            ) && cluster.has_overlapped_since(cluster.now)
+                && cluster
+                    .partitions
+                    .values()
+                    .all(|it| it.state.leader() != id);
+            let finding = finding.witnessed_by(Evidence::Followers, is_untestable.then_some(id));
             Some(finding.witnessed_by(evidence_of(cluster, change), [id]))
         });
         let findings = findings.collect();

@@ -178,11 +178,11 @@ impl RelocationRules {
             return None;
         };
         let finding = Finding::new(format!("{partition} {harm}"));
-        let has_defect = cluster
-            .spec
-            .defect
-            .is_some_and(|it| cluster.is_restarting(it.0));
-        Some(finding.explained(has_defect || has_other_fault(cluster, since)))
+        // The restart that causes or repairs a defect lasts until the broker has rejoined the ISRs.
+        let is_restarting = cluster.spec.defect.is_some_and(|(id, _)| {
+            cluster.is_restarting(id) || cluster.nodes[id].unavailable_at + TICK >= cluster.now
+        });
+        Some(finding.explained(is_restarting || has_other_fault(cluster, since)))
     }
 }
 

@@ -90,7 +90,7 @@ impl Cluster {
         self.overlap.as_ref().is_some_and(|it| it.end > time)
     }
 
-    /// Returns the broker that still has the defect with which it began.
+    /// Returns the broker that still has the scenario's defect.
     pub(crate) fn defective_broker(&self) -> Option<BrokerId> {
         let (id, defect) = self.spec.defect?;
         (self.nodes[id].installed == Some(defect)).then_some(id)

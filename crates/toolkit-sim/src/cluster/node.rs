@@ -186,7 +186,10 @@ impl Nodes {
             incarnation: 0,
             memory: Memory::default(),
             clean_shutdown_epoch: None,
-            installed: spec.defect.filter(|it| it.0.0 == id).map(|it| it.1),
+            installed: spec
+                .defect
+                .filter(|it| it.0.0 == id && spec.defect_at.is_none())
+                .map(|it| it.1),
             has_new_file: false,
             faults: Default::default(),
             is_restarting: false,

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::leadership::{Election, PlanFile, WaveOptions, WholeCluster};
+use klamm_client::leadership::plan::Plan;
+use klamm_client::leadership::{AdmissionResult, Election, PlanFile, WaveOptions, WholeCluster};
 use klamm_client::{Admin, ElectionType};
 use tokio::time::sleep;
 
 use super::{Exit, Operator};
-use crate::checker::Checker;
+use crate::checker::{Check, Checker};
 use crate::scenario::ElectSpec;
 
 /// The pause between two scheduled runs.
@@ -52,6 +53,22 @@ impl Operator {
         .await
     }
 
+    /// The file must name each broker that has failed, or a restore would accept it untested.
+    fn check_drain_reasons(&self, election: &Election<'_>) {
+        let mut failed = self.failed.borrow_mut();
+        let admissions = election.admissions().iter();
+        let failures = admissions.filter(|it| it.result == AdmissionResult::Failed);
+        failed.extend(failures.map(|it| it.broker));
+        *failed = &*failed & &election.drained();
+        let text = std::fs::read_to_string(&self.plan_file).unwrap_or_default();
+        let recorded = Plan::from_json(&text).map(|it| it.failed_leaders());
+        let is_recorded = failed.is_subset(&recorded.unwrap_or_default());
+        let detail = format_args!("the plan file lacks the failed trial of one of {failed:?}");
+        self.world.check(|checker, cluster| {
+            checker.require(cluster, Check::BadChange, is_recorded, detail)
+        });
+    }
+
     async fn elect_preferred(&self, admin: &Admin, spec: ElectSpec) -> Exit {
         let mut options = WaveOptions::default();
         options.pace = self.scenario.pace;
@@ -66,6 +83,7 @@ impl Operator {
         self.note_unverified(election.unverified());
         self.note_admissions(election.admissions());
         self.world.check(Checker::check_taken_back);
+        self.check_drain_reasons(&election);
         if !result? {
             return Err(format!("the outcomes are {:?}", election.finish()).into());
         }

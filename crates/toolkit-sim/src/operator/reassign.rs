@@ -14,8 +14,10 @@ use super::{Exit, Operator};
 use crate::checker::{Checker, RelocationRules, Targets};
 use crate::scenario::{Placement, Reaction};
 
-/// `--wait`. It outlasts every scheduled fault, and the copy after it.
-const WAIT: Duration = Duration::from_secs(180);
+/// `--wait`. It outlasts every scheduled fault, and a short copy after it.
+const WAIT: Duration = Duration::from_secs(120);
+/// The further time for each partition, which grows while the others are copied.
+const COPY_TIME: Duration = Duration::from_secs(40);
 
 impl Operator {
     /// Executes a file, and then the rollback file. The way back from an unfinished run is to
@@ -81,7 +83,8 @@ impl Operator {
             .borrow_mut()
             .get_or_insert_with(|| originals.map(|it| (it.partition, it.replicas)).collect());
         reassigner.start().await?;
-        let result = reassigner.run(WAIT, |event| match event {
+        let wait = WAIT + COPY_TIME * targets.len() as u32;
+        let result = reassigner.run(wait, |event| match event {
             ReassignEvent::Progress(_) | ReassignEvent::HandOver(_) => {}
             event => self.trace(format_args!("klamm reports {event:?}")),
         });

@@ -25,6 +25,7 @@ impl Operator {
         let scenario = Scenario {
             cluster: self.scenario.cluster.clone(),
             nodes,
+            strict: matches!(rival.command, RivalCommand::Elect),
             ..Scenario::new(command, &[], &[])
         };
         let other = Self::new(self.world.for_rival(), scenario, plan_file);

@@ -270,6 +270,14 @@ fn reassignments() -> Vec<Base> {
             it.cluster.topics[0].partitions = 1;
             it.prompt = Duration::from_secs(150);
         }),
+        // The new broker restarts with a shorter retention during its copy.
+        base("reassign-late-defect", 0.0, &replace, |it| {
+            it.cluster.topics.truncate(1);
+            it.cluster.topics[0].partitions = 1;
+            it.cluster.catch_up_rate = Some(3);
+            it.cluster.defect = Some((new, BadChange::ShortensRetention));
+            it.cluster.defect_at = Some(START + Duration::from_secs(5));
+        }),
         base("reassign-RaisesMinIsr", 0.05, &replace, |it| {
             make_old(it);
             it.cluster.defect = Some((new, BadChange::RaisesMinIsr));

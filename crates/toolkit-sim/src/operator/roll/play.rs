@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use klamm_client::BrokerId;
-use klamm_client::leadership::{RollChoice, RollPart};
+use klamm_client::leadership::plan::{PlanError, RollState};
+use klamm_client::leadership::{LeadershipError, RollChoice, RollFile, RollPart};
 use tokio::time::timeout;
 
 use super::deployment::Deployment;
@@ -26,7 +27,7 @@ impl Operator {
             deployment.select(RollPart::After(id));
             let exit = deployment.execute().await;
             self.world.check(Checker::check_contained);
-            if exit.is_err() {
+            if exit.is_err() && !self.has_finished(id, &exit) {
                 if !deployment.has_defect() && !deployment.had_reason_to_stop() {
                     return exit;
                 }
@@ -46,6 +47,17 @@ impl Operator {
             }
         }
         Ok(())
+    }
+
+    /// Whether `--after` was refused because a killed run had finished the node, as `--status` shows.
+    fn has_finished(&self, id: BrokerId, exit: &Exit) -> bool {
+        let error = exit.as_ref().err().and_then(|it| it.downcast_ref());
+        matches!(
+            error,
+            Some(LeadershipError::Plan(PlanError::NotPrepared(_)))
+        ) && self.scenario.fatal_step.is_some()
+            && RollFile::read(&self.plan_file)
+                .is_ok_and(|plan| plan.in_state(RollState::Finished).any(|it| it.id == id))
     }
 
     async fn finish_half(&self, deployment: &mut Deployment<'_>, part: RollPart) -> Exit {
