@@ -169,7 +169,9 @@ impl Relocation {
             return false;
         };
         let promotes_new = leader != first && !self.is_undo && !self.original.contains(&first);
-        let removes_copy = self.copy_list(now).len() > self.target.len();
+        // An old replica that has failed since the copy may return.
+        let removes_copy =
+            self.stage == Stage::Copied || self.copy_list(now).len() > self.target.len();
         !self.target.contains(&leader) || promotes_new && removes_copy
     }
 

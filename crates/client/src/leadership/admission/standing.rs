@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use klamm_plan::View;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
+use super::POLL_INTERVAL;
 use super::sample::Replica;
-use super::traffic::{Growth, LogEnds, growth, watch_growth};
+use super::traffic::growth;
 use crate::ReplicaOffsetKind::HighWatermark;
 use crate::leadership::read::view::{forwarder, read_reassignments};
 use crate::{Admin, BrokerId, TopicPartition};
@@ -28,52 +30,31 @@ pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTree
     counts.into_keys().collect()
 }
 
-/// What the ISRs of a [proven](proven_leaders) broker do not show after all.
-pub(crate) enum Gap {
-    /// That it commits records.
-    Records,
-    /// That every follower of these partitions can fetch from it.
-    Followers(BTreeSet<TopicPartition>),
-}
-
-/// Returns the gap of each broker that has one for the `incoming` partitions that it is to receive.
-pub(crate) async fn find_gaps(
+/// Returns those brokers whose ISRs prove nothing after all, because of the partitions' offsets.
+/// Each broker is to receive its `incoming` partitions.
+pub(crate) async fn doubtful_leaders(
     admin: &Admin,
     view: &View,
     incoming: BTreeMap<BrokerId, Vec<TopicPartition>>,
-) -> BTreeMap<BrokerId, Gap> {
+) -> BTreeSet<BrokerId> {
     let mut tests = JoinSet::new();
     for (id, incoming) in incoming {
-        let Some(broker) = Replica::new(admin, view, id) else {
-            continue;
-        };
-        let (mut led, mut followers, mut is_new) = (Vec::new(), BTreeSet::from([id]), true);
-        for (name, _, partition) in view.cluster.partitions() {
-            if partition.leader == Some(id) && partition.reported_isr.len() > 1 {
-                led.push(TopicPartition::new(name.clone(), partition.index));
-                followers.extend(&partition.reported_isr);
-                is_new &= partition.leader_epoch.is_some_and(|epoch| epoch.0 == 0);
-            }
-        }
-        let mut with_new_follower = incoming.clone();
-        with_new_follower.retain(|name| {
-            let partition = view.cluster.partition(&name.topic, name.partition.0);
-            partition.is_some_and(|it| it.isr.iter().any(|id| !followers.contains(id)))
-        });
-        tests.spawn(async move {
-            let lacks_records = async {
-                match is_new {
+        let partitions = view.cluster.partitions();
+        let led = partitions.filter(|(.., it)| it.leader == Some(id) && it.reported_isr.len() > 1);
+        let led = Vec::from_iter(led);
+        let is_new = (led.iter()).all(|(.., it)| it.leader_epoch.is_some_and(|epoch| epoch.0 == 0));
+        let led = Vec::from_iter(
+            (led.into_iter()).map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)),
+        );
+        if let Some(broker) = Replica::new(admin, view, id) {
+            tests.spawn(async move {
+                let is_doubtful = match is_new {
                     true => has_committed_nothing(&broker, &led, &incoming).await,
                     false => is_silent(&broker, &led, &incoming).await,
-                }
-            };
-            // A trial on idle partitions would have no result.
-            match tokio::join!(lacks_records, is_written(&broker, &with_new_follower)) {
-                (true, _) => Some((id, Gap::Records)),
-                (_, true) => Some((id, Gap::Followers(BTreeSet::from_iter(with_new_follower)))),
-                _ => None,
-            }
-        });
+                };
+                is_doubtful.then_some(id)
+            });
+        }
     }
     tests.join_all().await.into_iter().flatten().collect()
 }
@@ -86,39 +67,28 @@ async fn has_committed_nothing(
     incoming: &[TopicPartition],
 ) -> bool {
     let committed = broker.offsets(led, HighWatermark).await;
-    !has_records(&committed) && has_records(&broker.log_ends(incoming).await)
+    committed.values().all(|it| it.offset.0 == 0)
+        && (broker.log_ends(incoming).await.values()).any(|it| it.offset.0 > 0)
 }
 
 /// Whether an `incoming` partition is being written, but none that `broker` leads. An idle
 /// partition keeps its ISR even under a broker that rejects its producers.
 async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPartition]) -> bool {
     let incoming_ends = broker.log_ends(incoming).await;
-    if !has_records(&incoming_ends) || grows(broker, &broker.log_ends(led).await).await {
+    if incoming_ends.values().all(|it| it.offset.0 == 0) {
         return false;
+    }
+    let (led_ends, started) = (broker.log_ends(led).await, Instant::now());
+    let mut waited = Duration::ZERO;
+    while waited < MAX_SILENCE {
+        // A broker can have thousands of partitions, so the polls become less frequent.
+        waited = (2 * waited).max(POLL_INTERVAL);
+        sleep_until(started + waited).await;
+        if !growth(&led_ends, &broker.log_ends(led).await).is_empty() {
+            return false;
+        }
     }
     !growth(&incoming_ends, &broker.log_ends(incoming).await).is_empty()
-}
-
-async fn is_written(broker: &Replica, names: &[TopicPartition]) -> bool {
-    if names.is_empty() {
-        return false;
-    }
-    let ends = broker.log_ends(names).await;
-    has_records(&ends) && grows(broker, &ends).await
-}
-
-fn has_records(ends: &LogEnds) -> bool {
-    ends.values().any(|it| it.offset.0 > 0)
-}
-
-/// Whether one of the logs grows beyond its `ends` within [`MAX_SILENCE`].
-async fn grows(broker: &Replica, ends: &LogEnds) -> bool {
-    let limit = |grown: &Growth| match grown.is_empty() {
-        true => MAX_SILENCE,
-        false => Duration::ZERO,
-    };
-    let grown = watch_growth(broker, ends, limit).await;
-    grown.is_some_and(|it| !it.is_empty())
 }
 
 /// Returns the leaders that are alone in all their ISRs, each with a missing follower that

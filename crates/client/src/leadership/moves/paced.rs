@@ -192,9 +192,6 @@ pub(super) struct Pacer<N> {
     terms: Terms,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,
-    /// The working leaders that need only the step for replication, each with the partitions that
-    /// give it a new follower.
-    new_followers: BTreeMap<BrokerId, BTreeSet<TopicPartition>>,
     /// Whether the last round's request was abandoned.
     has_timed_out: bool,
     /// The durations of the last two reads.
@@ -216,7 +213,6 @@ impl<N: FnMut(Event)> Pacer<N> {
             leaders: BTreeSet::new(),
             terms,
             traffic: BTreeMap::new(),
-            new_followers: BTreeMap::new(),
             has_timed_out: false,
             read_times: [Duration::ZERO; 2],
             cluster_size: 0,

@@ -67,6 +67,15 @@ impl ElectLeadersError {
     }
 }
 
+/// Returns a client that does not repeat a request after its timeout, for a change that would by
+/// then rest on an outdated view.
+pub(crate) fn without_late_retries(admin: &Admin) -> Admin {
+    let client = admin.client.configured(|config| {
+        config.default_api_timeout = config.default_api_timeout.min(config.request_timeout);
+    });
+    Admin { client }
+}
+
 /// Calls ElectLeaders and records the results in `outcomes`, even if the call fails or the future
 /// is dropped. `partitions` must be sorted. With `cluster_wide`, a null list is sent instead, and
 /// `partitions` are only those that are expected to need the election.

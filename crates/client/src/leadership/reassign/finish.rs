@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{ReassignError, ReassignEvent, Reassigner};
 use crate::TopicPartition;
+use crate::leadership::moves::request::without_late_retries;
 use crate::leadership::read::view::wait_for_followers;
 use crate::leadership::{
     Admission, AdmissionResult, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
@@ -120,9 +121,11 @@ impl Reassigner<'_> {
         });
         let mut admitted = BTreeSet::from_iter(elected.map(|(change, _)| change.target[0]));
         for admission in execution.admissions {
-            if admission.is_admitted() {
+            // An untested broker counts only once it is elected. Its partitions may have looked idle
+            // because their leader had just failed.
+            if admission.result == AdmissionResult::Passed {
                 admitted.insert(admission.broker);
-            } else {
+            } else if !admission.is_admitted() {
                 admitted.remove(&admission.broker);
             }
             self.admissions.retain(|it| it.broker != admission.broker);
@@ -141,7 +144,8 @@ impl Reassigner<'_> {
             let is_written = self.options.pace && round[0].is_written;
             let lists =
                 BTreeMap::from_iter(round.into_iter().map(|it| (it.partition, it.replicas)));
-            self.request(&lists).await?;
+            self.request(&without_late_retries(self.admin), &lists)
+                .await?;
             if is_written {
                 let partitions = Vec::from_iter(lists.keys().map(topic_partition));
                 self.wait_for_clients(&partitions, pacing).await;

@@ -8,12 +8,13 @@ use tokio::time::timeout;
 use super::Reassigner;
 use crate::leadership::read::view::{Brokers, evidence_timeout};
 use crate::leadership::{Poller, observe, topic_partition};
-use crate::{BrokerId, ClientError, MAX_ELECTIONS_PER_REQUEST, TopicSelection};
+use crate::{Admin, BrokerId, ClientError, MAX_ELECTIONS_PER_REQUEST, TopicSelection};
 
 impl Reassigner<'_> {
-    /// Requests `lists`, and records the controller's results in the schedule.
+    /// Requests `lists` through `admin`, and records the controller's results in the schedule.
     pub(super) async fn request(
         &mut self,
+        admin: &Admin,
         lists: &BTreeMap<PartitionId, Vec<BrokerId>>,
     ) -> Result<(), ClientError> {
         let mut last_changed = None;
@@ -22,7 +23,7 @@ impl Reassigner<'_> {
             let targets = batch.iter();
             let targets = targets.map(|&(id, list)| (topic_partition(id), Some(list.clone())));
             let targets = targets.collect();
-            let call = (self.admin).alter_partition_reassignments(&targets, Default::default());
+            let call = admin.alter_partition_reassignments(&targets, Default::default());
             match call.await {
                 Ok(results) => {
                     for (id, result) in results {

@@ -12,7 +12,7 @@ use crate::client::Route;
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Stage;
 use crate::leadership::moves::reorder::reorder;
-use crate::leadership::moves::request::{Outcome, elect};
+use crate::leadership::moves::request::{Outcome, elect, without_late_retries};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{LeadershipError, Poller};
@@ -144,17 +144,8 @@ impl Recovery<'_> {
         let (unclean, mut outcomes) = (ElectionType::Unclean, BTreeMap::new());
         // A request that has timed out is not repeated: the planned leader may have been fenced
         // since, and a worse replica would win.
-        let client = self.admin.client.configured(|config| {
-            config.default_api_timeout = config.default_api_timeout.min(config.request_timeout);
-        });
-        let result = elect(
-            &Admin { client },
-            unclean,
-            &partitions,
-            false,
-            &mut outcomes,
-        )
-        .await;
+        let admin = without_late_retries(self.admin);
+        let result = elect(&admin, unclean, &partitions, false, &mut outcomes).await;
         for (id, partition) in offline.iter().zip(&partitions) {
             self.partition_mut(id).outcome = match outcomes.remove(partition) {
                 Some(Outcome::Failed(error)) => RecoveryOutcome::Failed(error),

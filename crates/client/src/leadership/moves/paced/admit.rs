@@ -7,7 +7,9 @@ use std::time::Duration;
 use klamm_plan::{DrainReason, Obstacle, Partition, View};
 
 use super::{PacedWork, Pacer, name_of};
-use crate::leadership::admission::standing::{Gap, find_gaps, mark_reassignments, proven_leaders};
+use crate::leadership::admission::standing::{
+    doubtful_leaders, mark_reassignments, proven_leaders,
+};
 use crate::leadership::admission::{
     Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, Role, TrafficWatch, Trial,
     admit, compare,
@@ -62,13 +64,8 @@ impl<N: FnMut(Event)> Pacer<N> {
                 comparison.unverified.is_empty() && !comparison.objections.contains_key(id)
             });
         }
-        for (id, gap) in find_gaps(work.admin(), work.view(), incoming).await {
-            proven.remove(&id);
-            if let Gap::Followers(partitions) = gap {
-                self.new_followers.insert(id, partitions);
-            }
-        }
-        self.terms.admitted.extend(proven);
+        let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
+        self.terms.admitted.extend(&proven - &doubtful);
     }
 
     /// Returns a broker that `wave` would elect, and that has not been admitted.
@@ -96,7 +93,10 @@ impl<N: FnMut(Event)> Pacer<N> {
             drain_refused(work, broker).await;
             return Ok(());
         }
-        let admission = match self.find_earlier_failure(work, gate, broker).await {
+        if (work.view().missing_follower(broker, &gate.ignored())).is_some() {
+            mark_reassignments(&work.admin().clone(), work.view_mut()).await;
+        }
+        let admission = match work.view().missing_follower(broker, &gate.ignored()) {
             Some(evidence) => Admission::new(broker, AdmissionResult::Deferred, evidence),
             None => match self.test(work, gate, broker, remaining).await? {
                 Some(admission) => admission,
@@ -121,23 +121,6 @@ impl<N: FnMut(Event)> Pacer<N> {
         Ok(())
     }
 
-    /// Describes what an earlier trial of `broker` may have left behind. Another trial would then
-    /// stall another partition.
-    async fn find_earlier_failure(
-        &mut self,
-        work: &mut impl PacedWork,
-        gate: &Gate,
-        broker: BrokerId,
-    ) -> Option<String> {
-        // The missing follower of an established leader may only be catching up.
-        if self.new_followers.contains_key(&broker) {
-            return None;
-        }
-        work.view().missing_follower(broker, &gate.ignored())?;
-        mark_reassignments(&work.admin().clone(), work.view_mut()).await;
-        work.view().missing_follower(broker, &gate.ignored())
-    }
-
     async fn test<W: PacedWork>(
         &mut self,
         work: &mut W,
@@ -157,15 +140,12 @@ impl<N: FnMut(Event)> Pacer<N> {
         let admin = work.admin().clone();
         self.traffic.retain(|_, watch| !watch.has_failed());
         for (&id, changes) in &incoming {
-            if self.new_followers.contains_key(&id) {
-                continue;
-            }
             let names = changes.keys().cloned().collect();
             let start = || TrafficWatch::start(&admin, work.view(), id, names);
             self.traffic.entry(id).or_insert_with(start);
         }
         let changes = incoming.remove(&broker).unwrap_or_default();
-        let mut candidate = Candidate {
+        let candidate = Candidate {
             broker,
             traffic: self.traffic.remove(&broker),
             partitions: changes.keys().cloned().collect(),
@@ -177,10 +157,6 @@ impl<N: FnMut(Event)> Pacer<N> {
                 .then(|| "it has failed a trial or a check".to_owned()),
             may_reorder: self.terms.may_reorder,
         };
-        if let Some(partitions) = self.new_followers.get(&broker) {
-            candidate.partitions.retain(|it| partitions.contains(it));
-            candidate.accepted = None;
-        }
         (self.notify)(Event::Admitting { broker });
         let mut run = PacedRun {
             pacer: self,
@@ -245,13 +221,14 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
         let (broker, name) = (self.broker, &trial.name);
         let change = self.changes[name];
         self.remaining.retain(|it| !std::ptr::eq(*it, change));
+        self.gate.begin::<W>(&[change]);
         (self.pacer.notify)(Event::Trial { broker });
         // This entry remains if the run is cancelled.
         let detail = format!("its trial as the leader of {name} has not finished");
         let mut unfinished = Admission::new(broker, AdmissionResult::Deferred, detail);
         unfinished.stranded = Some(name.clone());
         self.work.admissions().push(unfinished);
-        let has_succeeded = self.gate.apply(self.work, &[change]).await? == Some(0);
+        let has_succeeded = self.work.apply(&[change]).await? == 0;
         self.pacer.leaders.extend(has_succeeded.then_some(broker));
         Ok(has_succeeded)
     }
