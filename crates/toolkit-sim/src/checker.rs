@@ -1,13 +1,14 @@
 //! Judges the toolkit's actions and results by the model's state, never by the toolkit's view.
 //!
-//! A violation has three excuses, and each is counted: its cause is more recent than
-//! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, or another
-//! fault than the one under test coincided with an outage. A warning or a refusal is itself a
-//! violation unless the model has a reason for it.
+//! A violation has four excuses, and each is counted: its cause is more recent than
+//! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, another fault
+//! than the one under test coincided with an outage, or it is a documented [`Limit`]. A warning or
+//! a refusal is itself a violation unless the model has a reason for it.
 
 mod changes;
 mod elections;
 mod evidence;
+mod proven;
 mod recovery;
 mod refusals;
 mod relocations;
@@ -29,7 +30,7 @@ use self::evidence::Evidence;
 pub(crate) use self::relocations::{RelocationRules, Targets};
 pub(crate) use self::stops::StopRules;
 use crate::cluster::Cluster;
-use crate::report::Milestone;
+use crate::report::{Limit, Milestone};
 
 /// How long a fault may go unnoticed: the time between a command's last read and its action.
 const OBSERVATION_TIME: Duration = Duration::from_secs(1);
@@ -97,6 +98,8 @@ pub(crate) struct Checker {
     pub(crate) started_at: Duration,
     /// When its process began, if that still runs.
     pub(crate) running_since: Option<Duration>,
+    /// The incarnation of each broker that worked as a leader when that process began.
+    proven: BTreeMap<BrokerId, u32>,
     /// When each reorder of the toolkit took effect.
     reordered_at: Vec<Duration>,
     /// The violations that stand unless the command names some of this evidence as unverified.
@@ -173,6 +176,7 @@ impl Checker {
             age,
             witnesses,
             has_other_cause,
+            limit,
         } in findings
         {
             cluster.trace(format_args!("check {check:?} finds that {detail}"));
@@ -180,6 +184,8 @@ impl Checker {
                 cluster.reach(Milestone::TooRecent(check));
             } else if has_other_cause || is_overtaken {
                 cluster.reach(Milestone::OtherFault(check));
+            } else if let Some(limit) = limit {
+                cluster.reach(Milestone::Limit(limit));
             } else {
                 let at = cluster.now;
                 self.suspected
@@ -197,6 +203,7 @@ struct Finding {
     /// The evidence that is needed to see the cause.
     witnesses: Vec<(Evidence, BrokerId)>,
     has_other_cause: bool,
+    limit: Option<Limit>,
 }
 
 impl Finding {
@@ -207,6 +214,7 @@ impl Finding {
             age: Duration::MAX,
             witnesses: Vec::new(),
             has_other_cause: false,
+            limit: None,
         }
     }
 
@@ -219,6 +227,10 @@ impl Finding {
             has_other_cause,
             ..self
         }
+    }
+
+    fn within(self, limit: Option<Limit>) -> Self {
+        Self { limit, ..self }
     }
 
     fn witnessed_by(

@@ -181,13 +181,15 @@ impl Operator {
             };
             self.trace(format_args!("{prompt} klamm {name}"));
             let interrupted = self.schedule_interruption();
-            self.world
-                .check(|checker, cluster| checker.running_since = Some(cluster.now));
+            self.world.check(Checker::begin_process);
             let exit = tokio::select! {
                 biased;
                 _ = interrupted => None,
                 exit = Box::pin(async { command(&self.connect().await?).await }) => Some(exit),
             };
+            if let Some(Ok(())) = exit {
+                self.world.check(Checker::check_no_stall);
+            }
             self.world.checker().running_since = None;
             self.world.steps().exit();
             if let Some(exit) = exit {

@@ -68,6 +68,17 @@ pub(crate) enum Milestone {
     Unverified(Check),
     /// A violation was excused, because another fault may have caused it.
     OtherFault(Check),
+    /// A violation was excused, because the manual states that the toolkit cannot prevent it.
+    Limit(Limit),
+}
+
+/// A limit of the admission, from `docs/reference/admission.md`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Limit {
+    /// A proven leader has no trial, even if a new follower cannot reach it.
+    ProvenLeader,
+    /// A follower whose own fault ends just after a take-back makes the broker fail.
+    ResumedFollower,
 }
 
 impl Report {

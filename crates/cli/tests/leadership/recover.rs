@@ -327,7 +327,7 @@ async fn silent_leader_fails_a_recovery() {
     let command = format!("{RECOVER} --yes");
     let unaffected = "recover --topic t --partition 0 --journal @other";
     tokio::join!(
-        f.expect(&command, 1, "no leader responds for t-1"),
+        f.expect(&command, 1, "no working leader for t-1"),
         f.run(unaffected),
     );
     f.run(&format!("{command} --wait 1m")).await;

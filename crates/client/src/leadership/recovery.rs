@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Partition, PartitionId, PlanError, RecoveryJournal, RecoveryObstacle,
-    RecoveryOptions, RecoveryPlan, View, plan_recovery,
+    Cluster, Partition, PartitionId, PlanError, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
+    RecoveryPlan, View, plan_recovery,
 };
 use klamm_protocol::{BrokerId, Offset};
 
@@ -227,14 +227,13 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the selected partitions that the plan lacks, but that may need a recovery according
-    /// to the last view: they have gone offline since, or their leader is
-    /// [silent](BrokerStatus::Silent). Only once that broker is fenced does the metadata show
-    /// whether they have another leader. A recovery is incomplete while there are any.
+    /// to the last view: they have gone offline since, or their leader does not work. Only once that
+    /// broker is fenced does the metadata show whether they have another leader. A recovery is
+    /// incomplete while there are any.
     pub fn unplanned(&self, select: impl Fn(&str, i32) -> bool) -> Vec<PartitionId> {
-        let is_silent = |id| self.view.status(id) == Some(BrokerStatus::Silent);
         let partitions = self.view.cluster.partitions();
         partitions
-            .filter(|(.., it)| it.is_offline() || it.leader.is_some_and(is_silent))
+            .filter(|(.., it)| !self.view.has_working_leader(it))
             .map(|(name, _, it)| (name.clone(), it.index))
             .filter(|id| select(&id.0, id.1) && !self.partitions.contains_key(id))
             .collect()

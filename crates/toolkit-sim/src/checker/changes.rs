@@ -81,6 +81,7 @@ impl Checker {
             let finding =
                 Finding::new(format!("klamm left {it} with a leader that has {change:?}"))
                     .witnessed_by(evidence_of(cluster, change), [leader.id])
+                    .within(self.limit_for(cluster, it))
                     .explained(has_other_fault(cluster, it.leader_since));
             (could_move && it.leader_since > it.created_at.max(since)).then_some(finding)
         });
@@ -110,6 +111,7 @@ impl Checker {
                 ))
                 .witnessed_by(Evidence::Followers, [leader.id])
                 .witnessed_by(Evidence::Liveness, [leader.id])
+                .within(self.limit_for(cluster, it))
                 .explained(has_untested_fault(cluster, it, it.leader_since))
             })
         });
@@ -237,6 +239,7 @@ impl Checker {
             Finding::new(format!("{it} has been unwritable for {limit:?}"))
                 .witnessed_by(Evidence::Followers, it.state.leader().known())
                 .witnessed_by(Evidence::Liveness, it.state.leader().known())
+                .within(self.limit_for(cluster, it))
                 .explained(match self.election_rules.takes_back {
                     _ if was_warned && has_failed_over_to_defect(cluster, it) => true,
                     true => has_untested_fault(cluster, it, began_at),

@@ -173,13 +173,15 @@ fn failing_trial_since(cluster: &Cluster, node: &Node) -> Option<Duration> {
     match (cut_at, &Vec::from_iter(led)[..]) {
         (Some(since), [trial]) => {
             let mut followers = trial.replicas.iter().map(|it| &cluster.nodes[it.broker]);
-            let is_failing = followers.any(|it| !it.can_fetch_from(node, &cluster.spec))
+            let is_failing = followers
+                .any(|it| it.is_serving() && !it.can_fetch_from(node, &cluster.spec))
                 && trial.traffic == Traffic::Steady
                 && cluster.is_stable(trial)
                 && trial.leader_since > since.max(trial.created_at);
-            // A failover can elect the broker after the toolkit's last read.
-            let is_requested = trial.elected_by == Some(Why::PreferredRequested);
-            is_failing.then_some(if is_requested {
+            // A failover or the rival can elect the broker after the toolkit's last read.
+            let is_own = trial.elected_by == Some(Why::PreferredRequested)
+                && !cluster.has_overlapped_since(trial.leader_since);
+            is_failing.then_some(if is_own {
                 Duration::ZERO
             } else {
                 trial.leader_since

@@ -9,7 +9,8 @@ use klamm_protocol::BrokerId;
 use super::stops::{outage, quorum_loss};
 use super::{Check, Checker, Evidence};
 use crate::cluster::{Cluster, Partition};
-use crate::fault::BadChange;
+use crate::fault::{BadChange, Fault};
+use crate::report::{Limit, Milestone};
 use crate::scenario::{Access, DeniedApi};
 use crate::traffic::Traffic;
 
@@ -60,7 +61,15 @@ impl Checker {
             .partitions
             .values()
             .filter(|it| it.replica(id).is_some());
+        let has_resumed = cluster
+            .faults_since(since)
+            .any(|it| it.fault == Fault::Stall && (since..cluster.now).contains(&it.period.end));
         let is_founded = match admission.result {
+            AdmissionResult::Failed
+                if !was_faulty(id) && has_resumed && admission.detail.contains("resumed") =>
+            {
+                return cluster.reach(Milestone::Limit(Limit::ResumedFollower));
+            }
             // The faults of all followers of a partition look like one of its leader.
             AdmissionResult::Failed => {
                 was_faulty(id)

@@ -180,7 +180,9 @@ impl RelocationRules {
         let finding = Finding::new(format!("{partition} {harm}"));
         // The restart that causes or repairs a defect lasts until the broker has rejoined the ISRs.
         let is_restarting = cluster.spec.defect.is_some_and(|(id, _)| {
-            cluster.is_restarting(id) || cluster.nodes[id].unavailable_at + TICK >= cluster.now
+            let is_joining = partition.replica(id).is_some()
+                && cluster.nodes[id].unavailable_at + TICK >= cluster.now;
+            cluster.is_restarting(id) || is_joining
         });
         Some(finding.explained(is_restarting || has_other_fault(cluster, since)))
     }

@@ -55,7 +55,7 @@ impl Cluster {
     pub(super) fn delete_expired_records(&mut self) {
         for replica in self.partitions.values_mut().flat_map(|it| &mut it.replicas) {
             let node = &self.nodes[replica.broker];
-            if self.now > node.unavailable_at + INITIAL_DELAY {
+            if self.now > node.unavailable_at + INITIAL_DELAY && !node.is_stopping() {
                 replica.is_compacted |=
                     node.memory.defect == Some(BadChange::Compacts) && replica.high_watermark > 0;
                 // Segment boundaries differ, so healthy replicas have different log starts too.

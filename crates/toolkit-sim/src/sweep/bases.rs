@@ -181,6 +181,12 @@ fn moves() -> Vec<Base> {
             (it.scale, it.cluster.brokers) = (LARGE_SCALE, 4);
             it.cluster.returned = Some(BrokerId(2));
         }),
+        // Broker 1 cannot fetch, which shows only once its one partition has another leader.
+        base("drain-Stall", 0.3, &drain, |it| {
+            it.cluster.topics.drain(..2);
+            it.cluster.topics[0].partitions = 2;
+            it.inject(Fault::Stall, 1, Duration::ZERO, WHOLE_RUN);
+        }),
         base("restore-FollowerCut", 1.0, &drain, |it| {
             let drained_at = START + Duration::from_secs(12);
             it.inject(Fault::FollowerCut, 1, drained_at, WHOLE_RUN);

@@ -97,7 +97,8 @@ fn strict_election_defers_a_broker_that_differs() {
 #[test]
 fn regression_cases_pass() {
     for name in [
-        "elect-CutsLink+proxies/3/Crash-2-early",
+        "reassign-batch/24/Pause-2-late",
+        "reassign-RejectsWrites/20/Crash-1-early",
         "restore-RejectsWrites+combined/15/ControllerCut-3-late",
     ] {
         let campaign = Campaign {
@@ -110,4 +111,9 @@ fn regression_cases_pass() {
             "{name}: {report}"
         );
     }
+}
+
+#[test]
+fn faulty_follower_fails_no_proven_leader() {
+    assert_eq!(pass("drain-Stall").count(Milestone::Admission("failed")), 0);
 }

@@ -98,8 +98,8 @@ fn require_all_planned(recovery: &Recovery<'_>, args: &RecoverArgs) -> Result<Ex
         .map(|(topic, index)| format!("{topic}-{index}"));
     let names = render::abridged(names.collect());
     Err(Problem::failure(INCOMPLETE)
-        .because(format!("no leader responds for {names}"))
-        .next("repeat this command with --wait 1m, which waits for a failover"))
+        .because(format!("there is no working leader for {names}"))
+        .next("if a broker has just crashed, repeat with --wait 1m; otherwise run 'klamm check'"))
 }
 
 /// Does everything that only reads. Also returns the journal's path.

@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use klamm_plan::View;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
 
-use super::POLL_INTERVAL;
 use super::sample::Replica;
-use super::traffic::growth;
+use super::traffic::{Growth, growth, watch_growth};
 use crate::ReplicaOffsetKind::HighWatermark;
 use crate::leadership::read::view::{forwarder, read_reassignments};
 use crate::{Admin, BrokerId, TopicPartition};
@@ -78,15 +76,13 @@ async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPa
     if incoming_ends.values().all(|it| it.offset.0 == 0) {
         return false;
     }
-    let (led_ends, started) = (broker.log_ends(led).await, Instant::now());
-    let mut waited = Duration::ZERO;
-    while waited < MAX_SILENCE {
-        // A broker can have thousands of partitions, so the polls become less frequent.
-        waited = (2 * waited).max(POLL_INTERVAL);
-        sleep_until(started + waited).await;
-        if !growth(&led_ends, &broker.log_ends(led).await).is_empty() {
-            return false;
-        }
+    let time_limit = |grown: &Growth| match grown.is_empty() {
+        true => MAX_SILENCE,
+        false => Duration::ZERO,
+    };
+    let grown = watch_growth(broker, &broker.log_ends(led).await, time_limit).await;
+    if grown.is_some_and(|it| !it.is_empty()) {
+        return false;
     }
     !growth(&incoming_ends, &broker.log_ends(incoming).await).is_empty()
 }

@@ -22,7 +22,7 @@ pub(super) enum Traffic {
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
 
-pub(super) type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
+type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
 
 /// The number of new offsets of each partition that has grown.
 pub(super) type Growth = BTreeMap<TopicPartition, i64>;

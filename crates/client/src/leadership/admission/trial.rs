@@ -165,9 +165,13 @@ impl Trial {
         self.followers.iter().any(|it| it.id == id)
     }
 
-    /// Returns once the broker responds as the partition's leader.
+    /// Whether the broker responds as the partition's leader.
+    pub(crate) async fn is_elected(&self) -> bool {
+        self.leader.high_watermark(&self.name).await.is_some()
+    }
+
     pub(crate) async fn wait_until_elected(&self) {
-        while self.leader.high_watermark(&self.name).await.is_none() {
+        while !self.is_elected().await {
             sleep(POLL_INTERVAL).await;
         }
     }

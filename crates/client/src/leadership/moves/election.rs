@@ -416,7 +416,10 @@ impl Work for Election<'_> {
         }
         let obstacle = self.obstacle(id).filter(|it| it.is_overridable());
         let outcome = obstacle.map_or(Outcome::Pending, Outcome::Skipped);
-        self.outcomes.insert(id.clone(), outcome);
+        // The request of an abandoned wave may have taken effect.
+        if self.outcomes.get(id) != Some(&Outcome::Unknown) {
+            self.outcomes.insert(id.clone(), outcome);
+        }
         obstacle
     }
 

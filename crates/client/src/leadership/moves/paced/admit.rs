@@ -221,14 +221,20 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
         let (broker, name) = (self.broker, &trial.name);
         let change = self.changes[name];
         self.remaining.retain(|it| !std::ptr::eq(*it, change));
-        self.gate.begin::<W>(&[change]);
         (self.pacer.notify)(Event::Trial { broker });
         // This entry remains if the run is cancelled.
         let detail = format!("its trial as the leader of {name} has not finished");
         let mut unfinished = Admission::new(broker, AdmissionResult::Deferred, detail);
         unfinished.stranded = Some(name.clone());
         self.work.admissions().push(unfinished);
-        let has_succeeded = self.work.apply(&[change]).await? == 0;
+        let has_succeeded = loop {
+            match self.gate.apply(self.work, &[change]).await? {
+                Some(failed) => break failed == 0,
+                // Only the response may have been lost, and then the trial must not wait for a view.
+                None if trial.is_elected().await || self.may_elect(name).await? => {}
+                None => break false,
+            }
+        };
         self.pacer.leaders.extend(has_succeeded.then_some(broker));
         Ok(has_succeeded)
     }
