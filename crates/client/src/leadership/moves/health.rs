@@ -143,6 +143,10 @@ impl Gate {
         self.health.is_none() && self.wait.is_none()
     }
 
+    pub(super) fn checks_health(&self) -> bool {
+        self.health.is_some()
+    }
+
     /// Returns the brokers whose failure does not stop the run.
     pub(super) fn ignored(&self) -> BTreeSet<BrokerId> {
         let ignored = self.health.iter().flat_map(|it| &it.ignored);
@@ -174,7 +178,11 @@ impl Gate {
         };
         let (mut focus, deadline) = (Focus::from(scope), Deadline::after(RECOVERY_WAIT));
         loop {
-            let reading = observe(work, Stage::BeforeWave, &focus, notify).await?;
+            let timeout = Deadline::after(work.admin().client.config().request_timeout);
+            let mut reading = observe(work, Stage::BeforeWave, &focus, notify).await?;
+            if timeout.is_over() && !reading.is_partial() {
+                reading.coverage = Coverage::Lengthy;
+            }
             focus.retested.clone_from(leaders);
             focus
                 .retested

@@ -127,7 +127,7 @@ pub(super) async fn run_paced<W: PacedWork>(
             pacer.schedule = Schedule::new(paced.count());
         }
         pacer.adapt(&reading, started.elapsed());
-        pacer.verify_leaders(&reading.view)?;
+        pacer.verify_leaders(&reading.view, &gate)?;
         let mut unread = match reading.is_partial() {
             true => remaining.split_off(expected),
             false => Vec::new(),
@@ -434,7 +434,7 @@ impl<N: FnMut(Event)> Pacer<N> {
     }
 
     /// Fails if a broker that this run has elected no longer works.
-    fn verify_leaders(&mut self, view: &View) -> Result<(), LeadershipError> {
+    fn verify_leaders(&mut self, view: &View, gate: &Gate) -> Result<(), LeadershipError> {
         let responds = |id: &&BrokerId| view.status(**id) == Some(BrokerStatus::Responding);
         self.reachable.extend(view.brokers.keys().filter(responds));
         for &broker in &self.leaders {
@@ -442,6 +442,18 @@ impl<N: FnMut(Event)> Pacer<N> {
                 return Err(LeadershipError::Degraded(finding));
             }
             self.require_still_reachable(view, broker)?;
+        }
+        if gate.checks_health() {
+            return Ok(());
+        }
+        // Without a health check, nothing else finds a follower that stalls behind a new leader.
+        for &id in &self.reachable {
+            let suspect = view.brokers.get(&id).and_then(|it| it.suspect);
+            if suspect.is_some_and(|leader| self.leaders.contains(&leader))
+                && let Some(finding) = view.fault(id)
+            {
+                return Err(LeadershipError::Degraded(finding));
+            }
         }
         Ok(())
     }

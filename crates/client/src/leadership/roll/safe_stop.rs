@@ -8,6 +8,7 @@ use klamm_plan::{
 };
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::execute::Setback;
 use super::exit_proof::Watch;
@@ -16,6 +17,9 @@ use super::run::{Run, first};
 use super::{Roll, RollEvent, RollPart, RollWait, Topics, WaitReason};
 use crate::leadership::read::view::{Scope, confirm_voters, forwarder, reread_brokers};
 use crate::leadership::{LeadershipError, Poller};
+
+/// The brokers are read again after a confirmation of the voters that took longer than this.
+const MAX_QUORUM_TIME: Duration = Duration::from_secs(1);
 
 /// The nodes of a step, and the evidence that their stop lacks.
 type Step = (BTreeSet<BrokerId>, Vec<Unverified>);
@@ -272,8 +276,11 @@ impl Roll<'_> {
             true => Scope::Partitions(BTreeSet::new()),
             false => Scope::Everything,
         };
-        let latest = reread_brokers(self.admin, &scope, view).await;
-        require_no_regression(first, view, &latest.map_err(|error| unreadable(&error))?)?;
+        let confirm_brokers = || async {
+            let latest = reread_brokers(self.admin, &scope, view).await;
+            require_no_regression(first, view, &latest.map_err(|error| unreadable(&error))?)
+        };
+        confirm_brokers().await?;
         if !self
             .nodes()
             .iter()
@@ -281,12 +288,18 @@ impl Roll<'_> {
         {
             return Ok(());
         }
+        let started = Instant::now();
         let quorum = confirm_voters(&forwarder(self.admin)).await;
         let mut quorum = (quorum.map_err(|error| unreadable(&error))?).unwrap_or_default();
         quorum.caught_up.retain(|id| !step.contains(id));
         quorum
             .require_majority()
-            .map_err(|it| cannot_stop(first, &it))
+            .map_err(|it| cannot_stop(first, &it))?;
+        // The quorum may have been replacing a leader that was also a broker.
+        if started.elapsed() > MAX_QUORUM_TIME {
+            confirm_brokers().await?;
+        }
+        Ok(())
     }
 
     /// Checks a stop again, because the `view` of a large cluster is old or partial. Returns the

@@ -57,8 +57,8 @@ pub(crate) struct Reading {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Coverage {
     Complete,
-    /// All of a large cluster. Its first evidence is old by the end of the read, so a partial read
-    /// must precede a change.
+    /// All of a large or slow cluster. Its first evidence is old by the end of the read, so another
+    /// read must precede a change.
     Lengthy,
     /// Only the topics that were in focus.
     Partial,
