@@ -32,7 +32,8 @@ Reference: docs/reference/klamm-recover.md";
     after_long_help = EPILOGUE,
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
     mut_arg("wait", |arg| arg.long_help(None).help(
-        "First wait up to this long for the missing replicas to return. A dry run does not wait"
+        "First wait up to this long for a crashed leader to be fenced, and for the missing \
+         replicas to return. A dry run does not wait"
     )),
     mut_arg("yes", |arg| arg.long_help(None).help(
         "Do not prompt for confirmation. Required without a terminal"

@@ -13,6 +13,9 @@ use crate::ui::table::{
 /// The maximum number of partitions, and of commands, under each note.
 const MAX_NAMED: usize = 10;
 
+const UNPLANNED_ADVICE: &str = "next step: if a broker has just crashed, repeat this command once \
+    the controller has fenced it, usually within 20 s; otherwise run 'klamm check'";
+
 /// Renders the report for standard output.
 pub(super) fn results(report: &Report, format: Format, look: Look) -> String {
     match format {
@@ -55,6 +58,15 @@ pub(super) fn summary(report: &Report, look: Look) -> String {
             text += &format!("    and {more} more; --output json lists all\n");
         }
     }
+    if !report.unplanned.is_empty() {
+        let names = abridged(report.unplanned.clone());
+        text += &closing(
+            &printable(&format!("no working leader for {names}")),
+            Style::Bad,
+            look,
+        );
+        text += &wrapped(UNPLANNED_ADVICE, "  ", look.width);
+    }
     let style = [Style::Bad, Style::Bold][usize::from(report.is_complete())];
     text + &closing(&totals(report), style, look)
 }
@@ -69,7 +81,7 @@ pub(super) fn abridged(mut names: Vec<String>) -> String {
 }
 
 fn totals(report: &Report) -> String {
-    if report.partitions.is_empty() {
+    if report.partitions.is_empty() && report.unplanned.is_empty() {
         return "no selected partition is offline".to_owned();
     }
     let mut counts = BTreeMap::from([(RowResult::Recovered, 0)]);

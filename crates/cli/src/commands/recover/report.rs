@@ -8,6 +8,7 @@ use klamm_client::{BrokerId, ErrorCode, PartitionError};
 use klamm_plan::{PartitionId, RecoveryObstacle, RecoveryReplica, ReplicaState};
 use serde::Serialize;
 
+use super::args::RecoverArgs;
 use super::notes::{Note, Section, notes_on};
 
 #[derive(Serialize)]
@@ -15,6 +16,9 @@ pub(super) struct Report {
     pub(super) dry_run: bool,
     pub(super) interrupted: bool,
     pub(super) partitions: Vec<Row>,
+    /// The other selected partitions that have no working leader.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) unplanned: Vec<String>,
     unverified: Vec<String>,
 }
 
@@ -81,8 +85,12 @@ pub(super) struct Group {
 }
 
 impl Report {
-    /// `flags` connect the suggested commands to the cluster.
-    pub(super) fn new(recovery: &Recovery<'_>, aftermath: &Aftermath, dry_run: bool) -> Self {
+    pub(super) fn new(
+        args: &RecoverArgs,
+        recovery: &Recovery<'_>,
+        aftermath: &Aftermath,
+        dry_run: bool,
+    ) -> Self {
         let rows = recovery.partitions().iter().map(|(id, partition)| {
             let mut row = Row::new(id, partition, dry_run);
             if dry_run && let Some(error) = recovery.predicted_error(id) {
@@ -115,10 +123,16 @@ impl Report {
             }
             row
         });
+        let unplanned = recovery.unplanned(|topic, index| args.selects(topic, index));
         Self {
             dry_run,
             interrupted: false,
             partitions: rows.collect(),
+            unplanned: Vec::from_iter(
+                unplanned
+                    .iter()
+                    .map(|(topic, index)| format!("{topic}-{index}")),
+            ),
             unverified: Vec::from_iter(aftermath.unverified.iter().map(ToString::to_string)),
         }
     }
@@ -140,6 +154,7 @@ impl Report {
     /// Whether every partition has a leader as planned, and its original order.
     pub(super) fn is_complete(&self) -> bool {
         self.partitions.iter().all(|row| row.result.is_success())
+            && self.unplanned.is_empty()
             && (self.dry_run || self.unrestored() == 0)
     }
 }

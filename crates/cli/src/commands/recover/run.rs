@@ -24,7 +24,6 @@ use crate::ui::table::plural;
 use crate::ui::unverified;
 
 const UNCHANGED: &str = "nothing was changed";
-const INCOMPLETE: &str = "the recovery is incomplete";
 const UNCLEAN_ENABLED: &str = "unclean.leader.election.enable";
 
 /// Runs `klamm recover`.
@@ -41,7 +40,7 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let planned = interrupt.race(plan(args, &admin, out)).await;
     let (mut recovery, expected, journal) = planned.map_err(interrupted)??;
 
-    let forecast = Report::new(&recovery, &expected, true);
+    let forecast = Report::new(args, &recovery, &expected, true);
     if args.execution.dry_run {
         unverified::warn(&expected.unverified, out);
         return show(&forecast, args, out).map(|()| Exit::Done);
@@ -65,41 +64,27 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let aftermath = interrupt.race(recovery.aftermath(&expected)).await;
     let aftermath = aftermath.unwrap_or(expected);
     unverified::warn(&aftermath.unverified, out);
-    let mut report = Report::new(&recovery, &aftermath, false);
+    let mut report = Report::new(args, &recovery, &aftermath, false);
     report.interrupted = result.is_err();
     let shown = show(&report, args, out);
     if report.unrestored() > 0 {
         let path = journal.display();
         out.talk(&format!("The original replica orders are in {path}."));
     }
+    let what = "the recovery is incomplete";
     let repeat = "repeat this command to finish";
     let result = match result {
-        Ok(Ok(())) if report.is_complete() => require_all_planned(&recovery, args),
+        Ok(Ok(())) if report.is_complete() => Ok(Exit::Done),
         Ok(Ok(())) => Ok(Exit::Failed),
         Ok(Err(LeadershipError::Journal(error))) => {
             let what = format!("failed to save journal {}", journal.display());
             let next = "repeat this command with --journal and a writable path";
             Err(Problem::failure(what).because(error.to_string()).next(next))
         }
-        Ok(Err(error)) => Err(execution_problem(INCOMPLETE, repeat, error)),
-        Err(by) => Err(Problem::interrupted(by, INCOMPLETE).next(repeat)),
+        Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
+        Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
     };
     conclude(result, shown, out)
-}
-
-/// Fails if a selected partition outside the plan may be offline.
-fn require_all_planned(recovery: &Recovery<'_>, args: &RecoverArgs) -> Result<Exit, Problem> {
-    let unplanned = recovery.unplanned(|topic, partition| args.selects(topic, partition));
-    if unplanned.is_empty() {
-        return Ok(Exit::Done);
-    }
-    let names = unplanned
-        .iter()
-        .map(|(topic, index)| format!("{topic}-{index}"));
-    let names = render::abridged(names.collect());
-    Err(Problem::failure(INCOMPLETE)
-        .because(format!("there is no working leader for {names}"))
-        .next("if a broker has just crashed, repeat with --wait 1m; otherwise run 'klamm check'"))
 }
 
 /// Does everything that only reads. Also returns the journal's path.
