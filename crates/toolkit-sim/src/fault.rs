@@ -217,7 +217,7 @@ pub(crate) enum BadChange {
     Compacts,
     /// The new process has a harmless setting that the operator has not declared.
     AddsSetting,
-    /// The broker's default min ISR exceeds every replication factor. Only the topics of an
+    /// The broker's default min ISR is three. Only the topics of an
     /// [old](crate::scenario::ClusterSpec::is_old) cluster inherit it, and no roll deploys it.
     RaisesMinIsr,
 }

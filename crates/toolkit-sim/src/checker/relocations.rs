@@ -106,10 +106,11 @@ impl RelocationRules {
         let target = target_of(&self.targets, partition).unwrap_or_default();
         let mut added = reorder.to.iter().filter(|id| !reorder.from.contains(id));
         let id = added.find(|&id| {
-            let is_unfit = cluster.nodes[*id]
-                .memory
-                .defect
-                .is_some_and(BadChange::shows_in_comparison);
+            let node = &cluster.nodes[*id];
+            let is_unfit = match node.memory.defect {
+                Some(BadChange::RaisesMinIsr) => target.len() < node.default_min_isr(),
+                defect => defect.is_some_and(BadChange::shows_in_comparison),
+            };
             is_unfit || !target.contains(id) && !partition.assignment.contains(id)
         })?;
         Some(Finding::new(format!(

@@ -134,7 +134,7 @@ impl Node {
 
     pub(crate) fn default_min_isr(&self) -> usize {
         match self.memory.defect {
-            Some(BadChange::RaisesMinIsr) => 4,
+            Some(BadChange::RaisesMinIsr) => 3,
             _ => 1,
         }
     }

@@ -10,7 +10,8 @@ use klamm_protocol::BrokerId;
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone::{Admission, Continuation};
 use crate::scenario::{
-    Access, ClusterSpec, Command, ElectSpec, LARGE_SCALE, OFFSETS_TOPIC, RollSpec, Scenario,
+    Access, ClusterSpec, Command, ElectSpec, LARGE_SCALE, OFFSETS_TOPIC, Placement, RollSpec,
+    Scenario,
 };
 use crate::traffic::Traffic;
 use crate::{Producers, Report, simulate};
@@ -192,5 +193,21 @@ fn partly_working_leader_stops_a_roll() {
             assert!(report.time_of(event).is_some(), "{:#?}", report.trace);
         }
         assert_eq!(report.time_of("node 2 exits"), None);
+    }
+}
+
+#[test]
+fn min_isr_is_compared_with_the_target_replicas() {
+    for (placement, is_refused) in [
+        (Placement::Replace(BrokerId(1)), true),
+        (Placement::Extend, false),
+    ] {
+        let mut reassign = Scenario::new(Command::Reassign(placement), &[4], &[2]);
+        (reassign.cluster.brokers, reassign.cluster.empty_brokers) = (4, 1);
+        reassign.cluster.is_old = true;
+        reassign.cluster.defect = Some((BrokerId(4), BadChange::RaisesMinIsr));
+        let report = simulate(0, |_| reassign);
+        assert!(report.has_passed(), "{}\n{report}", report.trace.join("\n"));
+        assert_eq!(report.time_of("klamm fails").is_some(), is_refused);
     }
 }

@@ -146,9 +146,10 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
         )),
         (None, _, Some(_)) => problem
             .next(
-                "if the difference is intended, omit --strict. Otherwise, give both brokers the same \
-                 value. Only if this broker has deleted records by mistake, drain it first, \
-                 because it must copy them again before it leads; see docs/reference/admission.md",
+                "give both brokers the same value, or give the topic its own. Omit --strict only \
+                 if you intend that effect. If this broker has deleted records by mistake, drain \
+                 it first, because it must copy them again before it leads; see \
+                 docs/reference/admission.md",
             )
             .commands(vec![command::klamm(&drain_args(broker))]),
         (None, _, None) => problem.next(format!(

@@ -6,7 +6,7 @@ mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{BrokerStatus, Unverified, View};
+use klamm_plan::{BrokerStatus, ReassignmentPlan, Unverified, View};
 use klamm_protocol::SmallString;
 
 use super::{Admission, AdmissionResult, AdmissionStep};
@@ -22,10 +22,10 @@ pub(crate) struct Accepted {
 }
 
 /// What the compared brokers are about to become.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(crate) enum Role<'a> {
-    /// The hosts of new replicas.
-    Replica,
+    /// The hosts of new replicas, which these targets give them.
+    Replica(&'a ReassignmentPlan),
     /// A leader, after a trial that uses the `tested` listener.
     NewLeader { tested: Option<&'a str> },
     /// The leaders of further partitions. Their listeners are in use, and are not compared.
@@ -68,19 +68,9 @@ pub(crate) async fn compare(
 ) -> Comparison {
     let pairs = find_pairs(view, incoming);
     let mut result = Comparison::default();
-    // An election may run on a schedule, so in ZooKeeper mode it assumes that the topics set nothing.
-    let reads_topics = role == Role::Replica || !view.uses_zookeeper;
-    settings::compare(
-        admin,
-        view,
-        &pairs,
-        &accepted.keys,
-        reads_topics,
-        &mut result,
-    )
-    .await;
+    settings::compare(admin, view, &pairs, &accepted.keys, role, &mut result).await;
     let tested = match role {
-        Role::Replica => None,
+        Role::Replica(_) => None,
         Role::NewLeader { tested } => tested,
         Role::ProvenLeader => return result,
     };

@@ -70,7 +70,7 @@ impl Reassigner<'_> {
                     .or_default()
                     .push(partition);
             }
-            self.compare_brokers(incoming).await?;
+            self.compare_brokers(&self.plan.clone(), incoming).await?;
         }
         (plan.begin_apply(&self.view.cluster)).map_err(LeadershipError::Plan)?;
         let mut executor = Executor::with_view(self.admin, plan, self.view.clone(), read_at);

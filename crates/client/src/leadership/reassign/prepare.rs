@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{PartitionId, ReassignmentSchedule, ScheduleOptions, Unverified, View};
+use klamm_plan::{
+    PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified, View,
+};
 use klamm_protocol::SmallString;
 use tokio::time::Instant;
 
@@ -72,7 +74,8 @@ impl Reassigner<'_> {
 
         self.unverified = schedule.unverified_disks(&self.view);
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
-        self.compare_brokers(schedule.incoming(&self.view)).await?;
+        self.compare_brokers(&plan, schedule.incoming(&self.view))
+            .await?;
         (self.plan, self.schedule, self.scheduled_at) = (plan, schedule, scheduled_at);
         Ok(())
     }
@@ -80,12 +83,19 @@ impl Reassigner<'_> {
     /// Fails if a broker would not serve its `incoming` partitions as their present leaders do.
     pub(super) async fn compare_brokers(
         &mut self,
+        plan: &ReassignmentPlan,
         incoming: BTreeMap<BrokerId, Vec<PartitionId>>,
     ) -> Result<(), ReassignError> {
         let incoming = incoming.into_iter();
         let incoming = incoming.map(|(id, it)| (id, it.iter().map(topic_partition).collect()));
         let (incoming, accepted) = (incoming.collect(), self.accepted());
-        let comparison = compare(self.admin, &self.view, &incoming, &accepted, Role::Replica);
+        let comparison = compare(
+            self.admin,
+            &self.view,
+            &incoming,
+            &accepted,
+            Role::Replica(plan),
+        );
         let comparison = Box::pin(comparison).await;
         self.add_unverified(comparison.unverified);
         self.inconclusive = comparison.inconclusive;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{Change, ChangeKind, Expectation, Expectations, Hazard, Unverified, View};
 use klamm_protocol::SmallString;
 
-use super::{AdmissionStep, Comparison, Pairs, brokers_of};
+use super::{AdmissionStep, Comparison, Pairs, Role, brokers_of};
 use crate::leadership::admission::sample::Replica;
 use crate::leadership::read::profile::read_profiles;
 use crate::leadership::read::view::{MIN_ISR, caps_min_isr, forwarder};
@@ -50,7 +50,7 @@ pub(super) async fn compare(
     view: &View,
     pairs: &Pairs,
     accepted: &BTreeSet<String>,
-    reads_topics: bool,
+    role: Role<'_>,
     comparison: &mut Comparison,
 ) {
     let profiles = read_profiles(admin, view, None, &brokers_of(pairs)).await;
@@ -69,7 +69,9 @@ pub(super) async fn compare(
                 changes.retain(|it| harm(it).is_some() && !accepted.covers_key(&it.key));
                 for change in changes {
                     let topics = match change.key == MIN_ISR {
-                        true => unwritable_topics(admin, view, broker, &change, topics).await,
+                        true => {
+                            topics & &unwritable_topics(admin, view, broker, &change, role).await
+                        }
                         false => topics.clone(),
                     };
                     differences.push((broker, leader, change, topics));
@@ -78,6 +80,8 @@ pub(super) async fn compare(
         }
     }
     let topics = differences.iter().flat_map(|(.., topics)| topics.iter());
+    // An election may run on a schedule, so in ZooKeeper mode it assumes that the topics set nothing.
+    let reads_topics = matches!(role, Role::Replica(_)) || !view.uses_zookeeper;
     let overrides = match reads_topics {
         true => read_overrides(admin, topics.cloned().collect()).await,
         false => Overrides::new(),
@@ -90,10 +94,13 @@ pub(super) async fn compare(
             let Change {
                 key, before, after, ..
             } = &change;
-            let detail = format!(
+            let mut detail = format!(
                 "broker {broker} would {harm} records of {topic}: its {key} is {after}, and that \
                  of broker {leader} is {before}"
             );
+            if key == MIN_ISR {
+                detail += "; the topic has fewer replicas, so every write with acks=all would fail";
+            }
             comparison.object(broker, AdmissionStep::Settings, key, detail);
         }
     }
@@ -119,14 +126,14 @@ fn harm(change: &Change) -> Option<&'static str> {
     is_stricter.then_some("reject")
 }
 
-/// Returns those `topics` that have too few replicas for the higher min ISR of `broker`. From
+/// Returns the topics that have too few replicas for the higher min ISR of `broker`. From
 /// Kafka 3.7, there are none, because a leader caps that value.
 async fn unwritable_topics(
     admin: &Admin,
     view: &View,
     broker: BrokerId,
     change: &Change,
-    topics: &BTreeSet<SmallString>,
+    role: Role<'_>,
 ) -> BTreeSet<SmallString> {
     let (Ok(before), Ok(after)) = (change.before.parse(), change.after.parse::<usize>()) else {
         return BTreeSet::new();
@@ -136,11 +143,20 @@ async fn unwritable_topics(
     {
         return BTreeSet::new();
     }
-    let has_too_few = |name: &&SmallString| {
-        let mut partitions = view.cluster.topics[*name].partitions.iter();
-        partitions.any(|it| (before..after).contains(&it.replicas.len()))
+    let lists = match role {
+        Role::Replica(plan) => {
+            Vec::from_iter(plan.assignments().map(|it| (&it.partition.0, &it.replicas)))
+        }
+        _ => Vec::from_iter(
+            view.cluster
+                .partitions()
+                .map(|(name, _, it)| (name, &it.replicas)),
+        ),
     };
-    topics.iter().filter(has_too_few).cloned().collect()
+    let is_too_short =
+        |list: &[BrokerId]| list.contains(&broker) && (before..after).contains(&list.len());
+    let too_short = lists.into_iter().filter(|(_, list)| is_too_short(list));
+    too_short.map(|(name, _)| name.clone()).collect()
 }
 
 /// Whether the broker's `key` applies to a topic that sets the `own` configs.
