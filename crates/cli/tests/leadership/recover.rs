@@ -331,6 +331,7 @@ async fn silent_leader_fails_a_recovery() {
         f.run(unaffected),
     );
     f.run(&format!("{command} --wait 1m")).await;
+    f.cluster.resume_broker(BrokerId(3)).unwrap();
     f.wait(|cluster| cluster.partition("t", 1).unwrap().leader == Some(BrokerId(2)))
         .await;
 }
