@@ -94,7 +94,9 @@ impl ReassignmentPlan {
         }
         validate(view, now, target)?;
         require_successors(view, now, target)?;
-        if target.len() < now.replicas.len().min(cluster.topics[name].min_isr) {
+        // The min ISR of a broker that leaves does not count.
+        let min_isr = |&id| cluster.min_isr(&cluster.topics[name], now, Some(id));
+        if target.len() < now.replicas.len() && target.iter().any(|id| target.len() < min_isr(id)) {
             return Err(PlacementObstacle::TooFewReplicas);
         }
         let mut adding = target.to_vec();
