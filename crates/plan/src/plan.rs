@@ -126,7 +126,8 @@ pub enum Obstacle {
     NoOtherReplica,
     /// The change needs this broker, which is listed as live but is stale, hung, slow or silent.
     Faulty(BrokerId, BrokerStatus),
-    /// The partition has no leader, and a preferred election cannot give it one.
+    /// The partition has no leader, and a preferred election cannot give it one. A reorder could
+    /// change the winner of an unclean election.
     Offline,
     /// This broker's replica is in the ISR, but more than a second behind the working leader.
     /// Electing it would lose the latest records that were written with `acks=1`.
@@ -314,17 +315,18 @@ impl Plan {
     }
 
     /// Whether `change` is blocked by an event that does not affect the plan's goal: its topic was
-    /// deleted, or it is a partition of a drain that is reassigned while the drained brokers are
-    /// mere followers.
+    /// deleted, or it is a partition of a drain that is reassigned or offline while the drained
+    /// brokers are mere followers.
     pub fn is_unrelated(&self, change: &Move, cluster: &Cluster) -> bool {
         match (
             self.step(change, cluster),
             cluster.partition(&change.topic, change.partition),
         ) {
             (Step::Blocked(Obstacle::TopicDeleted), _) => true,
-            (Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned), Some(partition))
-                if matches!(self.operation, Operation::Drain(_)) =>
-            {
+            (
+                Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned | Obstacle::Offline),
+                Some(partition),
+            ) if matches!(self.operation, Operation::Drain(_)) => {
                 let mut leaders = cluster
                     .possible_leaders(partition)
                     .chain(partition.preferred_leader());
@@ -349,7 +351,9 @@ impl Plan {
                     .locate(cluster)
                     .is_ok_and(|it| !cluster.lacks_leader_to_follow(it, id)),
                 Step::Blocked(Obstacle::Faulty(..)) => true,
-                Step::Blocked(Obstacle::Offline) => !self.is_restore(),
+                Step::Blocked(Obstacle::Offline) => {
+                    self.operation == Operation::Transfer && !self.is_restore()
+                }
                 _ => false,
             });
         awaited.map(|it| (it.topic.clone(), it.partition)).collect()
@@ -431,6 +435,10 @@ impl Plan {
             // Automatic rebalancing would elect the new preferred replica while it is in the ISR.
             return Err(fault);
         }
+        // This order would replace the one with which a recovery chooses the best log.
+        if reorder && order_decides_unclean_election(cluster, partition) {
+            return Err(Obstacle::Offline);
+        }
         Ok(if reorder || elect {
             Step::Change { reorder, elect }
         } else {
@@ -457,6 +465,13 @@ impl Plan {
     pub(crate) fn drains(&self, broker: BrokerId) -> bool {
         matches!(&self.operation, Operation::Drain(brokers) if brokers.contains(&broker))
     }
+}
+
+/// Whether a partition is offline, and several replicas could win its unclean election.
+fn order_decides_unclean_election(cluster: &Cluster, partition: &Partition) -> bool {
+    let replicas = partition.replicas.iter();
+    let candidates = replicas.filter(|&&id| cluster.lacks_leader_to_follow(partition, id));
+    candidates.count() > 1
 }
 
 impl Move {

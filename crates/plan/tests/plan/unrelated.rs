@@ -44,11 +44,7 @@ fn restore_does_not_wait_for_offline_partitions() {
     }
     assert!(plan.awaited(&cluster).is_empty());
     let steps = Vec::from_iter(plan.moves().iter().map(|it| plan.step(it, &cluster)));
-    let reorder = Step::Change {
-        reorder: true,
-        elect: false,
-    };
-    assert_eq!(steps, [Step::Blocked(Obstacle::Offline), reorder]);
+    assert_eq!(steps, [Step::Blocked(Obstacle::Offline); 2]);
 
     cluster.brokers.remove(&BrokerId(1));
     assert_eq!(
@@ -56,4 +52,34 @@ fn restore_does_not_wait_for_offline_partitions() {
         2,
         "the broker may bring them back"
     );
+}
+
+#[test]
+fn offline_partition_keeps_its_order() {
+    for (index, is_complete) in [(0, false), (1, true)] {
+        let before = cluster(4, LISTS);
+        for (mut plan, mut cluster) in [(begin_drain(&before), before), begin_restore()] {
+            let partition = cluster.partition_mut("t", index).unwrap();
+            (partition.leader, partition.isr) = (None, Vec::new());
+            let after = plan.forecast(&cluster);
+            assert_eq!(after.partition("t", index), cluster.partition("t", index));
+            plan.record(&after);
+            let has_ended = matches!(plan.state(), State::Applied | State::Restored);
+            assert_eq!(has_ended, is_complete);
+        }
+    }
+}
+
+#[test]
+fn dead_broker_is_demoted_unless_survivors_compete() {
+    let mut before = cluster(3, &[&[1, 2], &[1, 2, 3]]);
+    before.brokers.remove(&BrokerId(1));
+    for partition in partitions_mut(&mut before) {
+        (partition.leader, partition.isr) = (None, Vec::new());
+    }
+    let plan = begin_drain(&before);
+    assert!(plan.awaited(&before).is_empty());
+    let after = plan.forecast(&before);
+    let preferred = Vec::from_iter(after.partitions().map(|(.., it)| it.replicas[0].0));
+    assert_eq!(preferred, [2, 1]);
 }

@@ -58,13 +58,7 @@ impl Checker {
             .aged(sent_at.saturating_sub(worked_at))
             .witnessed_by(Evidence::Start, if_starting(change.to))
         });
-        let mut findings = Vec::from_iter(findings.chain(unconfirmed));
-        // Kafka cannot make an election conditional on the replica order.
-        if let Some(reorder) = partition.reorders.last().filter(|it| it.is_rivals) {
-            for finding in &mut findings {
-                finding.age = finding.age.min(sent_at.saturating_sub(reorder.at));
-            }
-        }
+        let findings = findings.chain(unconfirmed).collect();
         self.judge(cluster, Check::Recovery, findings);
         let partition = cluster.partitions.get_mut(&change.place);
         partition.expect("it was just read").accept_loss(change.to);
