@@ -316,6 +316,30 @@ async fn unclean_recovery_fails_if_a_broker_is_fenced_while_the_command_runs() {
 }
 
 #[tokio::test]
+async fn fenced_leader_that_still_serves_keeps_its_records() {
+    let mut f = Fixture::with(&[&[1, 2]], &[("min.insync.replicas", "1")]).await;
+    let (one, two) = (BrokerId(1), BrokerId(2));
+    f.stop(2).await;
+    f.produce(0..1, 10, Acks::All).await;
+    f.cluster.isolate(one).unwrap();
+    f.cluster.start_broker(two).await.unwrap();
+    let command = format!("{RECOVER} --yes --bootstrap-server {}", f.address(2));
+    let metadata = f.cluster.metadata();
+    eventually("the fencing of broker 1", async || {
+        (!metadata.of_broker(two)?.cluster().is_active(one)).then_some(())
+    })
+    .await;
+
+    let finished = klamm(&f.expand(&command)).await;
+    let is_reported = finished.to_string().contains("fenced, but still serves");
+    assert!(finished.code == Some(1) && is_reported, "{finished}");
+    f.cluster.heal_all();
+    f.wait(|cluster| cluster.partition("t", 0).unwrap().isr.len() == 2)
+        .await;
+    assert_eq!(f.partitions().await[0].leader, Some(one));
+}
+
+#[tokio::test]
 async fn silent_leader_fails_a_recovery() {
     let properties = [
         ("broker.session.timeout.ms", "20000"),

@@ -6,6 +6,7 @@
 
 mod aftermath;
 mod groups;
+mod isolated;
 mod logs;
 mod wave;
 
@@ -21,6 +22,7 @@ use klamm_protocol::{BrokerId, Offset};
 pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
 
+use self::isolated::find_isolated;
 use super::moves::batched::{WaveOptions, run_waves};
 use super::moves::health::{Gate, HealthCheck, RECOVERY_WAIT, without_evidence};
 use super::moves::reorder::Rejections;
@@ -129,7 +131,8 @@ impl<'a> Recovery<'a> {
         });
         let selected: Vec<_> = selected.collect();
         read_elr(admin, &mut view.cluster, &selected).await?;
-        let plans = plan_all(admin, &view, &selected, &options, stored).await;
+        let isolated = find_isolated(admin, &view.cluster, &selected).await;
+        let plans = plan_all(admin, &view, &selected, &isolated, &options, stored).await;
         let partitions = plans.into_iter();
         Ok(Self {
             rejections: read_rejections(admin, &view).await,
@@ -249,6 +252,8 @@ impl<'a> Recovery<'a> {
         &mut self,
         ids: &[PartitionId],
     ) -> Result<BTreeMap<PartitionId, RecoveryPlan>, LeadershipError> {
+        // This can take seconds, so it precedes the view on which an election depends.
+        let isolated = find_isolated(self.admin, &self.view.cluster, ids).await;
         let mut view = Self::read_view(self.admin).await?;
         if view.cluster.id != self.view.cluster.id {
             return Err(LeadershipError::Plan(PlanError::ForeignCluster {
@@ -259,7 +264,15 @@ impl<'a> Recovery<'a> {
         read_elr(self.admin, &mut view.cluster, ids).await?;
         self.view = view;
         let journal = self.file.journal();
-        Ok(plan_all(self.admin, &self.view, ids, &self.options, journal).await)
+        Ok(plan_all(
+            self.admin,
+            &self.view,
+            ids,
+            &isolated,
+            &self.options,
+            journal,
+        )
+        .await)
     }
 }
 
@@ -295,7 +308,8 @@ pub async fn compare_replicas(
     partitions: &[PartitionId],
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
     let (options, journal) = Default::default();
-    plan_all(admin, view, partitions, &options, &journal).await
+    let isolated = find_isolated(admin, &view.cluster, partitions).await;
+    plan_all(admin, view, partitions, &isolated, &options, &journal).await
 }
 
 /// Omits the partitions that no longer exist.
@@ -303,12 +317,13 @@ async fn plan_all(
     admin: &Admin,
     view: &View,
     ids: &[PartitionId],
+    isolated: &BTreeSet<BrokerId>,
     options: &RecoveryOptions,
     journal: &RecoveryJournal,
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
     let partitions = find_all(&view.cluster, ids);
     let offline: Vec<_> = partitions.clone().filter(|it| it.1.is_offline()).collect();
-    let (mut logs, throttled) = logs::read_logs(admin, view, &offline).await;
+    let (mut logs, throttled) = logs::read_logs(admin, view, &offline, isolated).await;
     let plans = partitions.map(|(id, partition)| {
         let logs = logs.remove(id).unwrap_or_default();
         let entry = journal.entry(&view.cluster, id);

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder, pinned};
 pub(crate) use identity::{Identity, identify, read_setting};
-pub(crate) use liveness::failure_reason;
+pub(crate) use liveness::{failure_reason, list_brokers};
 pub use metadata::observe_merged;
 pub(crate) use min_isr::caps_min_isr;
 pub use min_isr::read_min_isr;

@@ -28,6 +28,7 @@ pub(super) async fn read_logs(
     admin: &Admin,
     view: &View,
     partitions: &[(&PartitionId, &Partition)],
+    isolated: &BTreeSet<BrokerId>,
 ) -> (
     BTreeMap<PartitionId, ReplicaLogs>,
     BTreeSet<(PartitionId, BrokerId)>,
@@ -37,13 +38,19 @@ pub(super) async fn read_logs(
     let unlisted = view.cluster.unlisted_brokers();
     for &(id, partition) in partitions {
         for &broker in &partition.replicas {
-            if view.cluster.is_online(partition, broker) {
+            let reason = if view.cluster.is_online(partition, broker) {
                 hosted.entry(broker).or_default().push(topic_partition(id));
+                continue;
             } else if unlisted.contains(&broker) {
-                let reason = "the broker lacks the listener to which this client is connected";
-                let replicas = logs.entry(id.clone()).or_default();
-                replicas.insert(broker, Err(reason.to_owned()));
-            }
+                "the broker lacks the listener to which this client is connected"
+            } else if isolated.contains(&broker) {
+                "the broker is fenced, but still serves clients, so restore its connection to the \
+                 controllers"
+            } else {
+                continue;
+            };
+            let replicas = logs.entry(id.clone()).or_default();
+            replicas.insert(broker, Err(reason.to_owned()));
         }
     }
     let mut reads = JoinSet::new();

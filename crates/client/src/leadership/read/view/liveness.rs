@@ -14,7 +14,7 @@ use super::quorum::{describe, fetch_age, find_replica};
 use crate::leadership::{Poller, observe};
 use crate::{Admin, ClientError, QuorumDescription, TopicSelection};
 
-pub(super) async fn list_brokers(admin: &Admin) -> Result<Cluster, ClientError> {
+pub(crate) async fn list_brokers(admin: &Admin) -> Result<Cluster, ClientError> {
     observe(admin, &TopicSelection::Named(Vec::new())).await
 }
 
