@@ -45,7 +45,7 @@ impl Report {
 fn regression_seeds_pass() {
     for seed in [
         1831, 2943, 3161, 3472, 3805, 4789, 9_100_097, 9_100_391, 9_101_002, 9_101_038, 9_101_463,
-        9_101_839, 9_104_691,
+        9_101_839, 9_102_189, 9_104_691, 9_200_217, 9_201_229,
     ] {
         let report = crate::run(seed);
         assert!(report.has_passed(), "seed {seed}: {report}");

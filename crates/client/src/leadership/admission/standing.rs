@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use klamm_plan::View;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
 use super::sample::Replica;
 use super::traffic::{Growth, growth, watch_growth};
@@ -25,7 +26,24 @@ pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTree
         1 => view.missing_follower(id, ignored).is_none(),
         _ => true,
     });
+    counts.retain(|&id, _| stalled_follower(view, id, ignored).is_none());
     counts.into_keys().collect()
+}
+
+/// Describes a broker that stands still behind `leader`, and behind no other. If the link between
+/// them is broken, another election of `leader` would stall a partition that works now.
+pub(crate) fn stalled_follower(
+    view: &View,
+    leader: BrokerId,
+    ignored: &BTreeSet<BrokerId>,
+) -> Option<String> {
+    let mut faulty = view.faulty_brokers();
+    let (id, state) =
+        faulty.find(|(id, it)| it.suspect == Some(leader) && !ignored.contains(id))?;
+    Some(format!(
+        "broker {id} does not fetch from broker {leader}: {}",
+        state.reason
+    ))
 }
 
 /// Returns those brokers whose ISRs prove nothing after all, because of the partitions' offsets.
@@ -80,10 +98,13 @@ async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPa
         true => MAX_SILENCE,
         false => Duration::ZERO,
     };
+    let deadline = Instant::now() + MAX_SILENCE;
     let grown = watch_growth(broker, &broker.log_ends(led).await, time_limit).await;
     if grown.is_some_and(|it| !it.is_empty()) {
         return false;
     }
+    // A failed read ends the watch early.
+    sleep_until(deadline).await;
     !growth(&incoming_ends, &broker.log_ends(incoming).await).is_empty()
 }
 
@@ -159,6 +180,18 @@ mod tests {
         let slow = BrokerState::new(BrokerStatus::Slow, "");
         before_shrinking.brokers.insert(BrokerId(3), slow);
         assert!(!is_proven(&before_shrinking));
+    }
+
+    #[test]
+    fn stalled_follower_disproves_its_leader() {
+        let mut view = view(&[&[1, 2, 3], &[1, 2, 3], &[2, 1, 3], &[2, 1, 3]]);
+        let [one, two, three] = [1, 2, 3].map(BrokerId);
+        let mut stalled = BrokerState::new(BrokerStatus::Hung, "");
+        stalled.suspect = Some(one);
+        view.brokers.insert(three, stalled);
+        assert_eq!(proven_leaders(&view, &[].into()), [two].into());
+        // The follower itself can still be drained.
+        assert_eq!(proven_leaders(&view, &[three].into()), [one, two].into());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use klamm_plan::{DrainReason, Obstacle, Partition, View};
 
 use super::{PacedWork, Pacer, name_of};
 use crate::leadership::admission::standing::{
-    doubtful_leaders, mark_reassignments, proven_leaders,
+    doubtful_leaders, mark_reassignments, proven_leaders, stalled_follower,
 };
 use crate::leadership::admission::{
     Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, Role, TrafficWatch, Trial,
@@ -93,10 +93,12 @@ impl<N: FnMut(Event)> Pacer<N> {
             drain_refused(work, broker).await;
             return Ok(());
         }
-        if (work.view().missing_follower(broker, &gate.ignored())).is_some() {
+        let ignored = gate.ignored();
+        if work.view().missing_follower(broker, &ignored).is_some() {
             mark_reassignments(&work.admin().clone(), work.view_mut()).await;
         }
-        let admission = match work.view().missing_follower(broker, &gate.ignored()) {
+        let missing = work.view().missing_follower(broker, &ignored);
+        let admission = match missing.or_else(|| stalled_follower(work.view(), broker, &ignored)) {
             Some(evidence) => Admission::new(broker, AdmissionResult::Deferred, evidence),
             None => match self.test(work, gate, broker, remaining).await? {
                 Some(admission) => admission,
