@@ -150,6 +150,22 @@ pub enum LeadershipError {
     /// The cluster runs on a platform that klamm would misjudge, or cannot change.
     #[error(transparent)]
     Platform(#[from] PlatformError),
+    /// A paced run has made its elections, but a partition commits no records under its new leader.
+    /// The fault may be the leader's, a follower's or the network's.
+    #[error(
+        "{partition} committed none of its pending records for {}: a follower does not fetch from \
+         the new leader, broker {leader}",
+        klamm_net::seconds(*waited)
+    )]
+    #[non_exhaustive]
+    Stalled {
+        /// The partition. Others may have stalled too.
+        partition: TopicPartition,
+        /// Its new leader.
+        leader: BrokerId,
+        /// How long its high watermark stood still.
+        waited: Duration,
+    },
 }
 
 impl LeadershipError {

@@ -17,7 +17,7 @@ pub(crate) use admission::{AdmissionRow, Trials, note_untested, refusal_problem,
 pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use pace::{
-    PaceArgs, not_serving_advice, note_backoff, show_paced_time, warn_about_lag,
+    PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
 pub(crate) use scope::{Scope, brokers_in_rack, require_matches, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
@@ -76,6 +76,9 @@ pub(crate) fn execution_problem(what: &str, next: &str, error: LeadershipError) 
         LeadershipError::NotServing { broker, .. } => Problem::failure(what)
             .because(error.to_string())
             .next(not_serving_advice(broker)),
+        LeadershipError::Stalled { leader, .. } => Problem::failure(what)
+            .because(error.to_string())
+            .next(stall_advice(leader)),
         error => Problem::failure(what).because(error.to_string()).next(next),
     }
 }

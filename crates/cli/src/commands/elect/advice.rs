@@ -9,7 +9,7 @@ use super::failure::{
     BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ADMITTED, NOT_ASKED, OUTCOME_UNKNOWN,
 };
 use crate::connect::{client_problem, platform_problem};
-use crate::engines::leadership::{not_serving_advice, refusal_problem, repair};
+use crate::engines::leadership::{not_serving_advice, refusal_problem, repair, stall_advice};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -129,6 +129,7 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
         LeadershipError::Client(cause) => client_problem(what, cause),
         LeadershipError::Platform(cause) => platform_problem(cause),
         LeadershipError::NotServing { broker, .. } => problem.next(not_serving_advice(*broker)),
+        LeadershipError::Stalled { leader, .. } => problem.next(stall_advice(*leader)),
         LeadershipError::Degraded(_) => {
             problem.next("run 'klamm check', then repeat this command to finish")
         }

@@ -171,7 +171,8 @@ async fn elect(
         Ok(Err(
             error @ (LeadershipError::Degraded(_)
             | LeadershipError::Unverified(_)
-            | LeadershipError::NotServing { .. }),
+            | LeadershipError::NotServing { .. }
+            | LeadershipError::Stalled { .. }),
         )) if !election.has_pending() => (
             Some(election_problem(
                 &error,

@@ -11,9 +11,11 @@
 //! rounds of their own (`schedule`). The quiet ones move while the broker that gains or loses them
 //! all leads nothing that applications wait for: last in a drain, and otherwise first.
 //!
-//! A broker that is not known to work as a leader must first be admitted (`admit`).
+//! A broker that is not known to work as a leader must first be admitted (`admit`). After the last
+//! wave, the new leaders must commit their records (`commits`).
 
 mod admit;
+mod commits;
 mod probe;
 mod quiet;
 mod schedule;
@@ -26,6 +28,7 @@ use klamm_plan::{BrokerStatus, Obstacle, Unverified, View};
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::admit::Terms;
+use self::commits::verify_commits;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use self::schedule::Schedule;
 use super::batched::Work;
@@ -137,10 +140,11 @@ pub(super) async fn run_paced<W: PacedWork>(
             .await?;
         if ready.is_empty() {
             remaining.append(&mut unread);
-            match remaining.is_empty() {
-                true => return gate.finish(work, &mut pacer.notify).await,
-                false => continue,
+            if !remaining.is_empty() {
+                continue;
             }
+            verify_commits(work.admin(), work.view(), &pacer.elected, &gate.ignored()).await?;
+            return gate.finish(work, &mut pacer.notify).await;
         }
         let size = pacer.choose_wave(work, &mut ready, batch_size);
         remaining = [ready.split_off(size), unread, remaining].concat();
@@ -189,6 +193,8 @@ pub(super) struct Pacer<N> {
     reachable: BTreeSet<BrokerId>,
     /// The brokers that this run has elected.
     leaders: BTreeSet<BrokerId>,
+    /// The partitions for which this run has requested a paced election.
+    elected: BTreeSet<TopicPartition>,
     terms: Terms,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,
@@ -211,6 +217,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             total: 0,
             reachable: BTreeSet::new(),
             leaders: BTreeSet::new(),
+            elected: BTreeSet::new(),
             terms,
             traffic: BTreeMap::new(),
             has_timed_out: false,
@@ -255,6 +262,7 @@ impl<N: FnMut(Event)> Pacer<N> {
                 break;
             }
             round.sort();
+            self.elected.extend(round.iter().cloned());
             let (started, requested) = (Instant::now(), round.len());
             // The hung forwarder may be a new leader, so a view must precede the retry. A second
             // timeout in a row is left to the client's retries, so that the run always ends.

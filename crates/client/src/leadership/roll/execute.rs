@@ -58,6 +58,8 @@ fn is_permanent(error: &LeadershipError) -> bool {
         | LeadershipError::Platform(_)
         | LeadershipError::Journal(_)
         | LeadershipError::Roll { .. } => true,
+        // Another attempt would find no move to make, and would not see the stall.
+        LeadershipError::Stalled { .. } => true,
         _ => false,
     }
 }
@@ -174,7 +176,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             match outcome {
                 // The check of the stop covers these partitions.
                 Outcome::Skipped(
-                    Obstacle::NoOtherReplica | Obstacle::NotInSync(_) | Obstacle::Reassigning,
+                    Obstacle::NoOtherReplica
+                    | Obstacle::NotInSync(_)
+                    | Obstacle::Offline
+                    | Obstacle::Reassigning,
                 ) if is_drain => {}
                 // Another tool's later change takes precedence.
                 Outcome::Skipped(obstacle @ (Obstacle::Reassigned | Obstacle::Reordered))
