@@ -60,6 +60,8 @@ pub struct RecoveryReplica {
     pub discards: Option<u64>,
     /// Whether the replica is unreadable because of a client quota. The reader of the logs sets it.
     pub is_throttled: bool,
+    /// Whether the replica is unreadable because its broker is cut off from the controllers.
+    pub is_isolated: bool,
 }
 
 /// What is known of a replica.
@@ -185,6 +187,7 @@ fn describe(
             && partition.last_known_elr.as_deref() == Some(&[broker]),
         discards,
         is_throttled: false,
+        is_isolated: false,
     }
 }
 

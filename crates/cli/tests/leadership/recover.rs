@@ -331,7 +331,9 @@ async fn fenced_leader_that_still_serves_keeps_its_records() {
     .await;
 
     let finished = klamm(&f.expand(&command)).await;
-    let is_reported = finished.to_string().contains("fenced, but still serves");
+    let is_reported = finished
+        .to_string()
+        .contains("connection to the controllers");
     assert!(finished.code == Some(1) && is_reported, "{finished}");
     f.cluster.heal_all();
     f.wait(|cluster| cluster.partition("t", 0).unwrap().isr.len() == 2)

@@ -330,6 +330,7 @@ async fn plan_all(
         let mut plan = plan_recovery(view, partition, &logs, options, entry);
         for replica in &mut plan.replicas {
             replica.is_throttled = throttled.contains(&(id.clone(), replica.broker));
+            replica.is_isolated = isolated.contains(&replica.broker);
         }
         (id.clone(), plan)
     });

@@ -29,6 +29,11 @@ fn drain_moves_leadership_off_a_broker_wherever_another_in_sync_replica_exists()
         let mut plan = drain(&before, brokers);
         let after = apply(&mut plan, &before);
         for (old, (name, _, new)) in partitions(&before).zip(after.partitions()) {
+            let online = old.replicas.iter().filter(|&&id| before.is_online(old, id));
+            if old.is_offline() && online.count() > 1 {
+                assert_eq!(old, new, "seed {seed}: a recovery depends on this order");
+                continue;
+            }
             assert!(
                 new.reassigning || new.replicas.iter().is_sorted_by_key(drained),
                 "seed {seed}: drained brokers must be last in the replica list"

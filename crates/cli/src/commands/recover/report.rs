@@ -306,6 +306,7 @@ impl Replica {
 
 fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static str {
     let is_throttled = |id| replicas.iter().any(|it| it.broker == id && it.is_throttled);
+    let is_isolated = |id| replicas.iter().any(|it| it.broker == id && it.is_isolated);
     match obstacle {
         RecoveryObstacle::NoLiveReplica => {
             "start a broker that hosts a replica, or repair its disk. If every replica is lost, \
@@ -319,6 +320,11 @@ fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static
         RecoveryObstacle::Unreadable { broker, .. } if is_throttled(*broker) => {
             "raise this user's quota with kafka-configs.sh, run as another user, or repeat this \
              command with a longer --timeout"
+        }
+        RecoveryObstacle::Unreadable { broker, .. } if is_isolated(*broker) => {
+            "restore that broker's connection to the controllers, and repeat this command with \
+             --wait. To give up its records instead, stop the broker first, because it may still \
+             acknowledge writes"
         }
         RecoveryObstacle::Unreadable { .. } => {
             "klamm needs READ on the topic, and must reach a working broker. Fix that and repeat \

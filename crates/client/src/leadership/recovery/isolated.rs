@@ -40,7 +40,9 @@ pub(super) async fn find_isolated(
         .filter(|it| fenced.contains(&it.id))
         .filter_map(|it| address(it.id.0, &it.host, it.port))
         .map(|(id, address)| {
-            let broker = pinned(admin, address, TIMEOUT);
+            // Its outdated metadata must not direct any other request.
+            let client = admin.client.with_own_pool();
+            let broker = pinned(&Admin { client }, address, TIMEOUT);
             async move { Some((id, list_brokers(&broker).await.ok()?)) }
         });
     let responses = JoinSet::from_iter(reads).join_all().await;

@@ -44,8 +44,7 @@ pub(super) async fn read_logs(
             } else if unlisted.contains(&broker) {
                 "the broker lacks the listener to which this client is connected"
             } else if isolated.contains(&broker) {
-                "the broker is fenced, but still serves clients, so restore its connection to the \
-                 controllers"
+                "the broker is fenced, but still serves clients"
             } else {
                 continue;
             };
