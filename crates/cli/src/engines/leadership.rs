@@ -78,7 +78,7 @@ pub(crate) fn execution_problem(what: &str, next: &str, error: LeadershipError) 
             .next(not_serving_advice(broker)),
         LeadershipError::Stalled { leader, .. } => Problem::failure(what)
             .because(error.to_string())
-            .next(stall_advice(leader)),
+            .next(format!("{}; after that, {next}", stall_advice(leader))),
         error => Problem::failure(what).because(error.to_string()).next(next),
     }
 }

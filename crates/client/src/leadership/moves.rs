@@ -15,6 +15,6 @@ use klamm_plan::{Cluster, Partition};
 
 use crate::TopicPartition;
 
-fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
+pub(super) fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
     cluster.partition(&id.topic, id.partition.0)
 }

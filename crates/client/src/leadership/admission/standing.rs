@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::sample::Replica;
 use super::traffic::{Growth, growth, watch_growth};
 use crate::ReplicaOffsetKind::HighWatermark;
+use crate::leadership::moves::find;
 use crate::leadership::read::view::{forwarder, read_reassignments};
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -26,23 +27,26 @@ pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTree
         1 => view.missing_follower(id, ignored).is_none(),
         _ => true,
     });
-    counts.retain(|&id, _| stalled_follower(view, id, ignored).is_none());
     counts.into_keys().collect()
 }
 
-/// Describes a broker that stands still behind `leader`, and behind no other. If the link between
-/// them is broken, another election of `leader` would stall a partition that works now.
+/// Describes an in-sync replica of an `incoming` partition whose broker stands still behind `leader`,
+/// and behind no other. If the link between them is broken, the election would stall that partition.
 pub(crate) fn stalled_follower(
     view: &View,
     leader: BrokerId,
+    incoming: &[TopicPartition],
     ignored: &BTreeSet<BrokerId>,
 ) -> Option<String> {
-    let mut faulty = view.faulty_brokers();
-    let (id, state) =
-        faulty.find(|(id, it)| it.suspect == Some(leader) && !ignored.contains(id))?;
+    let (id, state) = view.faulty_brokers().find(|(id, state)| {
+        let mut partitions = incoming.iter().filter_map(|it| find(&view.cluster, it));
+        state.suspect == Some(leader)
+            && !ignored.contains(id)
+            && partitions.any(|it| it.reported_isr.contains(id))
+    })?;
+    let reason = &state.reason;
     Some(format!(
-        "broker {id} does not fetch from broker {leader}: {}",
-        state.reason
+        "broker {id} does not fetch from broker {leader}: {reason}"
     ))
 }
 
@@ -183,15 +187,19 @@ mod tests {
     }
 
     #[test]
-    fn stalled_follower_disproves_its_leader() {
-        let mut view = view(&[&[1, 2, 3], &[1, 2, 3], &[2, 1, 3], &[2, 1, 3]]);
+    fn stalled_follower_counts_only_for_its_partitions() {
+        let mut view = view(&[&[2, 1, 3], &[2, 1]]);
         let [one, two, three] = [1, 2, 3].map(BrokerId);
         let mut stalled = BrokerState::new(BrokerStatus::Hung, "");
         stalled.suspect = Some(one);
         view.brokers.insert(three, stalled);
-        assert_eq!(proven_leaders(&view, &[].into()), [two].into());
-        // The follower itself can still be drained.
-        assert_eq!(proven_leaders(&view, &[three].into()), [one, two].into());
+        let counts = |leader, index: i32, ignored| {
+            stalled_follower(&view, leader, &[TopicPartition::new("t", index)], &ignored).is_some()
+        };
+        assert!(counts(one, 0, [].into()));
+        assert!(!counts(one, 1, [].into()));
+        assert!(!counts(two, 0, [].into()));
+        assert!(!counts(one, 0, [three].into()), "it can still be drained");
     }
 
     #[test]

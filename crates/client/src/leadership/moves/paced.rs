@@ -28,7 +28,7 @@ use klamm_plan::{BrokerStatus, Obstacle, Unverified, View};
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::admit::Terms;
-use self::commits::verify_commits;
+use self::commits::{excused_brokers, verify_commits};
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use self::schedule::Schedule;
 use super::batched::Work;
@@ -110,6 +110,7 @@ pub(super) async fn run_paced<W: PacedWork>(
     let mut pacer = Pacer::new(terms, notify);
     let mut remaining = changes.to_vec();
     let mut is_first_read = true;
+    let mut excused = BTreeSet::new();
     loop {
         // This read also follows the last wave, because a leader that answers ListOffsets can
         // still fail to replicate.
@@ -124,6 +125,7 @@ pub(super) async fn run_paced<W: PacedWork>(
             )
             .await?;
         if std::mem::take(&mut is_first_read) {
+            excused = excused_brokers(&reading.view, &gate.ignored());
             Box::pin(admit::complete_drains(work)).await;
             pacer.admit_proven(work, &gate, changes).await;
             let paced = changes.iter().filter(|it| work.must_wait(it));
@@ -143,7 +145,7 @@ pub(super) async fn run_paced<W: PacedWork>(
             if !remaining.is_empty() {
                 continue;
             }
-            verify_commits(work.admin(), work.view(), &pacer.elected, &gate.ignored()).await?;
+            verify_commits(work.admin(), work.view(), &pacer.elected, &excused).await?;
             return gate.finish(work, &mut pacer.notify).await;
         }
         let size = pacer.choose_wave(work, &mut ready, batch_size);

@@ -252,12 +252,14 @@ impl ReassignError {
 
     /// Whether another round cannot succeed before an operator has acted.
     fn is_permanent(&self) -> bool {
-        use LeadershipError::{Client, Journal, Plan, Unverified};
+        use LeadershipError::{Client, Journal, Plan, Stalled, Unverified};
         match self {
             Self::Config(_, error) => !error.code.is_retriable(),
             Self::Leadership(
                 Journal(_) | Plan(_) | Unverified(_) | Client(ClientError::NotAuthorized { .. }),
             ) => true,
+            // The next round would remove the old replicas of the stalled partition.
+            Self::Leadership(Stalled { .. }) => true,
             _ => self.causes_back_out(),
         }
     }

@@ -334,7 +334,7 @@ async fn missing_probe_is_reported() {
         let mut f = Fixture::new();
         // An unreachable broker's backoff is unknown, which would otherwise make the rounds large.
         f.options.batch_size = NonZeroUsize::new(2).unwrap();
-        f.on_probe(1, |_, _| ErrorCode::OFFSET_NOT_AVAILABLE);
+        f.on_probe(1, |_, _| ErrorCode::NONE);
         obstacle(&f);
         let finished = f.run(api).await;
         finished.assert_complete();

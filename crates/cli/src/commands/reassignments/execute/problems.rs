@@ -13,7 +13,7 @@ use super::NOT_STARTED;
 use crate::commands::reassignments::by_cause;
 use crate::commands::reassignments::generate::refusal;
 use crate::connect::read_problem;
-use crate::engines::leadership::{not_serving_advice, refusal_problem};
+use crate::engines::leadership::{not_serving_advice, refusal_problem, stall_advice};
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -64,6 +64,13 @@ pub(super) fn of_execution(error: ReassignError) -> Problem {
         ReassignError::Leadership(LeadershipError::NotServing { broker, .. }) => {
             (STOPPED, not_serving_advice(*broker))
         }
+        ReassignError::Leadership(LeadershipError::Stalled { leader, .. }) => (
+            STOPPED,
+            format!(
+                "{}; once that is repaired, repeat this command",
+                stall_advice(*leader)
+            ),
+        ),
         ReassignError::ConfigReset(_) => (
             STOPPED,
             "pause the tool that manages this config, such as a topic operator, and repeat this \

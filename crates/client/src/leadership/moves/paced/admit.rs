@@ -53,6 +53,11 @@ impl<N: FnMut(Event)> Pacer<N> {
                 incoming.entry(id).or_default().push(name_of::<W>(change));
             }
         }
+        for (id, names) in &incoming {
+            if stalled_follower(work.view(), *id, names, &gate.ignored()).is_some() {
+                proven.remove(id);
+            }
+        }
         // A follower in the ISR says nothing about the settings.
         if self.terms.is_strict
             && let Some(accepted) = &self.terms.accepted
@@ -93,12 +98,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             drain_refused(work, broker).await;
             return Ok(());
         }
-        let ignored = gate.ignored();
-        if work.view().missing_follower(broker, &ignored).is_some() {
-            mark_reassignments(&work.admin().clone(), work.view_mut()).await;
-        }
-        let missing = work.view().missing_follower(broker, &ignored);
-        let admission = match missing.or_else(|| stalled_follower(work.view(), broker, &ignored)) {
+        let admission = match find_broken_link(work, broker, remaining, &gate.ignored()).await {
             Some(evidence) => Admission::new(broker, AdmissionResult::Deferred, evidence),
             None => match self.test(work, gate, broker, remaining).await? {
                 Some(admission) => admission,
@@ -259,6 +259,24 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
             }
         }
     }
+}
+
+/// Describes a follower that already fails to fetch from `broker`, so that a trial would only harm.
+async fn find_broken_link<W: PacedWork>(
+    work: &mut W,
+    broker: BrokerId,
+    remaining: &[&W::Change],
+    ignored: &BTreeSet<BrokerId>,
+) -> Option<String> {
+    if work.view().missing_follower(broker, ignored).is_some() {
+        mark_reassignments(&work.admin().clone(), work.view_mut()).await;
+    }
+    let changes = remaining
+        .iter()
+        .filter(|it| work.new_leader(it) == Some(broker));
+    let incoming = Vec::from_iter(changes.map(|it| name_of::<W>(it)));
+    let missing = work.view().missing_follower(broker, ignored);
+    missing.or_else(|| stalled_follower(work.view(), broker, &incoming, ignored))
 }
 
 /// Completes the drains of brokers that still lead a partition which the file lists. Their

@@ -8,25 +8,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Partition, View};
+use klamm_plan::{BrokerStatus, Partition, View};
 
 use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
 use crate::leadership::moves::find;
-use crate::leadership::read::view::{Brokers, evidence_timeout};
+use crate::leadership::moves::health::RECOVERY_WAIT;
+use crate::leadership::read::view::Brokers;
 use crate::leadership::{LeadershipError, Pacing, Poller};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
+/// Returns the brokers whose faults in the `first` view of a run explain a later stall. A broker
+/// that cannot reach one of several leaders looks slow, so a slow one must also be `drained`.
+pub(super) fn excused_brokers(first: &View, drained: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+    let faulty = first.faulty_brokers();
+    let excused = faulty.filter(|(id, it)| it.status != BrokerStatus::Slow || drained.contains(id));
+    excused.map(|(id, _)| id).collect()
+}
+
 /// Fails if one of the `elected` partitions has uncommitted records, and its high watermark stands
-/// still. `view` must be from after the elections. The stall of an `ignored` broker does not count.
+/// still. `view` must be from after the elections.
 pub(super) async fn verify_commits(
     admin: &Admin,
     view: &View,
     elected: &BTreeSet<TopicPartition>,
-    ignored: &BTreeSet<BrokerId>,
+    excused: &BTreeSet<BrokerId>,
 ) -> Result<(), LeadershipError> {
     // The high watermark also stops below the min ISR, which an election's view lacks.
     let must_commit = |partition: &&Partition| {
-        let works = |id| partition.isr.contains(id) && view.is_usable(*id) && !ignored.contains(id);
+        let works = |id| partition.reported_isr.contains(id) && !excused.contains(id);
         partition.replicas.iter().all(works)
     };
     let mut led: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
@@ -37,7 +46,7 @@ pub(super) async fn verify_commits(
         }
     }
     // An old leader that must truncate its log backs off twice.
-    let wait = evidence_timeout(admin) + 2 * Pacing::of(view).backoff;
+    let wait = RECOVERY_WAIT + 2 * Pacing::of(view).backoff;
     let mut leaders = Brokers::responding(admin, view);
     leaders.addresses.retain(|id, _| led.contains_key(id));
     let searches = leaders.spawn(|id, leader| find_stalled(leader, id, led[&id].clone(), wait));
