@@ -315,18 +315,17 @@ impl Plan {
     }
 
     /// Whether `change` is blocked by an event that does not affect the plan's goal: its topic was
-    /// deleted, or it is a partition of a drain that is reassigned or offline while the drained
-    /// brokers are mere followers.
+    /// deleted, or it is a partition of a drain that is reassigned while the drained brokers are
+    /// mere followers.
     pub fn is_unrelated(&self, change: &Move, cluster: &Cluster) -> bool {
         match (
             self.step(change, cluster),
             cluster.partition(&change.topic, change.partition),
         ) {
             (Step::Blocked(Obstacle::TopicDeleted), _) => true,
-            (
-                Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned | Obstacle::Offline),
-                Some(partition),
-            ) if matches!(self.operation, Operation::Drain(_)) => {
+            (Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned), Some(partition))
+                if matches!(self.operation, Operation::Drain(_)) =>
+            {
                 let mut leaders = cluster
                     .possible_leaders(partition)
                     .chain(partition.preferred_leader());

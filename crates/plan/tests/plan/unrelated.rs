@@ -56,7 +56,7 @@ fn restore_does_not_wait_for_offline_partitions() {
 
 #[test]
 fn offline_partition_keeps_its_order() {
-    for (index, is_complete) in [(0, false), (1, true)] {
+    for index in [0, 1] {
         let before = cluster(4, LISTS);
         for (mut plan, mut cluster) in [(begin_drain(&before), before), begin_restore()] {
             let partition = cluster.partition_mut("t", index).unwrap();
@@ -64,8 +64,7 @@ fn offline_partition_keeps_its_order() {
             let after = plan.forecast(&cluster);
             assert_eq!(after.partition("t", index), cluster.partition("t", index));
             plan.record(&after);
-            let has_ended = matches!(plan.state(), State::Applied | State::Restored);
-            assert_eq!(has_ended, is_complete);
+            assert!(matches!(plan.state(), State::Applying | State::Restoring));
         }
     }
 }
