@@ -74,6 +74,9 @@ pub struct BrokerState {
     /// The only leader behind which a hung broker stands still, if nothing shows that this leader
     /// works. Either broker, or the network between them, can then be at fault.
     pub suspect: Option<BrokerId>,
+    /// The only leader behind which a hung or slow broker stands still, even if that leader serves
+    /// other followers.
+    pub stalled_behind: Option<BrokerId>,
     /// Whether the broker's followers receive no records from it. It can then shrink its ISRs to
     /// itself at any moment, so it must be drained before it stops.
     pub serves_no_follower: bool,

@@ -40,7 +40,7 @@ pub(crate) fn stalled_follower(
 ) -> Option<String> {
     let (id, state) = view.faulty_brokers().find(|(id, state)| {
         let mut partitions = incoming.iter().filter_map(|it| find(&view.cluster, it));
-        state.suspect == Some(leader)
+        state.stalled_behind == Some(leader)
             && !ignored.contains(id)
             && partitions.any(|it| it.reported_isr.contains(id))
     })?;
@@ -191,7 +191,7 @@ mod tests {
         let mut view = view(&[&[2, 1, 3], &[2, 1]]);
         let [one, two, three] = [1, 2, 3].map(BrokerId);
         let mut stalled = BrokerState::new(BrokerStatus::Hung, "");
-        stalled.suspect = Some(one);
+        stalled.stalled_behind = Some(one);
         view.brokers.insert(three, stalled);
         let counts = |leader, index: i32, ignored| {
             stalled_follower(&view, leader, &[TopicPartition::new("t", index)], &ignored).is_some()

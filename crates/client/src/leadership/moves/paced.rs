@@ -28,7 +28,7 @@ use klamm_plan::{BrokerStatus, Obstacle, Unverified, View};
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::admit::Terms;
-use self::commits::{excused_brokers, verify_commits};
+use self::commits::verify_commits;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use self::schedule::Schedule;
 use super::batched::Work;
@@ -125,7 +125,7 @@ pub(super) async fn run_paced<W: PacedWork>(
             )
             .await?;
         if std::mem::take(&mut is_first_read) {
-            excused = excused_brokers(&reading.view, &gate.ignored());
+            excused.extend(reading.view.faulty_brokers().map(|(id, _)| id));
             Box::pin(admit::complete_drains(work)).await;
             pacer.admit_proven(work, &gate, changes).await;
             let paced = changes.iter().filter(|it| work.must_wait(it));
@@ -458,8 +458,8 @@ impl<N: FnMut(Event)> Pacer<N> {
         }
         // Without a health check, nothing else finds a follower that stalls behind a new leader.
         for &id in &self.reachable {
-            let suspect = view.brokers.get(&id).and_then(|it| it.suspect);
-            if suspect.is_some_and(|leader| self.leaders.contains(&leader))
+            let leader = view.brokers.get(&id).and_then(|it| it.stalled_behind);
+            if leader.is_some_and(|leader| self.leaders.contains(&leader))
                 && let Some(finding) = view.fault(id)
             {
                 return Err(LeadershipError::Degraded(finding));

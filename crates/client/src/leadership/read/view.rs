@@ -245,6 +245,7 @@ async fn read_metadata<'a>(
         if !broker.status.is_usable() {
             let mut fault = BrokerState::new(broker.status, &broker.reason);
             (fault.suspect, fault.is_unconfirmed) = (broker.suspect, broker.is_unconfirmed);
+            fault.stalled_behind = broker.stalled_behind;
             fault.serves_no_follower = broker.serves_no_follower;
             reader.faults.insert(id, fault);
         }

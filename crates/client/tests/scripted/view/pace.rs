@@ -1,9 +1,9 @@
 //! Paced elections that move the partitions of `t` from broker 3 to brokers 1 and 2 in turn.
 
-mod commits;
 mod leaders;
 mod quiet;
 mod rounds;
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Partition, View};
+use klamm_plan::{Partition, View};
 
 use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
 use crate::leadership::moves::find;
@@ -17,16 +17,8 @@ use crate::leadership::read::view::Brokers;
 use crate::leadership::{LeadershipError, Pacing, Poller};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
-/// Returns the brokers whose faults in the `first` view of a run explain a later stall. A broker
-/// that cannot reach one of several leaders looks slow, so a slow one must also be `drained`.
-pub(super) fn excused_brokers(first: &View, drained: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
-    let faulty = first.faulty_brokers();
-    let excused = faulty.filter(|(id, it)| it.status != BrokerStatus::Slow || drained.contains(id));
-    excused.map(|(id, _)| id).collect()
-}
-
 /// Fails if one of the `elected` partitions has uncommitted records, and its high watermark stands
-/// still. `view` must be from after the elections.
+/// still. `view` must be from after the elections. The `excused` brokers were faulty before them.
 pub(super) async fn verify_commits(
     admin: &Admin,
     view: &View,

@@ -167,7 +167,7 @@ impl Links {
             }
             let (partition, end) = (&replica.partition, end.offset.0);
             let target = replica.target.offset.0;
-            let state = if replica.is_throttled || self.has_advanced(follower) {
+            let mut state = if replica.is_throttled || self.has_advanced(follower) {
                 let reason = format!(
                     "its replica of {partition} was at offset {end}, {waited} after the leader, \
                      broker {leader}, was at {target}"
@@ -185,6 +185,10 @@ impl Links {
                 state.suspect = (!is_proven).then_some(leader);
                 state
             };
+            if stalls.by_follower.get(&follower) == Some(&1) {
+                let link = self.stalled().find(|it| it.follower == follower);
+                state.stalled_behind = link.map(|it| it.leader);
+            }
             faults.insert(follower, state);
         }
         faults
@@ -198,17 +202,21 @@ impl Links {
         followers.filter(|id| counts.get(id) == Some(&1)).collect()
     }
 
-    fn stalls(&self) -> Stalls {
+    /// Iterates over the links on which a replica should have advanced, and none has.
+    fn stalled(&self) -> impl Iterator<Item = &Link> {
         let is_due = |replica: &Behind| replica.end.is_ok() && !replica.is_throttled;
-        let stalled = self.behind.iter().filter_map(|(link, replicas)| {
+        self.behind.iter().filter_map(move |(link, replicas)| {
             (!self.advanced.contains(link) && replicas.iter().any(is_due)).then_some(link)
-        });
+        })
+    }
+
+    fn stalls(&self) -> Stalls {
         let mut stalls = Stalls::default();
-        for link in stalled.clone() {
+        for link in self.stalled() {
             *stalls.by_follower.entry(link.follower).or_default() += 1;
         }
         let mut witnesses: BTreeMap<BrokerId, usize> = BTreeMap::new();
-        for &Link { leader, follower } in stalled {
+        for &Link { leader, follower } in self.stalled() {
             if stalls.by_follower[&follower] == 1 || self.has_advanced(follower) {
                 *witnesses.entry(leader).or_default() += 1;
             }

@@ -1,0 +1,103 @@
+//! Followers that stall behind broker 1. It needs no trial, because it leads `t-2` and `t-4`.
+
+use super::*;
+
+const LOG_END: i64 = 1_000;
+
+/// The high watermark at some time after the election.
+type HighWatermark = fn(Duration) -> Result<i64, ErrorCode>;
+
+/// Only `t-0` needs an election. `log_end` takes a broker and a partition.
+fn fixture(high_watermark: HighWatermark, log_end: fn(usize, i32) -> i64) -> Fixture {
+    let f = Fixture::with(5, ["50"; 3]);
+    for index in 1..5 {
+        f.set_leader(index, 1 + index % 2);
+    }
+    for id in 1..=3 {
+        let (elections, server) = (Arc::clone(&f.elections), f.cluster.broker(id));
+        server.on(move |_, request: ListOffsetsRequest| {
+            let partitions = request.topics[0].partitions.iter().map(|it| {
+                let offset = match elections.lock().unwrap().get(&it.partition_index) {
+                    Some(at) if request.replica_id == -1 => high_watermark(at.elapsed()),
+                    _ => Ok(log_end(id, it.partition_index)),
+                };
+                ListOffsetsPartitionResponse {
+                    partition_index: it.partition_index,
+                    error_code: offset.err().map_or(0, |code| code.0),
+                    offset: offset.unwrap_or(-1),
+                    leader_epoch: -1,
+                    ..Default::default()
+                }
+            });
+            let topic = ListOffsetsTopicResponse {
+                name: "t".into(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            };
+            Reply::Answer(ListOffsetsResponse {
+                topics: vec![topic],
+                ..Default::default()
+            })
+        });
+    }
+    f
+}
+
+/// Elects broker 1 for `t-0`, whose `replicas` all have the same log end offset.
+async fn elect(api: Api, replicas: &[i32], high_watermark: HighWatermark) -> Finished {
+    let f = fixture(high_watermark, |_, _| LOG_END);
+    f.cluster.metadata().topics[0].partitions[0].replica_nodes = replicas.iter().copied().collect();
+    let finished = f.run(api).await;
+    assert_eq!(finished.outcomes[0], Outcome::Changed);
+    finished
+}
+
+#[tokio::test(start_paused = true)]
+async fn known_stall_defers_a_leader_that_serves_others() {
+    for api in APIS {
+        let log_end = |id, index| LOG_END - i64::from((id, index) == (3, 2));
+        let f = fixture(|_| Ok(LOG_END), log_end);
+        for it in &mut f.cluster.metadata().topics[0].partitions {
+            let preferred = it.replica_nodes[0];
+            it.replica_nodes = [preferred, 3 - preferred, 3].into_iter().collect();
+            it.isr_nodes = it.replica_nodes.clone();
+        }
+        f.set_leader(0, 2);
+        let error = f.run(api).await.result.unwrap_err();
+        assert!(matches!(error, LeadershipError::NotAdmitted(_)), "{error}");
+        assert_eq!(f.elections_of(1), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_high_watermark_fails_the_run() {
+    let stalls: [HighWatermark; 2] = [
+        |_| Ok(LOG_END - 1),
+        |_| Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+    ];
+    for api in APIS {
+        for stall in stalls {
+            let error = elect(api, &[1, 3], stall).await.result.unwrap_err();
+            assert!(
+                error.to_string().starts_with("t-0 committed none"),
+                "{error}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_commits_are_no_stall() {
+    for api in APIS {
+        let finished = elect(api, &[1, 3], |time| Ok(time.as_secs() as i64 / 4)).await;
+        finished.result.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shrunk_isr_explains_the_high_watermark() {
+    for api in APIS {
+        let finished = elect(api, &[1, 3, 2], |_| Ok(LOG_END - 1)).await;
+        finished.result.unwrap();
+    }
+}
