@@ -8,7 +8,7 @@ use klamm_protocol::messages::alter_partition_reassignments::{
 };
 use klamm_protocol::{BrokerId, ErrorCode};
 
-use super::{Check, Checker, Finding};
+use super::{Check, Checker, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Partition, Reorder};
 
 impl Checker {
@@ -58,6 +58,10 @@ impl Checker {
                 findings.extend(replaced_replicas(partition, &reorder, sent_at));
                 findings.extend(overwritten_order(partition, &reorder, sent_at));
             }
+            let id = (partition.topic.clone(), partition.index);
+            if self.is_rival || !self.confirmed.contains_key(&id) {
+                findings.extend(reordered_survivors(cluster, partition, sent_at));
+            }
             reorders.push((place, reorder));
         }
         for (place, reorder) in reorders {
@@ -99,6 +103,23 @@ fn replaced_replicas(
     let age = sent_at.saturating_sub(partition.reassigned_at.unwrap_or_default());
     (partition.state.is_reassigning() || !is_reorder)
         .then(|| Finding::new(format!("{partition} is reassigned to {brokers:?}")).aged(age))
+}
+
+/// Only a recovery may set the order that decides an unclean election.
+fn reordered_survivors(
+    cluster: &Cluster,
+    partition: &Partition,
+    sent_at: Duration,
+) -> Option<Finding> {
+    let nodes = partition
+        .replicas
+        .iter()
+        .map(|it| &cluster.nodes[it.broker]);
+    let survivors = nodes.filter(|it| it.unavailable_at + OBSERVATION_TIME < sent_at);
+    (partition.state.leader().known().is_none() && survivors.count() > 1).then(|| {
+        Finding::new(format!("{partition} is reordered while it is offline"))
+            .aged(sent_at.saturating_sub(partition.leader_since))
+    })
 }
 
 /// A restore must not promote the broker that the other operator has demoted since.
