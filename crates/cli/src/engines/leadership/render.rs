@@ -415,8 +415,8 @@ fn advice(row: &Row<'_>) -> &'static str {
              can also avoid the broker with --exclude-broker"
         }
         Outcome::Skipped(Obstacle::Offline) => {
-            "start the partition's last leader, or run 'klamm recover' if that broker is lost; then \
-             repeat this command"
+            "start the partition's last leader, or run 'klamm recover' if that broker is gone or \
+             has lost power; then repeat this command"
         }
         Outcome::Failed(error) if error.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
             "run as a user with ALTER on the cluster"

@@ -13,9 +13,9 @@ use klamm_plan::{Partition, View};
 use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
 use crate::leadership::moves::find;
 use crate::leadership::moves::health::RECOVERY_WAIT;
-use crate::leadership::read::view::Brokers;
+use crate::leadership::read::view::{Brokers, failure_reason};
 use crate::leadership::{LeadershipError, Pacing, Poller};
-use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
+use crate::{Admin, BrokerId, ClientError, ErrorCode, TopicPartition};
 
 /// Fails if one of the `elected` partitions has uncommitted records, and its high watermark stands
 /// still. `view` must be from after the elections. The `excused` brokers were faulty before them.
@@ -42,34 +42,40 @@ pub(super) async fn verify_commits(
     let mut leaders = Brokers::responding(admin, view);
     leaders.addresses.retain(|id, _| led.contains_key(id));
     let searches = leaders.spawn(|id, leader| find_stalled(leader, id, led[&id].clone(), wait));
-    let results = searches.join_all().await.into_iter();
-    match results.filter_map(|(id, name)| Some((id, name?))).min() {
-        None => Ok(()),
-        Some((leader, partition)) => Err(LeadershipError::Stalled {
-            partition,
-            leader,
-            waited: wait,
-        }),
+    for (leader, result) in BTreeMap::from_iter(searches.join_all().await) {
+        match result {
+            // The probe after the election has already reported a missing API.
+            Ok(None) | Err(ClientError::Unsupported { .. }) => {}
+            Ok(Some(partition)) => {
+                return Err(LeadershipError::Stalled {
+                    partition,
+                    leader,
+                    waited: wait,
+                });
+            }
+            Err(error) => {
+                let (broker, cause) = (leader, failure_reason(&error));
+                return Err(LeadershipError::NotServing { broker, cause });
+            }
+        }
     }
+    Ok(())
 }
 
 /// Returns one of the `open` partitions whose high watermark stays at one offset below the log end
-/// for all of `wait`. A failed request or another election proves no stall.
+/// for all of `wait`. Another election ends the watch of a partition.
 async fn find_stalled(
     leader: Admin,
     id: BrokerId,
     mut open: Vec<TopicPartition>,
     wait: Duration,
-) -> Option<TopicPartition> {
+) -> Result<Option<TopicPartition>, ClientError> {
     let timeout = leader.deadline(None).total();
-    let ends = leader
-        .replica_offsets(id, &open, LogEnd, timeout)
-        .await
-        .ok()?;
+    let ends = leader.replica_offsets(id, &open, LogEnd, timeout).await?;
     let (mut first, mut poller) = (BTreeMap::new(), Poller::new(wait));
     while !open.is_empty() && poller.tick().await {
         let latest = leader.replica_offsets(id, &open, HighWatermark, timeout);
-        let latest = latest.await.ok()?;
+        let latest = latest.await?;
         open.retain(|name| {
             let committed = match (&latest[name], &ends[name]) {
                 (Ok(it), Ok(end)) if it.offset < end.offset => Some(*it),
@@ -80,5 +86,5 @@ async fn find_stalled(
             *first.entry(name.clone()).or_insert(committed) == committed
         });
     }
-    open.into_iter().next()
+    Ok(open.into_iter().next())
 }

@@ -101,3 +101,20 @@ async fn shrunk_isr_explains_the_high_watermark() {
         finished.result.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_hangs_during_a_stall_fails_the_run() {
+    let f = fixture(|_| Ok(LOG_END - 1), |_, _| LOG_END);
+    let hang = async {
+        tokio::time::sleep(10 * SECOND).await;
+        f.hang(1);
+    };
+    let error = tokio::join!(f.run(Api::Election), hang)
+        .0
+        .result
+        .unwrap_err();
+    assert!(
+        matches!(error, LeadershipError::NotServing { .. }),
+        "{error}"
+    );
+}
