@@ -138,18 +138,7 @@ impl Fixture {
                     },
                     ..Default::default()
                 });
-                let topic = ListOffsetsTopicResponse {
-                    name: "t".into(),
-                    partitions: partitions.collect(),
-                    ..Default::default()
-                };
-                Reply::After(
-                    latency,
-                    ListOffsetsResponse {
-                        topics: vec![topic],
-                        ..Default::default()
-                    },
-                )
+                Reply::After(latency, offsets_response(partitions))
             });
     }
 
@@ -229,6 +218,21 @@ impl Fixture {
             change(self);
         };
         tokio::join!(self.run(api), disturbance).0
+    }
+}
+
+/// Builds the response for `partitions` of `t`.
+fn offsets_response(
+    partitions: impl Iterator<Item = ListOffsetsPartitionResponse>,
+) -> ListOffsetsResponse {
+    let topic = ListOffsetsTopicResponse {
+        name: "t".into(),
+        partitions: partitions.collect(),
+        ..Default::default()
+    };
+    ListOffsetsResponse {
+        topics: vec![topic],
+        ..Default::default()
     }
 }
 
@@ -334,7 +338,12 @@ async fn missing_probe_is_reported() {
         let mut f = Fixture::new();
         // An unreachable broker's backoff is unknown, which would otherwise make the rounds large.
         f.options.batch_size = NonZeroUsize::new(2).unwrap();
-        f.on_probe(1, |_, _| ErrorCode::NONE);
+        f.on_probe(1, |f, index| {
+            match f.elections.lock().unwrap()[&index].elapsed() < 10 * SECOND {
+                true => ErrorCode::OFFSET_NOT_AVAILABLE,
+                false => ErrorCode::NONE,
+            }
+        });
         obstacle(&f);
         let finished = f.run(api).await;
         finished.assert_complete();

@@ -49,15 +49,7 @@ impl Fixture {
                             ..Default::default()
                         }
                     });
-                    let topic = ListOffsetsTopicResponse {
-                        name: "t".into(),
-                        partitions: partitions.collect(),
-                        ..Default::default()
-                    };
-                    Reply::Answer(ListOffsetsResponse {
-                        topics: vec![topic],
-                        ..Default::default()
-                    })
+                    Reply::Answer(offsets_response(partitions))
                 });
         }
         f

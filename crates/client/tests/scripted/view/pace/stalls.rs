@@ -29,15 +29,7 @@ fn fixture(high_watermark: HighWatermark, log_end: fn(usize, i32) -> i64) -> Fix
                     ..Default::default()
                 }
             });
-            let topic = ListOffsetsTopicResponse {
-                name: "t".into(),
-                partitions: partitions.collect(),
-                ..Default::default()
-            };
-            Reply::Answer(ListOffsetsResponse {
-                topics: vec![topic],
-                ..Default::default()
-            })
+            Reply::Answer(offsets_response(partitions))
         });
     }
     f
