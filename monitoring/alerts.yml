@@ -1,5 +1,5 @@
 # Prometheus alert rules for one cluster whose controllers are scraped as the job "klamm".
-# docs/reference/metrics.md describes the metrics.
+# docs/nodes/metrics.md describes the metrics.
 groups:
   - name: klamm
     rules:

@@ -1,5 +1,5 @@
 # Prometheus alert rules for guards that are scraped as the job "klamm-guard".
-# docs/reference/klamm-guard.md describes the metrics.
+# docs/nodes/klamm-guard.md describes the metrics.
 groups:
   - name: klamm-guard
     rules:

@@ -18,7 +18,7 @@
 //!
 //! Elections and partition changes are tested exhaustively against a reference model.
 //! `interop/tests/controller` compares them, and the config, feature, ACL, quota and credential
-//! handlers, with Apache Kafka's classes. `docs/reference/differences.md` lists the intentional
+//! handlers, with Apache Kafka's classes. `docs/nodes/differences.md` lists the intentional
 //! differences.
 
 mod allocate_producer_ids;

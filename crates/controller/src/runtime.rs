@@ -92,7 +92,7 @@ pub enum Error<E> {
     /// replace an existing cluster's metadata.
     #[error(
         "the metadata snapshot at offset {0} has no metadata.version; follow \"Replacing a disk\" \
-         in docs/guides/quorum-recovery.md"
+         in docs/nodes/quorum-recovery.md"
     )]
     NoMetadataVersion(Offset),
     /// The records that a controller appends on becoming active could not be written.

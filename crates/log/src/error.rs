@@ -115,7 +115,7 @@ impl LogError {
 /// How to recover a damaged metadata log. A voter that forgets records or votes, but keeps its
 /// directory id, can help to elect a leader that lacks committed records.
 pub(crate) const METADATA_ADVICE: &str = "Follow \"Replacing a disk\" in \
-    docs/guides/quorum-recovery.md. Restore a backup only if this node is the only voter: on one \
+    docs/nodes/quorum-recovery.md. Restore a backup only if this node is the only voter: on one \
     of several voters, restoring, truncating or deleting files can lose committed metadata";
 
 fn is_metadata_log(dir: &Path) -> bool {

@@ -90,7 +90,7 @@ impl fmt::Display for Diagnostic {
                 f,
                 "node {replica} cannot fetch: its epoch {replica_epoch} is later than the \
                  leader's epoch {epoch}; see \"A node is in a later epoch\" in \
-                 docs/guides/quorum-recovery.md"
+                 docs/nodes/quorum-recovery.md"
             ),
             Self::EpochSkipped { replica, epoch } => write!(
                 f,

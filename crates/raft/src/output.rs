@@ -160,7 +160,7 @@ pub enum Incident {
         "the log of leader {leader} (epoch {epoch}) diverges from the local log below the high \
          watermark {high_watermark} (the leader's epoch {} ends at offset {}): a voter has lost \
          committed records; do not restart this node, and see \"Backups\" in \
-         docs/guides/quorum-recovery.md",
+         docs/nodes/quorum-recovery.md",
         to.epoch, to.offset
     )]
     CommittedRecordsDiverge {

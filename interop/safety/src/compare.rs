@@ -17,7 +17,7 @@
 //!
 //! Two differences are reported, but do not fail: the cost of the second or third trade that the
 //! controller's log shows, and lost `acks=1` records when faults overlap or begin within one
-//! session. docs/reference/failure-detection.md lists the trades.
+//! session. docs/nodes/failure-detection.md lists the trades.
 //!
 //! `--seed N --cases 1` runs schedule N alone, and lists its lost records.
 //!

@@ -14,7 +14,7 @@
 //!   first batch that a later one overtakes times out. Sends may therefore fail until the first
 //!   acknowledgement after a recreation, a `DeleteRecords` or an unclean election.
 //! - Both producers resume writing. The librdkafka producer is restarted after a recreation,
-//!   because of a client fault that docs/reference/tested-clients.md describes.
+//!   because of a client fault that docs/nodes/tested-clients.md describes.
 
 mod check;
 mod cluster;

@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use crate::Context;
 use crate::clients::{CLIENTS, Capability};
 
-const PAGE: &str = include_str!("../../../docs/reference/tested-clients.md");
+const PAGE: &str = include_str!("../../../docs/nodes/tested-clients.md");
 
 /// The page's table matches exactly what the suite tests.
 pub(crate) fn lists_the_tested_clients(_: &mut Context) {
     let table = table();
     assert!(
         PAGE.contains(&table),
-        "docs/reference/tested-clients.md lacks this table:\n{table}"
+        "docs/nodes/tested-clients.md lacks this table:\n{table}"
     );
 }
 

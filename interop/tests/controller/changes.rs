@@ -79,7 +79,7 @@ pub(crate) fn decisions_match(context: &mut Context) {
                 continue;
             };
             changed[how as usize] += 1;
-            // In klamm a removed replica is not eligible; see docs/reference/differences.md.
+            // In klamm a removed replica is not eligible; see docs/nodes/differences.md.
             let left = ours.replicas.as_ref().unwrap_or(&case.replicas);
             let had_everything = case.isr.iter().chain(&case.elr);
             if case.elr_enabled && had_everything.into_iter().any(|b| !left.contains(b)) {

@@ -1,4 +1,4 @@
-//! Follows docs/guides/quorum-migration.md: replaces three Apache Kafka controllers with klamm and
+//! Follows docs/nodes/quorum-migration.md: replaces three Apache Kafka controllers with klamm and
 //! rolls back, under load on three Apache Kafka brokers and with mutual TLS on the controller
 //! listener.
 

@@ -10,7 +10,7 @@ use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitio
 use crate::{BACKGROUND_TOPIC, CONTROLLER, Context};
 
 /// The reference page. A unit test checks that it lists exactly klamm's metrics.
-const REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
+const REFERENCE: &str = include_str!("../../../docs/nodes/metrics.md");
 const BROKER: u32 = 1;
 const BROKER_MBEANS: [&str; 4] = [
     "kafka.log:type=LogManager,*",

@@ -1,5 +1,5 @@
 //! Intentional differences that generated histories can reach; see "Controller" in
-//! docs/reference/differences.md. The generator avoids those that cause permanent divergence.
+//! docs/nodes/differences.md. The generator avoids those that cause permanent divergence.
 
 mod factor;
 mod moves;

@@ -126,7 +126,7 @@ mod tests {
         let files = documents(&root).unwrap();
         assert!(files.iter().all(|file| root.join(file).is_file()));
         let has = |path: &str| files.iter().any(|file| file == path);
-        assert!(has("docs/guides/guard.md") && has("monitoring/alerts.yml"));
+        assert!(has("docs/nodes/guard.md") && has("monitoring/alerts.yml"));
         assert!(!has("monitoring/alerts.test.yml"));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct ControllerArgs {
     ///
     /// Validates the file, replays the metadata log, and probes the voters and brokers. This is
     /// safe beside the running controller: nothing is written, locked, bound or registered. See
-    /// docs/guides/quorum-migration.md.
+    /// docs/nodes/quorum-migration.md.
     #[arg(long, conflicts_with = "log_level")]
     check: bool,
 

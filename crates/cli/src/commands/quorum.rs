@@ -51,7 +51,7 @@ async fn status(args: &CommonArgs, out: &Output) -> Result<Exit, Problem> {
     if !diverged.is_empty() {
         return Err(Problem::failure("the voters have different metadata")
             .because("their logs have diverged, and Raft does not repair that")
-            .next("do not restart the controllers yet; see \"Voters have diverged\" in docs/guides/quorum-recovery.md"));
+            .next("do not restart the controllers yet; see \"Voters have diverged\" in docs/nodes/quorum-recovery.md"));
     }
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
 }
@@ -150,7 +150,7 @@ fn describe_problem(error: &ClientError) -> Problem {
             ))
             .next(
                 "check that a majority of the voters is running and connected; see \
-                 docs/guides/quorum-recovery.md",
+                 docs/nodes/quorum-recovery.md",
             ),
         ClientError::Unsupported { .. } => problem.next(
             "a cluster in ZooKeeper mode has no controller quorum; check its ZooKeeper ensemble",

@@ -115,12 +115,12 @@ pub(crate) fn remove_broker(view: &View, id: BrokerId) -> Option<Remedy> {
     // A voter with an empty log can help to elect a leader that lacks committed metadata.
     let caution = match &view.controllers {
         Controllers::Quorum(quorum) if quorum.voters.contains(&id) => {
-            "it is also a controller, so follow docs/guides/quorum-recovery.md before you format \
+            "it is also a controller, so follow docs/nodes/quorum-recovery.md before you format \
              any node with its id; for its partitions, "
         }
         Controllers::Unavailable(_) | Controllers::Denied(_) => {
             "check whether it is also a controller, and if so, follow \
-             docs/guides/quorum-recovery.md before you format any node with its id; for its \
+             docs/nodes/quorum-recovery.md before you format any node with its id; for its \
              partitions, "
         }
         _ => "",

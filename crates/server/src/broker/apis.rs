@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn broker_docs_list_exactly_the_served_apis() {
-        let page = include_str!("../../../../docs/reference/klamm-broker.md");
+        let page = include_str!("../../../../docs/nodes/klamm-broker.md");
         let (_, table) = page
             .split_once("## Supported APIs")
             .expect("the docs should have a Supported APIs section");

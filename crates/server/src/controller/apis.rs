@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn controller_docs_list_exactly_the_served_apis() {
-        let page = include_str!("../../../../docs/reference/klamm-controller.md");
+        let page = include_str!("../../../../docs/nodes/klamm-controller.md");
         let (_, table) = page
             .split_once("## APIs")
             .expect("the docs should have an APIs section");

@@ -49,7 +49,7 @@ pub(super) fn log(event: &ReplicaEvent) {
             broker = broker.0,
             "unclean elections are waiting for this broker's logs, and their partitions are \
              offline; start the broker, or see \"Unclean elections\" in \
-             docs/reference/failure-detection.md"
+             docs/nodes/failure-detection.md"
         ),
         event => tracing::error!(?event, "unhandled replica event"),
     }

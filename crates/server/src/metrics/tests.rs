@@ -30,7 +30,7 @@ fn documented() -> String {
 
 #[test]
 fn docs_list_exactly_the_defined_metrics() {
-    let page = include_str!("../../../../docs/reference/metrics.md");
+    let page = include_str!("../../../../docs/nodes/metrics.md");
     let table: String = page
         .lines()
         .skip_while(|line| !line.starts_with("| metric |"))
@@ -41,7 +41,7 @@ fn docs_list_exactly_the_defined_metrics() {
     assert_eq!(
         table,
         documented(),
-        "docs/reference/metrics.md should have:\n{}",
+        "docs/nodes/metrics.md should have:\n{}",
         documented()
     );
 }

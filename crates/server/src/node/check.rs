@@ -50,7 +50,7 @@ fn check_files(properties: &Properties) -> (CheckReport, Review, Option<Metadata
         report.change(kind(&warning.key), warning);
     }
     for risk in review.settings.failure_detection_risks() {
-        let detail = format!("{risk}; see docs/reference/failure-detection.md");
+        let detail = format!("{risk}; see docs/nodes/failure-detection.md");
         report.change(CheckKind::Fencing, detail);
     }
     let metadata = directory::check(&review, &mut report);

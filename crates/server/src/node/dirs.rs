@@ -84,7 +84,7 @@ pub(super) fn read_meta(
         if let Err(FormatError::StrayLog { .. }) = check_no_log(&path) {
             let file = path.join(MetaProperties::FILE_NAME);
             let problem = "the file is missing, but the directory has a metadata log; restore the \
-                           file, or follow \"Replacing a disk\" in docs/guides/quorum-recovery.md";
+                           file, or follow \"Replacing a disk\" in docs/nodes/quorum-recovery.md";
             let problem = problem.to_owned();
             return Err(LogError::Unreadable { file, problem }.into());
         }

@@ -34,7 +34,7 @@ const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
 /// How many bytes a replay reads at once.
 const REPLAY_BYTES: usize = 4 << 20;
 /// The next step for a node whose files have lost state.
-const ADVICE: &str = "Follow \"Replacing a disk\" in docs/guides/quorum-recovery.md, or \
+const ADVICE: &str = "Follow \"Replacing a disk\" in docs/nodes/quorum-recovery.md, or \
     \"Backups\" if this node is the only voter";
 
 /// The files of the metadata log cannot be used.

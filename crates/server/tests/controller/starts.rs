@@ -157,7 +157,7 @@ async fn controller_refuses_to_start_if_its_metadata_log_lost_its_records() {
     let file = first_segment(&cluster);
     std::fs::write(&file, "").unwrap();
     for _ in 0..2 {
-        expect![[r#"DIR/__cluster_metadata-0/*.log: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Follow "Replacing a disk" in docs/guides/quorum-recovery.md. Restore a backup only if this node is the only voter: on one of several voters, restoring, truncating or deleting files can lose committed metadata"#]]
+        expect![[r#"DIR/__cluster_metadata-0/*.log: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Follow "Replacing a disk" in docs/nodes/quorum-recovery.md. Restore a backup only if this node is the only voter: on one of several voters, restoring, truncating or deleting files can lose committed metadata"#]]
             .assert_eq(&startup_error(&cluster).await);
     }
     std::fs::remove_file(&file).unwrap();

@@ -1,6 +1,6 @@
 //! What the producers experienced on each side, and whether klamm's side was worse.
 //!
-//! The verdicts follow the contract in docs/reference/failure-detection.md. klamm loses no `acks=all`
+//! The verdicts follow the contract in docs/nodes/failure-detection.md. klamm loses no `acks=all`
 //! record. For a single fault, it is no worse than Apache Kafka, apart from the documented trades.
 //! For concurrent faults, a difference in lost `acks=1` records is reported, but is no failure.
 
@@ -47,7 +47,7 @@ pub(super) struct Run {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     NoWorse,
-    /// klamm is worse only in a way that docs/reference/failure-detection.md states.
+    /// klamm is worse only in a way that docs/nodes/failure-detection.md states.
     Trade,
     Worse,
     /// klamm lost an `acks=all` record, whether or not Apache Kafka did.

@@ -86,7 +86,7 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             format!(
                 "run 'klamm quorum status'. If controller {id} is caught up only as an observer, \
                  restart it on its old volume, or follow \"Replacing a disk\" in \
-                 docs/guides/quorum-recovery.md; otherwise, start it"
+                 docs/nodes/quorum-recovery.md; otherwise, start it"
             ),
         ),
         Cause::VoterLagging(id) => (

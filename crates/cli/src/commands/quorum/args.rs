@@ -25,7 +25,7 @@ Exit status:
   2         invalid arguments or an unusable --config file
   128+N     interrupted by signal N
 
-Reference: docs/reference/klamm-quorum.md")]
+Reference: docs/nodes/klamm-quorum.md")]
 pub(crate) struct QuorumArgs {
     #[command(subcommand)]
     pub(super) command: QuorumCommand,

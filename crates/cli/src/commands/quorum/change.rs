@@ -56,7 +56,7 @@ impl Refusal {
     pub(super) fn into_problem(self) -> Problem {
         let problem = Problem::failure("refused to change the voters").because(self.to_string());
         problem.next(match self {
-            Self::StaticQuorum => "upgrade kraft.version to 1; see docs/guides/quorum.md",
+            Self::StaticQuorum => "upgrade kraft.version to 1; see docs/nodes/quorum.md",
             Self::NotVoter(_) => "list the voters with 'klamm quorum status'",
             Self::LastVoter(_) => "add another voter first",
             Self::OtherDirectory(_) => {

@@ -42,7 +42,7 @@ Exit status:
   1    a directory cannot be used, or is another node's
   2    invalid usage
 
-Formats of --output json and plain: docs/reference/klamm-format.md"
+Formats of --output json and plain: docs/nodes/klamm-format.md"
 )]
 pub(crate) struct FormatArgs {
     /// The node's server.properties.

@@ -20,7 +20,7 @@ const SECTIONS: [(&[Support], &str); 5] = [
     ),
     (
         &[Support::Security],
-        "TLS and SASL\n\n[The guide](../guides/node-security.md) lists the ones that klamm \
+        "TLS and SASL\n\n[The guide](node-security.md) lists the ones that klamm \
          supports, and the one default that differs from Kafka's below. A node warns about each \
          key that it does not use.",
     ),
@@ -92,8 +92,7 @@ fn config_reference_page_matches_the_config_key_table() {
         let keys = keys.filter(|key| supports.contains(&key.support));
         page.extend(keys.map(|key| reference_row(key, has_details)));
     }
-    expect_test::expect_file!["../../../../../docs/reference/configuration-keys.md"]
-        .assert_eq(&page);
+    expect_test::expect_file!["../../../../../docs/nodes/configuration-keys.md"].assert_eq(&page);
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn check_releases(controllers: &[&Controller], report: &mut CheckReport) {
             let detail = format!(
                 "controller {id} is registered with {age} release than Apache Kafka 4.4, whose \
                  validation of configs klamm follows; see \"Source versions\" in \
-                 docs/guides/quorum-migration.md"
+                 docs/nodes/quorum-migration.md"
             );
             report.change(CheckKind::Feature, detail);
         }

@@ -131,7 +131,7 @@ impl Store {
             // must not be to discard the log.
             let problem = format!(
                 "{problem}, so this node could vote twice in an epoch. Keep the other files, and \
-                 follow \"Restoring quorum-state\" in docs/guides/quorum-recovery.md"
+                 follow \"Restoring quorum-state\" in docs/nodes/quorum-recovery.md"
             );
             let file = self.dir.file(QuorumState::FILE_NAME);
             return Err(LogError::Unreadable { file, problem }.into());

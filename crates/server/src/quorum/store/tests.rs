@@ -261,7 +261,7 @@ fn voter_starts_after_a_missing_quorum_state_file_is_restored_as_the_docs_descri
         "the error must name the docs section on restoring quorum-state: {error}"
     );
 
-    let page = include_str!("../../../../../docs/guides/quorum-recovery.md");
+    let page = include_str!("../../../../../docs/nodes/quorum-recovery.md");
     let (_, section) = page.split_once("## Restoring quorum-state").unwrap();
     let json = section.lines().find(|line| line.starts_with('{')).unwrap();
     dir.put(QuorumState::FILE_NAME, json.as_bytes());
