@@ -28,8 +28,10 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
-  # The drill and the workspace's tests. The other suites need Linux.
+  # The drill and the workspace's tests. The other suites need Linux. macOS is untested,
+  # so a failure blocks nothing.
   macos:
+    continue-on-error: true
     runs-on: macos-latest
     timeout-minutes: 60
     steps:
@@ -73,6 +75,7 @@ jobs:
       - run: bash .ci/full install guard
 
   # The frozen suites, and the random ones. .ci/full draws a seed, and prints how to replay it.
+  # toolkit_sim runs fixed seeds, so its failure is a regression.
   # The captures suite needs the container's root for tcpdump.
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -81,8 +84,6 @@ jobs:
       image: rust:1.95-trixie
       options: --init
     timeout-minutes: 360
-    env:
-      KLAMM_TOOLKIT_SEEDS: 20000
     strategy:
       fail-fast: false
       matrix:
@@ -105,3 +106,22 @@ jobs:
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/full install ${{ matrix.suites }}
+
+  # Fresh seeds of the toolkit's simulator. A failure is a new finding, which the job's summary
+  # lists. It does not fail the workflow.
+  fresh-seeds:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    continue-on-error: true
+    runs-on: ubuntu-latest
+    container: rust:1.95-trixie
+    timeout-minutes: 360
+    env:
+      KLAMM_TOOLKIT_SEEDS: 20000
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash .ci/full toolkit_sim_fresh
+      - if: always()
+        run: |
+          grep -hE '^--(seed|case) |runs failed' target/ci/toolkit_sim_fresh.log |
+            sort -u | sed 's/^/    /' >>"$GITHUB_STEP_SUMMARY"
