@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{DrainReason, Move, Operation, Plan, State};
+use crate::{DrainReason, Move, Operation, Plan, Refusals, State};
 
 const VERSION: u32 = 1;
 
@@ -48,6 +48,8 @@ struct Document {
     needs_trial: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     drain_reasons: BTreeMap<i32, DrainReason>,
+    #[serde(default, skip_serializing_if = "Refusals::is_empty")]
+    refused_brokers: Refusals,
     state: State,
     partitions: Vec<Entry>,
 }
@@ -82,6 +84,7 @@ impl Plan {
             },
             needs_trial: !self.reasons.is_empty(),
             drain_reasons: self.reasons.iter().map(|(id, &it)| (id.0, it)).collect(),
+            refused_brokers: self.refusals.clone(),
             state: self.state,
             partitions: self.moves.iter().map(Entry::new).collect(),
         };
@@ -157,6 +160,7 @@ impl Document {
             cluster_id: self.cluster_id,
             operation,
             reasons: BTreeMap::new(),
+            refusals: self.refused_brokers,
             state: self.state,
             moves,
         };

@@ -39,6 +39,7 @@ mod plan;
 mod planners;
 mod reassignment;
 mod recovery;
+mod refusals;
 mod risks;
 mod roll;
 mod standing;
@@ -80,6 +81,7 @@ pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
 };
+pub use refusals::Refusals;
 pub use roll::{ExternalRestart, RollNode, RollPhase, RollPlan, RollProgress, RollState};
 #[doc(hidden)]
 pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};

@@ -14,7 +14,9 @@ use klamm_protocol::{BrokerId, SmallString, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::id_list;
-use crate::{BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Topic};
+use crate::{
+    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Refusals, Topic,
+};
 
 /// A set of replica reorderings and preferred leader elections for one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +27,7 @@ pub struct Plan {
     pub(crate) moves: Vec<Move>,
     /// The reason of each drain that is not for maintenance.
     pub(crate) reasons: BTreeMap<BrokerId, DrainReason>,
+    pub(crate) refusals: Refusals,
 }
 
 /// The purpose of a [`Plan`].
@@ -147,6 +150,7 @@ impl Plan {
             state: State::Planned,
             moves,
             reasons: BTreeMap::new(),
+            refusals: Refusals::default(),
         }
     }
 
@@ -196,13 +200,16 @@ impl Plan {
     ///
     /// If both plans are for the same operation, this plan inherits the original orders of
     /// `previous`. It keeps its own target orders, because a broker may have failed in the
-    /// meantime. `previous` is ignored if it has nothing to restore.
+    /// meantime. If `previous` has nothing to restore, only its [refusals](Self::refusals) remain.
     ///
     /// Fails if `previous` is for a different operation and has not been restored. Also fails if a
     /// third plan or tool has since reordered a partition of `previous`. Plans must be restored in
     /// reverse order. A merged plan would have changes from both before and after the third plan,
     /// so no valid order would exist.
     pub fn supersede(&mut self, previous: &Self, cluster: &Cluster) -> Result<(), PlanError> {
+        if previous.cluster_id == self.cluster_id {
+            self.refusals.clone_from(&previous.refusals);
+        }
         if previous.state == State::Restored || previous.operation == Operation::Elect {
             return Ok(());
         }

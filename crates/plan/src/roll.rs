@@ -23,7 +23,7 @@ pub use self::phase::RollPhase;
 use self::phase::{CheckResult, Purpose};
 use self::progress::MissingEvidence;
 pub use self::progress::RollProgress;
-use crate::{BrokerStatus, Cause, Controllers, FormatError, Plan, PlanError, View};
+use crate::{BrokerStatus, Cause, Controllers, FormatError, Plan, PlanError, Refusals, View};
 
 const VERSION: u32 = 1;
 
@@ -49,6 +49,12 @@ pub struct RollPlan {
     drain: Option<Plan>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unverified: Vec<MissingEvidence>,
+    /// The brokers that the roll has refused because they delete records too early.
+    #[serde(default, skip_serializing_if = "Refusals::is_empty")]
+    #[serde(rename = "refused_brokers")]
+    pub refusals: Refusals,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    untested_leaders: BTreeSet<i32>,
 }
 
 impl RollPlan {
@@ -118,6 +124,10 @@ impl RollPlan {
                 .unwrap_or_default(),
             drain: stored.and_then(|it| it.drain.clone()),
             unverified: stored.map(|it| it.unverified.clone()).unwrap_or_default(),
+            refusals: stored.map(|it| it.refusals.clone()).unwrap_or_default(),
+            untested_leaders: stored
+                .map(|it| it.untested_leaders.clone())
+                .unwrap_or_default(),
         })
     }
 

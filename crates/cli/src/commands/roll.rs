@@ -29,7 +29,8 @@ use shell::Shell;
 
 use crate::connect::{Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{
-    conclude, execution_problem, note_backoff, open_problem, save_problem,
+    Trials, conclude, execution_problem, note_backoff, open_problem, save_problem,
+    warn_about_preview,
 };
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -87,7 +88,9 @@ async fn roll(
         .nodes()
         .iter()
         .any(|it| it.is_broker && it.state != RollState::Finished);
-    if has_broker && args.options().pace {
+    let prompts = !args.yes && out.can_ask();
+    // The backoff takes a roll of its own to change, so this is advice for planning.
+    if has_broker && args.options().pace && args.dry_run {
         note_backoff(Pacing::of(roll.view()), out);
     }
     let is_unreachable =
@@ -97,8 +100,16 @@ async fn roll(
     }
     let steps = roll.forecast();
     let forecast = Report::new(roll.current_plan(), &steps, true);
+    let preview = match args.dry_run || prompts {
+        true => interrupt
+            .race(roll.compare_leaders())
+            .await
+            .map_err(interrupted)?,
+        false => Vec::new(),
+    };
     let (false, Some(path), Some(mut file)) = (args.dry_run, &args.plan, file) else {
         intent::note_hidden_settings(args, &roll, out);
+        warn_about_preview(&preview, out);
         return show(&forecast.render(args.output, out.look()), out).map(|()| Exit::Done);
     };
     let is_finished = |node: &&RollNode| node.state == RollState::Finished;
@@ -110,17 +121,25 @@ async fn roll(
             "{path} records the restart of {nodes}, which is not repeated"
         ));
     }
-    if !steps.is_empty() && !args.yes && out.can_ask() {
+    if !steps.is_empty() && !prompts && args.expect.is_empty() {
+        out.warn(
+            "without --expect, this roll will not stop a bad change of settings, even one that \
+             deletes records; for a plain restart, add --expect none",
+        );
+    }
+    if !steps.is_empty() && prompts {
         out.talk(forecast.render(Format::Table, out.talk_look()).trim_end());
         out.talk(&intent::describe(args, &roll));
         intent::note_hidden_settings(args, &roll, out);
+        warn_about_preview(&preview, out);
         let confirmed = interrupt.race(out.confirm("Continue?")).await;
         if !confirmed.map_err(interrupted)? {
             return Err(Problem::failure(UNCHANGED).because("the roll was not confirmed"));
         }
     }
 
-    let mut progress = Progress::new(args, out);
+    let trials = Trials::new(out);
+    let mut progress = Progress::new(args, &trials, out);
     let shell = Shell::new(args.parallel.get() == 1);
     let restart = |node: &_| {
         let command = args
@@ -139,12 +158,18 @@ async fn roll(
             }
         }
     };
-    let result = interrupt.race(result).await;
+    let result = trials.race(&mut interrupt, result).await;
     drop(shell);
     let mut report = Report::new(roll.current_plan(), &progress.steps, false);
+    report.differing = progress.differing;
     report.interrupted = result.is_err();
     report.completed = matches!(result, Ok(Ok(()))).then(|| args.part());
     let shown = show(&report.render(args.output, out.look()), out);
+    if args.output != Format::Table
+        && let Some(caveats) = report.caveats().strip_prefix("; ")
+    {
+        out.talk(&format!("roll: {caveats}"));
+    }
     for name in roll.removed_listeners() {
         out.warn(&format!("this roll has removed listener {name}"));
     }
@@ -293,7 +318,13 @@ async fn plan<'a>(
             return Err(Problem::misuse(error.to_string()).next(next));
         }
         Err(LeadershipError::Plan(error @ PlanError::FinishedWithout(id, _))) => {
-            let next = format!("correct node {id} and add it to --again, or declare its change");
+            let mut next =
+                format!("correct node {id} and add it to --again, or declare its change");
+            if stored.is_some_and(|it| it.finished_at_ms().is_some()) {
+                next = "the plan file records a finished roll; to start a new one, delete that \
+                        file or choose another --plan"
+                    .to_owned();
+            }
             return Err(plan_problem(error).next(next));
         }
         Err(LeadershipError::Plan(error)) => return Err(plan_problem(error)),

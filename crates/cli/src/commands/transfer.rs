@@ -18,7 +18,7 @@ use crate::ui::patterns::TopicArg;
 ///
 /// Moves the replica to the front of the replica list and elects it. No data is copied.
 #[derive(Debug, Args)]
-#[command(after_long_help = epilogue("transfer --topic orders --partition 0 --to 2 \\\n     "))]
+#[command(after_long_help = epilogue("transfer --topic orders --partition 0 --to 2"))]
 pub(crate) struct TransferArgs {
     /// The topic name.
     #[arg(long)]

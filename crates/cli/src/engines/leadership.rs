@@ -5,6 +5,7 @@ mod admission;
 mod args;
 mod journal;
 mod pace;
+mod records;
 mod render;
 mod scope;
 mod session;
@@ -13,12 +14,16 @@ use klamm_client::leadership::LeadershipError;
 use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
-pub(crate) use admission::{AdmissionRow, Trials, note_untested, refusal_problem, repair};
-pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
+pub(crate) use admission::{
+    AdmissionRow, Trials, caveats, note_untested, refusal_problem, repair, untested,
+    warn_about_preview,
+};
+pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, describe_strict, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
+pub(crate) use records::{Recorded, records_remedy};
 pub(crate) use scope::{Scope, brokers_in_rack, require_matches, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 

@@ -4,13 +4,18 @@
 //! Every printed command therefore has the flags of this run, even if they came from variables: the
 //! operator who reads the log of a scheduled run has other ones. Credentials stay in their file.
 //!
+//! Planned work is printed only in its safe form, by [`planned`], [`apply`] and [`restore`].
+//!
 //! [`klamm`] and [`kafka`] build a command for a line of its own. Prose puts a klamm command in
 //! single quotes, and the functions that print prose pass it through [`complete`].
 
+use std::num::NonZeroUsize;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use crate::ui::duration::Shown;
 use crate::ui::escape::{printable, quoted};
 
 /// The subcommands that connect only to brokers.
@@ -65,9 +70,44 @@ pub(crate) fn is_for_controllers() -> bool {
     connection().as_ref().is_some_and(|it| it.is_controllers)
 }
 
-/// Builds a klamm command. `args` start with the subcommand, and must be [`quoted`].
+/// Builds a klamm command that reads, is a step of an incident, accepts a risk, or repeats this
+/// run's flags. `args` start with the subcommand, and must be [`quoted`].
 pub(crate) fn klamm(args: &str) -> String {
     format!("klamm {args}{}", flags(first_word(args)))
+}
+
+/// Like [`klamm`], for planned work that moves leaders.
+pub(crate) fn planned(args: &str) -> String {
+    klamm(&format!("{args} --pace --strict"))
+}
+
+/// Builds the command that undoes the plan at `path`.
+pub(crate) fn restore(path: &Path) -> String {
+    planned(&format!("restore {}", operand(path)))
+}
+
+/// Builds the command that executes the plan at `path` within the limits of its dry run.
+pub(crate) fn apply(
+    path: &Path,
+    batch_size: Option<NonZeroUsize>,
+    pause: Option<Duration>,
+    wait: Option<Duration>,
+) -> String {
+    let mut args = format!("apply {}", operand(path));
+    args.extend(batch_size.map(|it| format!(" --batch-size {it}")));
+    args.extend(wait.map(|it| format!(" --wait {}", Shown(it))));
+    match pause {
+        // This flag conflicts with --pace.
+        Some(pause) => klamm(&format!("{args} --pause {} --strict", Shown(pause))),
+        None => planned(&args),
+    }
+}
+
+/// Quotes a path so that neither the shell nor klamm reads it as anything else.
+pub(crate) fn operand(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    let prefix = if path.starts_with('-') { "./" } else { "" };
+    quoted(&format!("{prefix}{path}")).to_string()
 }
 
 /// Builds a command of one of Apache Kafka's tools. `args` must be [`quoted`].

@@ -52,6 +52,9 @@ pub enum ReplicaOffsetKind {
     LogEnd,
     /// The high watermark, which only the leader reports.
     HighWatermark,
+    /// The last stable offset, at which the first open transaction begins. Without one, it is the
+    /// high watermark. Only the leader reports it.
+    LastStable,
 }
 
 /// An offset of one replica.
@@ -211,7 +214,7 @@ impl Admin {
         let (replica_id, timestamp) = match kind {
             ReplicaOffsetKind::LogStart => (DEBUGGING, EARLIEST),
             ReplicaOffsetKind::LogEnd => (DEBUGGING, LATEST),
-            ReplicaOffsetKind::HighWatermark => (CONSUMER, LATEST),
+            ReplicaOffsetKind::HighWatermark | ReplicaOffsetKind::LastStable => (CONSUMER, LATEST),
         };
         let partition = |partition_index| ListOffsetsPartition {
             partition_index,
@@ -225,6 +228,8 @@ impl Admin {
         });
         let request = |_version, timeout_ms| ListOffsetsRequest {
             replica_id,
+            // 1 stands for read_committed.
+            isolation_level: i8::from(kind == ReplicaOffsetKind::LastStable),
             topics: topics.collect(),
             timeout_ms,
             ..Default::default()

@@ -1,10 +1,11 @@
-//! Decides whether a broker may be given leadership. Every paced command and `roll` call [`admit`]
-//! for a broker that `standing` has not proven. Joining the ISRs shows only that a broker can reach
-//! the others, because a follower opens the connection.
+//! Decides whether a broker may be given leadership. Every new leader passes [`screen()`], which has
+//! the first two steps. [`admit`] has the others, for a broker that `standing` has not proven: joining
+//! the ISRs shows only that a broker can reach the others, because a follower opens the connection.
 //!
 //! | Step | Evidence against the broker | Module |
 //! | --- | --- | --- |
 //! | Settings | It would delete or reject records that the present leaders keep | `compare` |
+//! | Logs | It was refused for that earlier, and still lacks records | `compare` |
 //! | Listeners | A listener that works on the present leaders stays broken | `compare` |
 //! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
 //! | Producers | That partition was written steadily, and receives no record | `trial`, `judge` |
@@ -20,21 +21,27 @@ mod examine;
 mod judge;
 mod result;
 mod sample;
+mod screen;
 pub(super) mod standing;
 mod steady;
 mod take_back;
+mod terms;
 mod traffic;
+mod transactions;
 mod trial;
 
 use std::time::Duration;
 
 use klamm_plan::{Partition, View};
 
+use self::compare::compare_listeners;
 pub(super) use self::compare::{Accepted, Role, compare};
 pub(super) use self::drains::{DrainRecord, Evacuation};
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep};
+pub(super) use self::screen::{Incoming, incoming, incoming_of, screen};
 pub(super) use self::steady::TrafficWatch;
+pub(super) use self::terms::{Policy, Strictness, Terms};
 use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
 use crate::leadership::LeadershipError;
@@ -47,11 +54,8 @@ pub(super) struct Candidate {
     pub(super) broker: BrokerId,
     /// The partitions that it leads or is to lead.
     pub(super) partitions: Vec<TopicPartition>,
-    /// The accepted differences from the present leaders, or `None` if the command has compared the
-    /// broker itself.
-    pub(super) accepted: Option<Accepted>,
-    /// Whether another difference defers the broker. Otherwise it is a warning.
-    pub(super) is_strict: bool,
+    /// Decides about its listeners, unless the command has compared those itself.
+    pub(super) policy: Option<Policy>,
     /// Finds the steady partitions. Without it, silence is no evidence.
     pub(super) traffic: Option<TrafficWatch>,
     /// The time after which its partitions count as idle.
@@ -106,33 +110,35 @@ pub(super) async fn admit<C: Command>(
     let view = command.view();
     let search = Search::start(admin, view, &candidate).await;
     let mut warnings = Vec::new();
-    if let Some(accepted) = &candidate.accepted {
+    if let Some(policy) = &candidate.policy {
         // The trial decides about the inter-broker listener, because only its failure allows a drain.
         let tested = match &search {
             Ok(search) if search.has_traffic() => search.broker.inter_broker_listener().await,
             _ => None,
         };
-        let role = Role::NewLeader {
-            tested: tested.as_deref(),
-        };
         let incoming = [(candidate.broker, candidate.partitions.clone())].into();
-        let mut comparison = compare(admin, view, &incoming, accepted, role).await;
+        let mut comparison =
+            compare_listeners(admin, view, &incoming, &policy.accepted, tested.as_deref()).await;
         if comparison.suspicion.is_some() {
             // The trial must not wait, because the ISRs of any partitions that it leads will soon shrink.
             candidate.traffic = None;
         }
-        if candidate.is_strict {
-            if let Some(refusal) = comparison.refusal(candidate.broker) {
-                return Ok(Some(refusal));
-            }
-            if let Some(suspicion) = comparison.suspicion.take() {
-                candidate.doubt = Some(suspicion.detail);
-            }
+        let decision = comparison.decide(candidate.broker, policy.strictness);
+        if !decision.is_admitted() {
+            return Ok(Some(decision));
         }
-        if let Some(difference) = comparison.differences().next() {
-            command.report(Progress::Differs(difference.step));
+        warnings = decision.warnings;
+        if policy.strictness >= Strictness::Differences {
+            candidate.doubt = comparison
+                .suspicion
+                .take()
+                .map(|it| it.detail)
+                .or(candidate.doubt);
         }
-        warnings = comparison.warnings();
+        if !comparison.objections.is_empty() || comparison.suspicion.is_some() {
+            command.report(Progress::Differs(AdmissionStep::Listeners));
+        }
+        warnings.extend(comparison.suspicion.map(|it| it.detail));
     }
     let admission = Box::pin(examine(admin, command, candidate, search)).await?;
     Ok(admission.map(|it| Admission { warnings, ..it }))

@@ -79,6 +79,8 @@ pub enum Event {
         broker: BrokerId,
         /// The step that has found the difference.
         step: AdmissionStep,
+        /// The key of a setting that differs.
+        key: Option<&'static str>,
     },
     /// A broker is [tested](super::Admission) as the leader of one partition. A run that is
     /// cancelled before [`Self::TrialEnded`] can leave that partition with a broken leader.

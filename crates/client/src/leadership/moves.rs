@@ -10,6 +10,7 @@ pub(super) mod pacing;
 pub(super) mod plan;
 pub(super) mod reorder;
 pub(super) mod request;
+mod screening;
 
 use klamm_plan::{Cluster, Partition};
 

@@ -21,6 +21,7 @@ mod restart;
 mod rivals;
 mod run;
 mod safe_stop;
+mod screening;
 mod start;
 mod trial;
 mod verify;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 
 use super::{RollNode, RollPlan, RollState};
-use crate::{Cluster, DrainReason, Move, Operation, Plan, PlanError, State};
+use crate::{Cluster, DrainReason, Move, Operation, Plan, PlanError, Refusals, State};
 
 impl RollPlan {
     /// Returns the brokers that the roll has begun to drain, and has not restored.
@@ -58,6 +58,7 @@ impl RollPlan {
     /// outside the roll.
     pub fn export_drain(&self) -> Option<Plan> {
         let mut plan = self.drain.clone()?;
+        plan.refusals.clone_from(&self.refusals);
         for node in &self.nodes {
             plan.raise_reason(node.id, node.drain_reason());
         }
@@ -68,6 +69,8 @@ impl RollPlan {
     pub fn set_drain(&mut self, mut plan: Plan) {
         plan.moves.retain(|it| it.reorders() && !it.restored);
         plan.moves.iter_mut().for_each(|it| it.applied = false);
+        // The roll keeps these itself, because they outlast its drains.
+        plan.refusals = Refusals::default();
         let state = std::mem::replace(&mut plan.state, State::Applying);
         self.drain = (state != State::Restored && !plan.moves.is_empty()).then_some(plan);
     }

@@ -65,6 +65,21 @@ impl RollPlan {
             .map(|it| Unverified::new(it.node.map(BrokerId), &it.subject, &it.reason))
     }
 
+    /// Iterates over the restarted brokers that were admitted as leaders although no trial has
+    /// shown that they accept the producers' records.
+    pub fn untested_leaders(&self) -> impl Iterator<Item = BrokerId> {
+        self.untested_leaders.iter().copied().map(BrokerId)
+    }
+
+    /// Updates [`Self::untested_leaders`]. This method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn set_untested(&mut self, broker: BrokerId, is_untested: bool) {
+        match is_untested {
+            true => self.untested_leaders.insert(broker.0),
+            false => self.untested_leaders.remove(&broker.0),
+        };
+    }
+
     /// Adds to [`Self::unverified`], which has each subject once.
     pub fn record_unverified(&mut self, item: &Unverified) {
         if self.unverified.iter().all(|it| it.subject != item.subject) {

@@ -1,18 +1,19 @@
 use std::path::Path;
 
-use klamm_client::leadership::{Admission, LeadershipError};
+use klamm_client::leadership::{Admission, AdmissionStep, LeadershipError};
 use klamm_client::{ClientError, ElectLeadersError};
-use klamm_plan::{BrokerId, Cluster, Partition};
+use klamm_plan::{BrokerId, Cluster, Partition, Plan};
 
 use super::args::ElectionType;
 use super::failure::{
     BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ADMITTED, NOT_ASKED, OUTCOME_UNKNOWN,
 };
 use crate::connect::{client_problem, platform_problem};
-use crate::engines::leadership::{not_serving_advice, refusal_problem, repair, stall_advice};
+use crate::engines::leadership::{
+    Recorded, not_serving_advice, refusal_problem, repair, stall_advice,
+};
 use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
 
 /// The advice printed when ElectLeaders times out. The controller quorum is the likely cause: the
 /// command's earlier requests succeeded, and ElectLeaders is the first that needs the quorum.
@@ -137,18 +138,35 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
     }
 }
 
-/// Explains the refusal of a broker whose drain is in the plan file at `path`.
-pub(crate) fn drained_problem(admission: &Admission, path: &Path) -> Problem {
+/// Explains a refusal by an election that has `plan` in its file at `path`.
+pub(crate) fn recorded_problem(refusal: &Admission, plan: &Plan, path: &Path) -> Problem {
     // A scheduled run has another working directory than the operator.
-    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let restore = format!("restore {} --pace", quoted(&path.to_string_lossy()));
-    let repair = repair(admission);
-    refusal_problem(admission)
-        .next(format!(
-            "the broker stays drained; {repair}. This command then tests it again, and restores \
-             its leaders"
-        ))
-        .commands(vec![command::klamm(&restore)])
+    let path = &std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let (broker, drained) = (refusal.broker, plan.drained());
+    if refusal.stranded.is_none() && drained.contains(&broker) {
+        let next = format!(
+            "the broker stays drained; {}. This command then tests it again, and restores its \
+             leaders",
+            repair(refusal)
+        );
+        return (refusal_problem(refusal).next(next)).commands(vec![command::restore(path)]);
+    }
+    let file = Recorded {
+        path,
+        refusals: plan.refusals(),
+        is_restore: false,
+    };
+    let problem = file.problem(refusal);
+    if refusal.step != Some(AdmissionStep::Settings) || !drained.is_empty() {
+        return problem;
+    }
+    // With the same file, the restore checks the broker's logs.
+    problem.commands(vec![
+        "# if auto.leader.rebalance.enable is true, drain the broker first".to_owned(),
+        command::planned(&format!("drain {broker} --plan {}", command::operand(path))),
+        "# and restore it after the correction".to_owned(),
+        command::restore(path),
+    ])
 }
 
 /// Returns advice for the operator about a Kafka error code.
@@ -179,7 +197,7 @@ pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
         }
         None if failure.name == NOT_ADMITTED => {
             "These partitions keep their leaders, because the preferred broker may not work as a \
-             leader. The error about that broker has the cause and the next step."
+             leader. The message about that broker has the cause and the next step."
         }
         None if failure.name == LAGGING => {
             "These elections were not requested, because they would lose acks=1 records. Check the \

@@ -20,7 +20,8 @@ Examples:
         --pace --strict --plan elect.json
 
   See what that would do:
-    klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions --dry-run
+    klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions \\
+        --pace --strict --dry-run
 
   All partitions of some topics (quote patterns, or the shell expands them):
     klamm elect --bootstrap-server kafka-1:9092 --pace --strict \\
@@ -58,7 +59,7 @@ pub(crate) struct ElectArgs {
     pub(crate) partition: Option<PartitionSet>,
 
     /// Every partition of the cluster that the election type applies to.
-    #[arg(long, help_heading = "Partitions")]
+    #[arg(long, visible_alias = "all", help_heading = "Partitions")]
     pub(crate) all_topic_partitions: bool,
 
     /// A JSON file that lists partitions, - for standard input.
@@ -81,7 +82,8 @@ pub(crate) struct ElectArgs {
     /// Save the plan of a preferred election here, for 'klamm apply'.
     ///
     /// With --pace, a broker that fails its test as a leader is drained, and the file then has that
-    /// drain. The command exits with 1 until 'klamm restore' has undone it.
+    /// drain. The command exits with 1 until 'klamm restore' has undone it. The file also records
+    /// a broker that --strict refuses for its retention, so that later runs check its logs.
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
 
@@ -100,8 +102,8 @@ pub(crate) struct ElectArgs {
 
     /// Elect only verified brokers, and stop if anything could not be verified.
     ///
-    /// A broker that lags or refuses connections is not elected. The command also stops if the
-    /// cluster gets worse, as with --stop-if-degraded.
+    /// A broker that would delete or reject records, lags or refuses connections is not elected. The
+    /// command also stops if the cluster gets worse, as with --stop-if-degraded.
     #[arg(long, help_heading = "Execution")]
     pub(crate) strict: bool,
 

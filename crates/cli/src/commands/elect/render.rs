@@ -275,6 +275,7 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
     if report.interrupted {
         text.push_str("; interrupted before the end");
     }
+    text += &report.caveats;
     let style = if failed > 0 || report.interrupted {
         Style::Bad
     } else {

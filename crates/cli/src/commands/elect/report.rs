@@ -1,15 +1,15 @@
 use std::collections::BTreeMap;
 
-use klamm_client::leadership::Outcome;
+use klamm_client::leadership::{Admission, Outcome};
 use klamm_client::{BrokerId, ErrorCode, PartitionError, TopicPartition};
-use klamm_plan::{Cluster, View, forecast_preferred, forecast_unclean};
+use klamm_plan::{Cluster, Obstacle, Partition, View, forecast_preferred, forecast_unclean};
 use serde::Serialize;
 
 use super::advice::detail;
 use super::args::ElectionType;
 use super::failure::Failure;
 use super::request::{Request, Scope};
-use crate::engines::leadership::AdmissionRow;
+use crate::engines::leadership::{AdmissionRow, caveats, untested};
 use crate::ui::chart::BrokerRow;
 
 /// The results of an election, independent of the output format.
@@ -29,6 +29,8 @@ pub(crate) struct Report {
     pub(crate) checks_leaders: bool,
     pub(crate) rows: Vec<Row>,
     pub(crate) admissions: Vec<AdmissionRow>,
+    /// The end of the last line.
+    pub(crate) caveats: String,
     /// Each broker's leader count before and after the election; `None` without metadata.
     pub(crate) brokers: Option<Vec<BrokerRow>>,
 }
@@ -107,6 +109,18 @@ impl Row {
 }
 
 impl Report {
+    /// Adds the caveats of a paced run to the last line.
+    pub(crate) fn add_caveats(&mut self, admissions: &[Admission]) {
+        let elected = self
+            .rows
+            .iter()
+            .filter_map(|row| match (&row.outcome, row.after) {
+                (Outcome::Changed, Leader::Broker(id)) => Some(BrokerId(id)),
+                _ => None,
+            });
+        self.caveats = caveats(admissions, &untested(&elected.collect(), admissions));
+    }
+
     /// Counts the elected partitions that had a leader before.
     pub(crate) fn replaced_leaders(&self) -> usize {
         let replaces = |row: &&Row| row.outcome == Outcome::Changed && row.before != Leader::None;
@@ -178,6 +192,7 @@ pub(crate) fn report(
         checks_leaders: request.checks_leaders(),
         rows: results.into_iter().map(row).collect(),
         admissions: Vec::new(),
+        caveats: String::new(),
         brokers: before
             .zip(after)
             .map(|(before, after)| broker_rows(before, after)),
@@ -195,6 +210,7 @@ pub(crate) fn dry_run(
     partitions: &[TopicPartition],
     before: &Cluster,
     view: Option<&View>,
+    admissions: &[Admission],
 ) -> Report {
     let forecast = match request.election {
         ElectionType::Preferred => forecast_preferred,
@@ -202,12 +218,23 @@ pub(crate) fn dry_run(
     };
     let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let mut after = before.clone();
+    let require_admitted = |view: &View, partition: &Partition, id| {
+        let is_refused = admissions
+            .iter()
+            .any(|it| it.broker == id && !it.is_admitted());
+        match is_refused && view.has_working_leader(partition) {
+            true => Err(Obstacle::NotAdmitted(id)),
+            false => Ok(()),
+        }
+    };
     let outcomes = partitions.iter().map(|tp| {
         if let Some(view) = view
             && let Some(partition) = before.partition(&tp.topic, tp.partition.0)
             && let Ok(winner) = forecast(before, partition)
             && partition.isr.contains(&winner)
-            && let Err(obstacle) = view.may_lead(&tp.topic, partition, winner)
+            && let Err(obstacle) = view
+                .may_lead(&tp.topic, partition, winner)
+                .and(require_admitted(view, partition, winner))
         {
             return (tp.clone(), Outcome::Skipped(obstacle));
         }
@@ -229,6 +256,7 @@ pub(crate) fn dry_run(
     let outcomes = outcomes.collect();
     Report {
         dry_run: true,
+        admissions: admissions.iter().map(Into::into).collect(),
         visible_only: request.scope == Scope::All,
         ..report(request, outcomes, Some(before), Some(&after), false)
     }

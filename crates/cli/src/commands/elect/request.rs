@@ -236,8 +236,7 @@ fn missing_selection(args: &ElectArgs) -> Problem {
     if args.election_type == ElectionType::Unclean || command::is_for_controllers() {
         return problem.next(SELECT_ONE);
     }
-    let mut recommended =
-        "elect --all-topic-partitions --pace --strict --plan elect.json".to_owned();
+    let mut recommended = "elect --all-topic-partitions --plan elect.json".to_owned();
     for pattern in &args.exclude_topic {
         recommended += &format!(" --exclude-topic {}", quoted(&pattern.to_string()));
     }
@@ -248,7 +247,7 @@ fn missing_selection(args: &ElectArgs) -> Problem {
         .next(format!(
             "{SELECT_ONE}. This command returns all partitions to their preferred leaders"
         ))
-        .commands(vec![command::klamm(&recommended)])
+        .commands(vec![command::planned(&recommended)])
 }
 
 fn topics(topics: &[TopicArg], partition: Option<&PartitionSet>) -> Result<Scope, Problem> {

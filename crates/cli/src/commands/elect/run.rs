@@ -6,12 +6,13 @@ use klamm_client::leadership::{
     read_view,
 };
 use klamm_client::{Admin, TopicPartition, TopicSelection};
-use klamm_plan::Cluster;
+use klamm_plan::{Cluster, View};
 use tokio::time::timeout;
 
 use crate::connect::{Target, client_problem, read_problem};
 use crate::engines::leadership::{
     Journal, Trials, note_backoff, note_untested, refusal_problem, show_paced_time, warn_about_lag,
+    warn_about_preview,
 };
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -22,7 +23,7 @@ use crate::ui::progress::Progress;
 use crate::ui::table::plural;
 use crate::ui::unverified;
 
-use super::advice::{drained_problem, election_problem};
+use super::advice::{election_problem, recorded_problem};
 use super::args::{ElectArgs, ElectionType};
 use super::better_replicas;
 use super::file;
@@ -154,7 +155,7 @@ async fn elect(
     if prompts {
         let forecast = before
             .as_ref()
-            .map(|before| dry_run(request, &planned, before, None));
+            .map(|before| dry_run(request, &planned, before, None, &[]));
         confirm(request, forecast, &mut interrupt, out).await?;
     }
     let trials = Trials::new(out);
@@ -210,8 +211,9 @@ async fn elect(
     };
     let after = after.map(|cluster| request.scope.narrow(cluster));
     let refusals = refusals(&election, request);
-    let report = Report {
-        admissions: election.admissions().iter().map(Into::into).collect(),
+    let admissions = election.admissions().to_vec();
+    let mut report = Report {
+        admissions: admissions.iter().map(Into::into).collect(),
         ..report(
             request,
             election.finish(),
@@ -220,6 +222,9 @@ async fn elect(
             signal.is_some(),
         )
     };
+    if request.pace {
+        report.add_caveats(&admissions);
+    }
     let shown = show(&report, format, out);
     if let Some(problem) = &problem {
         out.problem(problem);
@@ -236,12 +241,9 @@ async fn elect(
 
 /// Returns an error for each broker that was not admitted as a leader.
 fn refusals(election: &Election<'_>, request: &Request) -> Vec<Problem> {
-    let drained = election.drained();
     let refused = election.admissions().iter().filter(|it| !it.is_admitted());
-    let problems = refused.map(|it| match &request.plan_file {
-        Some(path) if it.stranded.is_none() && drained.contains(&it.broker) => {
-            drained_problem(it, path)
-        }
+    let problems = refused.map(|it| match (&request.plan_file, election.plan()) {
+        (Some(path), Some(plan)) => recorded_problem(it, plan, path),
         _ => refusal_problem(it),
     });
     problems.collect()
@@ -260,8 +262,19 @@ async fn show_dry_run(
         true => Some(election.read_view().await.map_err(read_problem)?),
         false => None,
     };
-    let forecast = dry_run(request, planned, before, view.as_ref());
+    let admissions = match request.election {
+        ElectionType::Preferred => {
+            // An unchecked election knows no more than the metadata.
+            let view = view.clone().unwrap_or_else(|| View::new(before.clone()));
+            election
+                .compare_leaders(&view, planned, &request.wave_options())
+                .await
+        }
+        ElectionType::Unclean => Vec::new(),
+    };
+    let forecast = dry_run(request, planned, before, view.as_ref(), &admissions);
     show(&forecast, args.execution.output, out)?;
+    warn_about_preview(&admissions, out);
     args.pace.suggest(forecast.replaced_leaders(), out);
     if let Some(view) = &view {
         unverified::warn(&view.unverified, out);

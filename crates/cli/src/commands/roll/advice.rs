@@ -1,7 +1,6 @@
 //! The next steps after a roll has been refused, or has stopped.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use klamm_client::leadership::{
     Roll, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
@@ -11,10 +10,10 @@ use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan,
 
 use super::args::{RollArgs, expect_flags, id_list};
 use crate::connect::Target;
+use crate::engines::leadership::{Recorded, records_remedy};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
 use crate::ui::table::abridged;
 
 /// The number of incomplete replicas that an error lists.
@@ -68,6 +67,9 @@ impl Advisor<'_> {
         let next = if roll.stop_cause() == Some(&StopCause::IncompleteReplicas) {
             commands.clear();
             "stop no other broker, and do not restore or balance leaders; copy these replicas again:".to_owned()
+        } else if let Some((advice, steps)) = self.records_remedy(roll) {
+            commands = steps;
+            advice + ":"
         } else if let Some(StopCause::Mismatch(_) | StopCause::Hazard(_)) = roll.stop_cause() {
             commands.clear();
             format!(
@@ -99,6 +101,19 @@ impl Advisor<'_> {
             .commands(commands)
     }
 
+    /// Returns the steps for a roll that has refused a broker for its settings or its logs.
+    fn records_remedy(&self, roll: &Roll<'_>) -> Option<(String, Vec<String>)> {
+        let StopCause::Refused(refusal) = roll.stop_cause()? else {
+            return None;
+        };
+        let file = Recorded {
+            path: self.args.plan.as_deref()?,
+            refusals: &roll.current_plan().refusals,
+            is_restore: roll.drained().contains(&refusal.broker),
+        };
+        records_remedy(refusal, Some(file))
+    }
+
     /// Returns the commands that finish node `id`, which keeps `--before` from starting another.
     pub(super) fn finish_first(&self, plan: Option<&RollPlan>, id: BrokerId) -> Vec<String> {
         let mut lines = Vec::new();
@@ -112,7 +127,13 @@ impl Advisor<'_> {
     }
 
     /// Adds the progress and the next steps to the `problem` of an interrupted roll.
-    pub(super) fn interrupted(&self, problem: Problem, roll: &Roll<'_>) -> Problem {
+    pub(super) fn interrupted(&self, mut problem: Problem, roll: &Roll<'_>) -> Problem {
+        // A trial may have failed after the signal.
+        if roll.stop_cause().is_some()
+            && let Some(failure) = roll.nodes().iter().find_map(|it| it.failure.as_ref())
+        {
+            problem = problem.because(failure);
+        }
         let restarting = select(roll.nodes(), |it| it.phase() == RollPhase::Stopping).into_iter();
         let checks = restarting.map(|id| format!("make sure that node {id} runs, then "));
         problem
@@ -160,9 +181,7 @@ impl Advisor<'_> {
             Waiver::Expect(_) => {
                 "if you intend this difference, accept it on every node and continue".to_owned()
             }
-            Waiver::OmitStrict => {
-                "to accept the missing evidence, continue without --strict".to_owned()
-            }
+            Waiver::OmitStrict => "to accept this risk, continue without --strict".to_owned(),
             _ => return None,
         };
         if self.args.part() != RollPart::Whole {
@@ -214,13 +233,7 @@ impl Advisor<'_> {
         };
         let command = match choice.options(&self.args.options()) {
             Some(options) => self.args.command_for(&options),
-            None => {
-                let path = Path::new(".").join(self.args.plan.clone().unwrap_or_default());
-                command::klamm(&format!(
-                    "restore {} --pace",
-                    quoted(&path.to_string_lossy())
-                ))
-            }
+            None => command::restore(&self.args.plan.clone().unwrap_or_default()),
         };
         lines.extend([format!("# {comment}"), command]);
         lines

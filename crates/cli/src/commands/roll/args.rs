@@ -12,7 +12,7 @@ use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Expectation, Expectations};
 
 use crate::connect::ConnectionArgs;
-use crate::engines::leadership::brokers_in_rack;
+use crate::engines::leadership::{brokers_in_rack, describe_strict};
 use crate::ui::command;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
@@ -43,9 +43,10 @@ const WHOLE_ROLL: [&str; 8] = [
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
+    mut_arg("strict", describe_strict),
     after_long_help = "\
 Examples:
-  klamm roll --dry-run --bootstrap-server kafka-1:9092,kafka-2:9092
+  klamm roll --expect none --dry-run --bootstrap-server kafka-1:9092,kafka-2:9092
   klamm roll --plan roll.json --expect message.max.bytes=4000000 \\
       --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka' \\
       --bootstrap-server kafka-1:9092,kafka-2:9092
@@ -81,8 +82,9 @@ pub(crate) struct RollArgs {
     ///
     /// KEY=VALUE requires an effective value. KEY, or a pattern of keys (* and ?), lets settings
     /// change. release=4.4 requires a Kafka release, and lets defaults change. 'directory' allows
-    /// an empty log directory, and 'none' allows no change. This implies --drain. Without this flag,
-    /// a script spreads any change, even a shorter retention.
+    /// an empty log directory, and 'none' allows no change. This implies --drain, and refuses a
+    /// successor that would lose records. Without this flag, a script spreads any change, even a
+    /// shorter retention.
     #[arg(long, value_name = "CHANGE")]
     pub(super) expect: Vec<Expectation>,
 
@@ -188,7 +190,7 @@ pub(crate) struct RollArgs {
     ///
     /// This also skips the prompts about a removed listener, and about a risky change in a roll
     /// without --expect. Both then only cause a warning.
-    #[arg(long)]
+    #[arg(long, short)]
     pub(super) yes: bool,
 
     /// Output format.

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use klamm_client::leadership::{RollEvent, RollWait, WaitReason, Waiver};
+use klamm_client::leadership::{Admission, RollEvent, RollWait, WaitReason, Waiver};
 use klamm_plan::{BrokerId, RollPhase, RollProgress};
 
 use super::advice::named;
 use super::args::{RollArgs, flag};
 use super::changes::Printed;
+use crate::engines::leadership::Trials;
 use crate::ui::command;
 use crate::ui::output::Output;
 use crate::ui::progress::left_suffix;
@@ -27,6 +28,9 @@ const SLOW_START: Duration = Duration::from_secs(60);
 pub(super) struct Progress<'a> {
     args: &'a RollArgs,
     out: &'a Output,
+    trials: &'a Trials<'a>,
+    /// The brokers that have received leadership despite their settings.
+    pub(super) differing: Vec<Admission>,
     /// The steps that this run has begun.
     pub(super) steps: Vec<BTreeSet<BrokerId>>,
     overall: RollProgress,
@@ -42,10 +46,12 @@ pub(super) struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(args: &'a RollArgs, out: &'a Output) -> Self {
+    pub(super) fn new(args: &'a RollArgs, trials: &'a Trials<'a>, out: &'a Output) -> Self {
         Self {
             args,
             out,
+            trials,
+            differing: Vec::new(),
             steps: Vec::new(),
             overall: RollProgress::default(),
             election_time_left: Duration::ZERO,
@@ -69,6 +75,9 @@ impl<'a> Progress<'a> {
                 self.election_time_left = time;
                 return;
             }
+            RollEvent::Trial(_) => return self.trials.set_running(true),
+            RollEvent::TrialEnded => return self.trials.set_running(false),
+            RollEvent::Screened(admission) => return self.warn_about(admission),
             RollEvent::Restarting(step) => {
                 let RollProgress { begun, total, .. } = self.overall;
                 let left = time_left(self.overall);
@@ -145,6 +154,18 @@ impl<'a> Progress<'a> {
         self.next_report = Instant::now() + pause;
         self.waiting_for = None;
         self.remedy.clear();
+    }
+
+    fn warn_about(&mut self, admission: Admission) {
+        for warning in &admission.warnings {
+            if self.warned.insert(warning.clone()) {
+                self.out.warn(warning);
+            }
+        }
+        if !admission.settings.is_empty() {
+            self.differing.retain(|it| it.broker != admission.broker);
+            self.differing.push(admission);
+        }
     }
 
     /// Says once what ends a wait for a stop.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::leadership::RollPart;
+use klamm_client::leadership::{Admission, RollPart};
 use klamm_plan::{BrokerId, Change, RollPlan, RollState};
 use serde::Serialize;
 
 use super::changes;
+use crate::engines::leadership::caveats;
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{Align, Look, Style, Table, closing, first_rows, plural, word};
@@ -24,6 +25,11 @@ pub(super) struct Report<'a> {
     /// The part that has succeeded. The plan of half a step lacks the caller's later nodes.
     #[serde(skip)]
     pub(super) completed: Option<RollPart>,
+    /// The brokers that have received leadership despite their settings.
+    #[serde(skip)]
+    pub(super) differing: Vec<Admission>,
+    #[serde(skip)]
+    untested: BTreeSet<BrokerId>,
 }
 
 #[derive(Serialize)]
@@ -67,6 +73,8 @@ impl<'a> Report<'a> {
             unverified: plan.unverified().map(|it| it.to_string()).collect(),
             changes: changes::summary(plan),
             completed: None,
+            differing: Vec::new(),
+            untested: plan.untested_leaders().collect(),
         }
     }
 
@@ -125,7 +133,7 @@ impl<'a> Report<'a> {
             _ => None,
         };
         if let Some(text) = half {
-            return closing(&text, Style::Bold, look);
+            return closing(&(text + &self.caveats()), Style::Bold, look);
         }
         let finished = count(|row| row.state == RollState::Finished.name());
         let (verb, style) = if finished == self.nodes.len() {
@@ -140,7 +148,12 @@ impl<'a> Report<'a> {
         if let earlier @ 1.. = count(is_earlier) {
             text += &format!(", {earlier} of them by an earlier run");
         }
-        closing(&text, style, look)
+        closing(&(text + &self.caveats()), style, look)
+    }
+
+    /// Returns the end of the last line.
+    pub(super) fn caveats(&self) -> String {
+        caveats(&self.differing, &self.untested)
     }
 }
 

@@ -1,10 +1,13 @@
 //! Reports how a paced command has tested its new leaders.
 
+use std::collections::BTreeSet;
+
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event};
 use serde::Serialize;
 use tokio::sync::watch;
 
+use super::records_remedy;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::{Interrupt, Interrupted};
@@ -53,13 +56,13 @@ impl<'a> Trials<'a> {
     pub(crate) fn show(&self, event: Event, progress: &mut Progress<'a>) {
         match event {
             Event::Trial { .. } | Event::TrialEnded => {
-                self.is_running.send_replace(event != Event::TrialEnded);
+                self.set_running(event != Event::TrialEnded);
             }
-            Event::Differs { broker, step, .. } => {
+            Event::Differs { broker, key, .. } => {
                 *progress = Progress::new(self.out);
-                let harm = match step {
-                    AdmissionStep::Settings => "would delete or reject records",
-                    _ => "has a broken listener",
+                let harm = match key {
+                    Some(key) => format!("would delete or reject records because of its {key}"),
+                    None => "has a broken listener".to_owned(),
                 };
                 self.out.warn(&format!(
                     "broker {broker} {harm}, and is elected nevertheless; to refuse it, interrupt \
@@ -78,6 +81,11 @@ impl<'a> Trials<'a> {
             _ => {}
         }
         progress.update(event);
+    }
+
+    /// Records that a trial has begun or ended.
+    pub(crate) fn set_running(&self, is_running: bool) {
+        self.is_running.send_replace(is_running);
     }
 
     /// Like [`Interrupt::race`], but the first signal lets a trial finish.
@@ -114,11 +122,52 @@ pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
     }
 }
 
+/// Shows what the comparison of a dry run or a prompt has found.
+pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
+    for admission in admissions {
+        admission.warnings.iter().for_each(|it| out.warn(it));
+        if !admission.is_admitted() {
+            let Admission { broker, detail, .. } = admission;
+            out.warn(&format!("a run would refuse broker {broker}: {detail}"));
+        }
+    }
+}
+
+/// Returns the `elected` brokers that no trial has seen accept the producers' records.
+pub(crate) fn untested(
+    elected: &BTreeSet<BrokerId>,
+    admissions: &[Admission],
+) -> BTreeSet<BrokerId> {
+    let tested = admissions.iter().filter(|it| it.has_accepted_records);
+    elected - &tested.map(|it| it.broker).collect()
+}
+
+/// Returns the end of a command's last line: the brokers that were admitted despite their settings,
+/// and those that are `untested`.
+pub(crate) fn caveats(admissions: &[Admission], untested: &BTreeSet<BrokerId>) -> String {
+    let mut text = String::new();
+    for it in admissions {
+        if it.is_admitted() && !it.settings.is_empty() {
+            let (broker, keys) = (it.broker, it.settings.join(", "));
+            text += &format!("; warning: broker {broker} deletes or rejects records ({keys})");
+        }
+    }
+    let ids = Vec::from_iter(untested.iter().map(ToString::to_string));
+    match ids.len() {
+        0 => text,
+        1 => format!("{text}; no producer trial on broker {}", ids[0]),
+        _ => format!("{text}; no producer trial on brokers {}", ids.join(",")),
+    }
+}
+
 /// Explains why a broker was not admitted.
 pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
     let broker = admission.broker;
     let problem = Problem::failure(format!("broker {broker} was not admitted as a leader"))
         .because(&admission.detail);
+    if let Some((next, commands)) = records_remedy(admission, None) {
+        return problem.next(next).commands(commands);
+    }
     let repair = repair(admission);
     match (&admission.stranded, admission.result, admission.step) {
         (Some(partition), _, step) => {
@@ -129,7 +178,8 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
                 ),
             };
             let next = format!(
-                "urgent: drain the broker {urgency}. Then {repair}, and restore that plan with --pace"
+                "urgent: drain the broker {urgency}. Then {repair}, and restore that plan with \
+                 --pace --strict"
             );
             (problem.next(next)).commands(vec![command::klamm(&drain_args(broker))])
         }
@@ -144,17 +194,9 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
             "{repair}, and then repeat this command. If no client uses that listener, omit \
              --strict, or use the flag --exclude-listener of an election"
         )),
-        (None, _, Some(_)) => problem
-            .next(
-                "give both brokers the same value, or give the topic its own. Omit --strict only \
-                 if you intend that effect. If this broker has deleted records by mistake, drain \
-                 it first, because it must copy them again before it leads; see \
-                 docs/reference/admission.md",
-            )
-            .commands(vec![command::klamm(&drain_args(broker))]),
-        (None, _, None) => problem.next(format!(
-            "run 'klamm check', and check that all brokers can connect to the inter-broker \
-             listener of broker {broker}; then repeat this command"
+        (None, _, _) => problem.next(format!(
+            "run 'klamm check', remove the cause, and repeat this command. If a follower does not \
+             fetch, check its connection to the inter-broker listener of broker {broker}"
         )),
     }
 }

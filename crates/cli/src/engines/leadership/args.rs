@@ -2,7 +2,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, Args};
 
 use super::PaceArgs;
 use crate::connect::ConnectionArgs;
@@ -15,7 +15,8 @@ pub(crate) fn epilogue(example: &str) -> String {
     format!(
         "\
 Example:
-  klamm {example} --bootstrap-server kafka-1:9092
+  klamm {example} --pace --strict \\
+      --bootstrap-server kafka-1:9092
 
 Exit status:
   0         a final read shows the command's goal, or this was a dry run
@@ -27,8 +28,20 @@ Reference: docs/reference/plan-commands.md"
     )
 }
 
+/// Gives `--strict` the help of a command that moves leaders.
+pub(crate) fn describe_strict(arg: Arg) -> Arg {
+    const SUMMARY: &str =
+        "Refuse a leader that would lose records, and fail if evidence is missing";
+    arg.help(SUMMARY).long_help(format!(
+        "{SUMMARY}.\n\nWithout this flag, a new leader with a shorter retention or lower limits \
+         causes at most a warning. So does evidence that a permission, a firewall or a broker's \
+         version rules out. A note, such as one about idle partitions, never fails a command."
+    ))
+}
+
 #[derive(Debug, Args)]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
+#[command(mut_arg("strict", describe_strict))]
 pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub(super) execution: ExecutionArgs,
@@ -83,7 +96,7 @@ pub(crate) struct ExecutionArgs {
     pub(crate) wait: Option<Duration>,
 
     /// Do not prompt for confirmation. There is no prompt without a terminal.
-    #[arg(long)]
+    #[arg(long, short)]
     pub(crate) yes: bool,
 
     /// Output format.

@@ -6,9 +6,9 @@ use std::path::Path;
 use klamm_client::leadership::{PlanFile, PlanFileError};
 use klamm_plan::{Cluster, Plan, PlanError, State};
 
+use super::ExecutionArgs;
 use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
 use crate::ui::output::Output;
 use crate::ui::table::command_lines;
 
@@ -54,14 +54,13 @@ impl<'a> Journal<'a> {
     pub(crate) fn save_draft(
         &mut self,
         plan: &Plan,
-        pace: bool,
+        args: &ExecutionArgs,
         out: &Output,
     ) -> Result<(), Problem> {
         let path = self.path.display();
         if plan.state() == State::Planned {
             self.save(plan)?;
-            let flag = if pace { " --pace" } else { "" };
-            let apply = command::klamm(&format!("apply {}{flag}", quoted(&path.to_string())));
+            let apply = command::apply(self.path, args.batch_size, args.pause, args.wait);
             out.talk("saved the plan; execute it with:");
             out.draw(&command_lines(&[apply]));
         } else {

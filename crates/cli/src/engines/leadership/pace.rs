@@ -39,8 +39,8 @@ impl PaceArgs {
     pub(crate) fn suggest(self, leaders: usize, out: &Output) {
         if !self.pace && !self.no_pace && leaders >= MANY_LEADERS && out.talks_to_terminal() {
             out.talk(&format!(
-                "Moving {leaders} leaders can stall applications for seconds. Use --pace to move \
-                 them gradually."
+                "Moving {leaders} leaders can stall applications for seconds. Use --pace --strict \
+                 to move them gradually."
             ));
         }
     }

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::ErrorCode;
 use klamm_client::leadership::{Execution, Outcome};
+use klamm_client::{BrokerId, ErrorCode};
 use klamm_plan::{Cluster, Move, Obstacle};
 use serde::Serialize;
 
-use super::{AdmissionRow, Scope};
+use super::{AdmissionRow, Scope, caveats, untested};
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
 use crate::ui::output::Format;
@@ -36,6 +36,8 @@ pub(super) struct Report<'a> {
     admissions: Vec<AdmissionRow>,
     #[serde(skip)]
     pub(super) is_complete: bool,
+    #[serde(skip)]
+    caveats: String,
 }
 
 /// A selected partition that a drained broker leads in the end, or may lead if it is hidden.
@@ -134,6 +136,19 @@ impl<'a> Report<'a> {
         report.admissions = execution.admissions.iter().map(Into::into).collect();
         report.is_complete = execution.is_complete(is_selected);
         report
+    }
+
+    /// Adds the caveats of a paced run to the last line.
+    pub(super) fn add_caveats(&mut self, execution: &Execution) {
+        let elected = self.moved().filter_map(|it| it.leader_after.map(BrokerId));
+        let untested = untested(&elected.collect(), &execution.admissions);
+        self.caveats = caveats(&execution.admissions, &untested);
+    }
+
+    /// Iterates over the partitions that have a new leader.
+    fn moved(&self) -> impl Iterator<Item = &Row<'a>> {
+        let rows = self.partitions.iter();
+        rows.filter(|it| *it.outcome == Outcome::Changed && it.leader_before != it.leader_after)
     }
 
     pub(super) fn render(&self, format: Format, look: Look) -> String {
@@ -295,9 +310,6 @@ impl<'a> Report<'a> {
             unknown,
             pending,
         } = self.counts;
-        let moved = self.partitions.iter().filter(|row| {
-            *row.outcome == Outcome::Changed && row.leader_before != row.leader_after
-        });
         let mut text = format!(
             "{}: {} {} ({})",
             self.operation,
@@ -307,7 +319,7 @@ impl<'a> Report<'a> {
             } else {
                 "changed"
             },
-            plural(moved.count(), "new leader"),
+            plural(self.moved().count(), "new leader"),
         );
         let others = [
             (not_needed, "not needed"),
@@ -320,7 +332,7 @@ impl<'a> Report<'a> {
         for (count, label) in others.into_iter().filter(|&(count, _)| count > 0) {
             text += &format!(", {count} {label}");
         }
-        text
+        text + &self.caveats
     }
 }
 
@@ -411,8 +423,8 @@ fn advice(row: &Row<'_>) -> &'static str {
              command from a host that reaches the brokers as applications do"
         }
         Outcome::Skipped(Obstacle::NotAdmitted(_)) => {
-            "repair the fault that the error names, then repeat this command; drain and balance \
-             can also avoid the broker with --exclude-broker"
+            "repair the broker's fault, which is named separately, then repeat this command; drain \
+             and balance can also avoid the broker with --exclude-broker"
         }
         Outcome::Skipped(Obstacle::Offline) => {
             "start the partition's last leader, or run 'klamm recover' if that broker is gone or \

@@ -14,8 +14,8 @@ use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
 use super::{
-    PaceArgs, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
-    refusal_problem, show_paced_time, warn_about_lag,
+    PaceArgs, Recorded, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
+    refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
 };
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
@@ -169,7 +169,7 @@ impl<'a> Session<'a> {
         if let (Source::New, Some(journal)) = (self.source, &mut self.journal) {
             journal.admit(&mut plan, cluster)?;
             if self.args.dry_run {
-                journal.save_draft(&plan, self.pace.pace, self.out)?;
+                journal.save_draft(&plan, self.args, self.out)?;
             }
         }
         match (self.source, plan.state()) {
@@ -188,6 +188,10 @@ impl<'a> Session<'a> {
         }
         let mut executor = Executor::with_view(admin, plan.clone(), view, read_at);
         executor.read_registrations().await;
+        let prompts = !self.args.yes && self.out.can_ask();
+        if self.args.dry_run || prompts {
+            executor.compare_leaders(self.options()).await;
+        }
         if self.args.dry_run {
             let forecast = executor.forecast_with(self.options());
             self.show(&Report::new(&forecast, self.scope.as_ref(), true))?;
@@ -198,7 +202,7 @@ impl<'a> Session<'a> {
             }
             return Ok(None);
         }
-        if !self.args.yes && self.out.can_ask() {
+        if prompts {
             self.confirm(&executor.forecast_with(self.options()))
                 .await?;
         } else if self.pace.pace {
@@ -244,6 +248,7 @@ impl<'a> Session<'a> {
 
     /// Prints what the operator should know before accepting `forecast`.
     fn advise(&self, forecast: &Execution) {
+        warn_about_preview(&forecast.admissions, self.out);
         warn_about_lag(&forecast.lagging_leaders, self.out);
         self.note_backoff(forecast);
         // A forecast has the same partitions before and after.
@@ -276,9 +281,17 @@ impl<'a> Session<'a> {
         self.warn_about(&execution);
         let mut report = Report::new(&execution, self.scope.as_ref(), false);
         report.interrupted = result.is_err();
+        if self.pace.pace {
+            report.add_caveats(&execution);
+        }
         let written = saved.and(self.show(&report));
+        let file = self.journal.as_ref().map(|it| Recorded {
+            path: it.path,
+            refusals: execution.plan.refusals(),
+            is_restore: execution.plan.is_restore(),
+        });
         for refusal in execution.admissions.iter().filter(|it| !it.is_admitted()) {
-            out.problem(&refusal_problem(refusal));
+            out.problem(&file.map_or_else(|| refusal_problem(refusal), |it| it.problem(refusal)));
         }
 
         let what = if report.is_complete {

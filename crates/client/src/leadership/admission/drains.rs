@@ -6,7 +6,8 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, RollPlan, View,
+    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, Refusals,
+    RollPlan, View,
 };
 use tokio::time::Instant;
 
@@ -52,7 +53,7 @@ impl DrainRecord<'_> {
     }
 
     /// Forgets the drains since the record was `earlier`. They must have been undone.
-    pub(super) fn reset(
+    pub(crate) fn reset(
         &mut self,
         earlier: Option<Plan>,
         cluster: &Cluster,
@@ -62,6 +63,20 @@ impl DrainRecord<'_> {
             Some(plan) => self.save(plan),
             None => self.save(klamm_plan::elect(cluster, [])?),
         }
+    }
+
+    /// Stores the refusals of an election in its plan.
+    pub(crate) fn save_refusals(
+        &mut self,
+        refusals: Refusals,
+        cluster: &Cluster,
+    ) -> Result<(), LeadershipError> {
+        let mut plan = match self.plan() {
+            Some(plan) => plan.clone(),
+            None => klamm_plan::elect(cluster, [])?,
+        };
+        plan.set_refusals(refusals);
+        self.save(plan)
     }
 
     fn save(&mut self, plan: Plan) -> Result<(), LeadershipError> {

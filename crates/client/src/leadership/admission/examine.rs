@@ -26,7 +26,7 @@ pub(super) async fn examine<C: Command>(
     mut candidate: Candidate,
     search: Result<Search, &'static str>,
 ) -> Result<Option<Admission>, C::Error> {
-    let prepared = prepare(command.view(), &mut candidate, search).await;
+    let prepared = prepare(admin, command.view(), &mut candidate, search).await;
     let (search, limits, name, traffic) = match prepared {
         Ok(prepared) => prepared,
         Err(reason) => return Ok(Some(untested(&candidate, reason))),
@@ -62,12 +62,13 @@ pub(super) async fn examine<C: Command>(
 
 /// Chooses the first partition, or returns why a trial could have no result.
 async fn prepare(
+    admin: &Admin,
     view: &View,
     candidate: &mut Candidate,
     search: Result<Search, &'static str>,
 ) -> Result<(Search, Limits, TopicPartition, Traffic), &'static str> {
     let mut search = search?;
-    let (name, traffic) = search.choose(view, candidate.traffic.take()).await?;
+    let (name, traffic) = search.choose(admin, view, candidate.traffic.take()).await?;
     if traffic == Traffic::Idle && candidate.idle_test.is_none() {
         return Err("its partitions are idle");
     }
@@ -202,8 +203,12 @@ impl<C: Command> Examination<'_, C> {
         let broker = self.candidate.broker;
         match result {
             TrialResult::Passed => {
-                let detail = format!("its followers replicate {}", self.trials[0].name);
-                Admission::new(broker, AdmissionResult::Passed, detail)
+                let trial = &self.trials[0];
+                let detail = format!("its followers replicate {}", trial.name);
+                let mut passed = Admission::new(broker, AdmissionResult::Passed, detail);
+                passed.has_accepted_records =
+                    trial.has_appended() && self.search.shows_producers(&trial.name);
+                passed
             }
             TrialResult::Untested(reason) => untested(&self.candidate, reason),
             TrialResult::Failed(step, evidence) => {

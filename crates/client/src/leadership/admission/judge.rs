@@ -69,6 +69,11 @@ impl Judge {
         self.conditions.traffic == Traffic::Steady && log_end == self.first_log_end
     }
 
+    /// Whether the leader's log has grown since its election.
+    pub(super) fn has_grown(&self) -> bool {
+        self.previous.as_ref().map(|it| it.log_end) > self.first_log_end
+    }
+
     /// Whether records are uncommitted while a follower does not respond.
     pub(super) fn lacks_follower(&self) -> bool {
         let is_waiting = self.previous.as_ref().is_some_and(|it| !is_committed(it));

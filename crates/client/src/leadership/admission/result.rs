@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use super::compare::is_retention;
 use crate::{BrokerId, TopicPartition};
 
-/// What a paced run found out about a broker whose ISRs did not show that it works as a leader.
+/// What a run has found out about a new leader. A proven broker without a finding has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Admission {
@@ -22,6 +23,11 @@ pub struct Admission {
     /// The differences from the present leaders that have not deferred the broker, and the
     /// comparisons that had no result.
     pub warnings: Vec<String>,
+    /// The keys of the settings under which the broker would delete or reject records.
+    pub settings: Vec<&'static str>,
+    /// Whether the broker has appended an application's records in its trial. The growth of an
+    /// internal or a transactional topic does not show that.
+    pub has_accepted_records: bool,
 }
 
 /// A step of an [`Admission`].
@@ -36,6 +42,9 @@ pub enum AdmissionStep {
     Replication,
     /// A partition that was written steadily must still receive records under the broker.
     Producers,
+    /// A broker with a [recorded refusal](klamm_plan::Refusals) must have all records that its
+    /// retention covers.
+    Logs,
 }
 
 /// The decision of an [`Admission`].
@@ -53,6 +62,8 @@ pub enum AdmissionResult {
     Failed,
     /// The election's plan file has a drain of the broker that has not been restored.
     Drained,
+    /// The broker has had no trial, and its comparison has led only to warnings.
+    Compared,
 }
 
 impl Admission {
@@ -64,6 +75,8 @@ impl Admission {
             stranded: None,
             step: None,
             warnings: Vec::new(),
+            settings: Vec::new(),
+            has_accepted_records: false,
         }
     }
 
@@ -72,11 +85,31 @@ impl Admission {
         self
     }
 
+    /// Adds this decision to those of a run, which has one for each broker.
+    pub(crate) fn merge_into(mut self, admissions: &mut Vec<Self>) {
+        let Some(known) = admissions.iter_mut().find(|it| it.broker == self.broker) else {
+            return admissions.push(self);
+        };
+        if self.result != AdmissionResult::Compared {
+            std::mem::swap(known, &mut self);
+        }
+        self.warnings.retain(|it| !known.warnings.contains(it));
+        known.warnings.append(&mut self.warnings);
+        self.settings.retain(|it| !known.settings.contains(it));
+        known.settings.append(&mut self.settings);
+    }
+
+    /// Whether one of its [settings](Self::settings) makes the broker delete records even while it
+    /// only follows.
+    pub fn deletes_as_follower(&self) -> bool {
+        self.settings.iter().copied().any(is_retention)
+    }
+
     /// Whether the broker may receive leaderships.
     pub fn is_admitted(&self) -> bool {
         matches!(
             self.result,
-            AdmissionResult::Passed | AdmissionResult::Untested
+            AdmissionResult::Passed | AdmissionResult::Untested | AdmissionResult::Compared
         )
     }
 }
@@ -90,6 +123,7 @@ impl AdmissionResult {
             Self::Deferred => "deferred",
             Self::Failed => "failed",
             Self::Drained => "drained",
+            Self::Compared => "compared",
         }
     }
 }
@@ -102,6 +136,7 @@ impl AdmissionStep {
             Self::Listeners => "listeners",
             Self::Replication => "replication",
             Self::Producers => "producers",
+            Self::Logs => "logs",
         }
     }
 }
@@ -109,7 +144,7 @@ impl AdmissionStep {
 impl fmt::Display for Admission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = match self.result {
-            AdmissionResult::Passed => "admitted",
+            AdmissionResult::Passed | AdmissionResult::Compared => "admitted",
             AdmissionResult::Untested => "not tested",
             _ => "not admitted",
         };

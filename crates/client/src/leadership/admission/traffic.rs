@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{Partition, View};
+use klamm_protocol::SmallString;
 use tokio::time::{Instant, sleep_until};
 
 use super::sample::Replica;
+use super::transactions::transactional_topics;
 use super::{Candidate, POLL_INTERVAL, TrafficWatch};
 use crate::{Admin, BrokerId, ReplicaOffset, TopicPartition};
 
@@ -22,6 +24,9 @@ pub(super) enum Traffic {
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
 
+/// The number of written topics in which the search looks for transactions.
+const MAX_INSPECTED_TOPICS: usize = 50;
+
 type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
 
 /// The number of new offsets of each partition that has grown.
@@ -34,6 +39,8 @@ pub(super) struct Search {
     /// The time after which they count as idle.
     timeout: Duration,
     written: Growth,
+    /// The inspected topics that only the records of applications make grow.
+    plain_topics: BTreeSet<SmallString>,
     /// The log ends at the last call of [`Self::written_sibling`].
     sibling_ends: LogEnds,
 }
@@ -58,6 +65,7 @@ impl Search {
             suitable,
             timeout: candidate.search_time,
             written: Growth::new(),
+            plain_topics: BTreeSet::new(),
             sibling_ends: LogEnds::new(),
         };
         search.written = search.find_written().await?;
@@ -71,6 +79,7 @@ impl Search {
     /// Chooses the first partition. Idle ones do not wait for the `watch`.
     pub(super) async fn choose(
         &mut self,
+        admin: &Admin,
         view: &View,
         watch: Option<TrafficWatch>,
     ) -> Result<(TopicPartition, Traffic), &'static str> {
@@ -82,6 +91,7 @@ impl Search {
             // The watch may have taken ten seconds.
             self.written = self.find_written().await?;
         }
+        self.plain_topics = self.find_plain_topics(admin, view, &steady).await;
         let written = &self.written;
         let traffic = |name| match (steady.contains(name), written.contains_key(name)) {
             (true, _) if !written.is_empty() => Traffic::Steady,
@@ -93,12 +103,13 @@ impl Search {
             let (is_complete, has_two_followers) = quality(partition);
             let (is_led, is_internal) =
                 (partition.leader == Some(id), name.topic.starts_with("__"));
+            let is_conclusive = has_two_followers || traffic(name) == Traffic::Steady;
             (
                 traffic(name) > Traffic::Idle,
                 view.may_lead(&name.topic, partition, id).is_ok(),
                 is_complete,
-                // An internal topic cannot show whether the broker accepts the applications' records.
-                !is_internal && (has_two_followers || traffic(name) == Traffic::Steady),
+                is_conclusive && self.shows_producers(name),
+                is_conclusive && !is_internal,
                 has_two_followers,
                 is_led,
                 // A failure on an internal topic would affect the most applications.
@@ -115,6 +126,30 @@ impl Search {
             false => Traffic::Steady,
         };
         Ok((name.clone(), traffic(name).min(limit)))
+    }
+
+    /// Whether the growth of a partition shows that its leader accepts the applications' records.
+    pub(super) fn shows_producers(&self, name: &TopicPartition) -> bool {
+        self.plain_topics.contains(&name.topic)
+    }
+
+    /// Returns the written topics that are neither internal nor known to be transactional.
+    async fn find_plain_topics(
+        &self,
+        admin: &Admin,
+        view: &View,
+        steady: &BTreeSet<TopicPartition>,
+    ) -> BTreeSet<SmallString> {
+        let (mut topics, mut samples) = (BTreeSet::new(), Vec::new());
+        for name in steady.iter().chain(self.written.keys()) {
+            if samples.len() < MAX_INSPECTED_TOPICS
+                && !name.topic.starts_with("__")
+                && topics.insert(name.topic.clone())
+            {
+                samples.push(name.clone());
+            }
+        }
+        &topics - &transactional_topics(admin, view, &self.broker, samples).await
     }
 
     /// Returns another partition of the topic of `first` that has grown since the last call.

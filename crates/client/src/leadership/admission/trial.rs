@@ -176,6 +176,11 @@ impl Trial {
         }
     }
 
+    /// Whether the broker has appended to the log as its leader.
+    pub(super) fn has_appended(&self) -> bool {
+        self.judge.has_grown()
+    }
+
     /// Returns for how long a steady partition has received no record.
     pub(super) fn silence(&self) -> Duration {
         match self.judge.is_silent() {

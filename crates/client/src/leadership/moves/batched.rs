@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::slice::Chunks;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use klamm_plan::{Cluster, Obstacle, PartitionId};
 use tokio::time::sleep;
@@ -41,6 +41,9 @@ pub struct WaveOptions {
     /// The listeners that a paced run does not compare in an
     /// [`Admission`](crate::leadership::Admission).
     pub excluded_listeners: BTreeSet<String>,
+    /// The wall clock. This field is only for simulations.
+    #[doc(hidden)]
+    pub clock: fn() -> SystemTime,
 }
 
 impl Default for WaveOptions {
@@ -54,6 +57,7 @@ impl Default for WaveOptions {
             leader_wait: None,
             wait: Duration::ZERO,
             excluded_listeners: BTreeSet::new(),
+            clock: SystemTime::now,
         }
     }
 }

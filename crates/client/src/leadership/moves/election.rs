@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Obstacle, Partition, PartitionId, Plan, Unverified, View,
+    BrokerStatus, Cluster, Obstacle, Partition, PartitionId, Plan, Refusals, Unverified, View,
     forecast_preferred, forecast_unclean,
 };
 
@@ -17,10 +17,11 @@ use super::find;
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, Terms, preferred_leader, require_admitted, run_paced};
+use super::paced::{PacedWork, Pacer, preferred_leader, require_admitted, run_paced};
 use super::request::{Outcome, elect};
+use super::screening::screen_unpaced;
 use crate::leadership::admission::standing::{isolated_leaders, mark_reassignments};
-use crate::leadership::admission::{Accepted, DrainRecord};
+use crate::leadership::admission::{DrainRecord, Policy, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::{
@@ -110,6 +111,23 @@ impl<'a> Election<'a> {
         read_view(self.admin, ViewOptions::unprivileged(true)).await
     }
 
+    /// Compares the preferred leaders of `partitions` with the present ones, and returns the
+    /// refusals and warnings of a run with `options`. This changes nothing.
+    pub async fn compare_leaders(
+        &self,
+        view: &View,
+        partitions: &[TopicPartition],
+        options: &WaveOptions,
+    ) -> Vec<Admission> {
+        let elections = partitions.iter().filter_map(|id| {
+            let winner = forecast_preferred(&view.cluster, find(&view.cluster, id)?);
+            Some((id.clone(), winner.ok()?))
+        });
+        let incoming = incoming(view, elections);
+        let policy = Policy::new(options.pace, options.strict, options.clock);
+        screen(self.admin, view, &incoming, &policy, &mut self.refusals()).await
+    }
+
     /// Elects leaders for `partitions`, in sorted order. An empty list checks authorization.
     ///
     /// Whatever it elects, a strict run fails if a faulty broker leads a partition in the end.
@@ -162,9 +180,9 @@ impl<'a> Election<'a> {
         &mut self,
         partitions: &[TopicPartition],
         options: WaveOptions,
-        notify: impl FnMut(Event),
+        mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let sorted = Vec::from_iter(BTreeSet::from_iter(partitions));
+        let mut sorted = Vec::from_iter(BTreeSet::from_iter(partitions));
         self.outcomes = sorted
             .iter()
             .map(|&id| (id.clone(), Outcome::Pending))
@@ -185,20 +203,22 @@ impl<'a> Election<'a> {
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
         let gate = Gate::new(health, wait);
         let waves = (options.batch_size, options.pause);
+        let mut policy = Policy::new(options.pace, options.strict, options.clock);
+        policy.accepted.listeners = options.excluded_listeners;
         if options.pace {
-            let accepted = Accepted {
-                listeners: options.excluded_listeners,
-                ..Default::default()
-            };
             let terms = Terms {
-                admitted: BTreeSet::new(),
-                failed: BTreeSet::new(),
-                accepted: Some(accepted),
-                is_strict: options.strict,
+                policy: Some(policy),
                 may_reorder: self.plan_file.is_some(),
+                ..Default::default()
             };
             run_paced(self, &sorted, waves, gate, terms, notify).await
         } else {
+            if options.strict && self.election_type == ElectionType::Preferred {
+                self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
+                screen_unpaced(self, &policy, &mut sorted, &mut notify).await?;
+                // The first wave needs a view with the offsets.
+                self.view = None;
+            }
             run_waves(self, &sorted, waves, gate, notify).await
         }
     }
@@ -265,10 +285,14 @@ impl<'a> Election<'a> {
         &self.admissions
     }
 
+    /// Returns the content of the [plan file](Self::with_plan_file).
+    pub fn plan(&self) -> Option<&Plan> {
+        self.plan_file.as_ref().and_then(PlanFile::plan)
+    }
+
     /// Returns the brokers whose drain in the [plan file](Self::with_plan_file) awaits its restore.
     pub fn drained(&self) -> BTreeSet<BrokerId> {
-        let plan = self.plan_file.as_ref().and_then(PlanFile::plan);
-        plan.map(Plan::drained).unwrap_or_default()
+        self.plan().map(Plan::drained).unwrap_or_default()
     }
 
     /// Returns the evidence that the run's health checks or its pacing could not collect.
@@ -459,6 +483,19 @@ impl PacedWork for Election<'_> {
 
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
         self.plan_file.as_mut().map(DrainRecord::Election)
+    }
+
+    fn refusals(&self) -> Refusals {
+        self.plan().map(Plan::refusals).cloned().unwrap_or_default()
+    }
+
+    fn save_refusals(&mut self, refusals: Refusals) -> Result<(), LeadershipError> {
+        match (&mut self.plan_file, &self.view) {
+            (Some(file), Some(view)) => {
+                DrainRecord::Election(file).save_refusals(refusals, &view.cluster)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn is_blocked(&self, id: &TopicPartition) -> bool {

@@ -24,10 +24,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Obstacle, Unverified, View};
+use klamm_plan::{BrokerStatus, Obstacle, Refusals, Unverified, View};
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::admit::Terms;
+pub(super) use self::admit::{electable_leader, skip};
 use self::commits::verify_commits;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use self::schedule::Schedule;
@@ -38,7 +38,7 @@ use super::pacing::{
     Activity, LeaderChange, MAX_EXTRA_GAP, Pacing, QUIET_ROUND_TIME, ROUND_TIME, count,
 };
 use super::request::{Outcome, elect};
-use crate::leadership::admission::{DrainRecord, TrafficWatch};
+use crate::leadership::admission::{DrainRecord, Terms, TrafficWatch};
 use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
 use crate::leadership::{Admission, Event, LeadershipError, topic_partition};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
@@ -71,6 +71,11 @@ pub(super) trait PacedWork: Work {
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
         None
     }
+
+    /// Returns the refusals that the run's plan records.
+    fn refusals(&self) -> Refusals;
+
+    fn save_refusals(&mut self, refusals: Refusals) -> Result<(), LeadershipError>;
 
     /// Whether the changes take all leadership from some brokers.
     fn is_drain(&self) -> bool {
@@ -150,6 +155,9 @@ pub(super) async fn run_paced<W: PacedWork>(
         }
         let size = pacer.choose_wave(work, &mut ready, batch_size);
         remaining = [ready.split_off(size), unread, remaining].concat();
+        if !pacer.screen(work, &ready, &mut remaining).await? {
+            continue;
+        }
         if let Some(broker) = pacer.find_untested(work, &ready) {
             remaining.splice(..0, ready);
             Box::pin(pacer.admit(work, &mut gate, broker, &mut remaining)).await?;
@@ -198,6 +206,8 @@ pub(super) struct Pacer<N> {
     /// The partitions for which this run has requested a paced election.
     elected: BTreeSet<TopicPartition>,
     terms: Terms,
+    /// The new leaders whose comparison still holds.
+    screened: BTreeSet<BrokerId>,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,
     /// Whether the last round's request was abandoned.
@@ -221,6 +231,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             leaders: BTreeSet::new(),
             elected: BTreeSet::new(),
             terms,
+            screened: BTreeSet::new(),
             traffic: BTreeMap::new(),
             has_timed_out: false,
             read_times: [Duration::ZERO; 2],
@@ -549,7 +560,7 @@ fn leader_changes<W: PacedWork>(work: &W, changes: &[&W::Change]) -> Vec<LeaderC
     described.collect()
 }
 
-fn name_of<W: Work>(change: &W::Change) -> TopicPartition {
+pub(super) fn name_of<W: Work>(change: &W::Change) -> TopicPartition {
     topic_partition(&W::partition(change))
 }
 

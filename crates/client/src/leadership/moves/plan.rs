@@ -5,9 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use klamm_plan::{BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Step, View};
+use klamm_plan::{
+    BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals, Step, View,
+};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -15,11 +17,12 @@ use super::batched::{Work, run_waves};
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, Terms, require_admitted, run_paced};
+use super::paced::{PacedWork, Pacer, require_admitted, run_paced};
 use super::reorder::{Rejections, reorder};
 use super::request::{Outcome, elect};
+use super::screening::screen_unpaced;
 use crate::client::Route;
-use crate::leadership::admission::Accepted;
+use crate::leadership::admission::{Policy, Strictness, Terms, incoming_of, screen};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
 use crate::leadership::{
@@ -47,7 +50,8 @@ pub struct ExecuteOptions {
     /// How long to wait for replicas to join the ISR, and for faulty brokers to recover, before the
     /// first partitions are changed.
     pub wait: Duration,
-    /// Whether missing evidence fails the run with [`LeadershipError::Unverified`].
+    /// Whether missing evidence fails the run with [`LeadershipError::Unverified`]. A strict run
+    /// also refuses a broker whose settings would delete or reject records.
     pub strict: bool,
     /// Whether to elect in rounds, and wait after each until the new leaders serve their
     /// partitions. [`Pacing`](crate::leadership::Pacing) sizes the rounds, and `batch_size` limits
@@ -63,6 +67,9 @@ pub struct ExecuteOptions {
     /// How long a cluster that has got worse may take to recover, before the run fails with
     /// [`LeadershipError::Degraded`]. The default is 15 s.
     pub recovery_wait: Duration,
+    /// The wall clock. This field is only for simulations.
+    #[doc(hidden)]
+    pub clock: fn() -> SystemTime,
 }
 
 impl Default for ExecuteOptions {
@@ -75,6 +82,7 @@ impl Default for ExecuteOptions {
             pace: false,
             leader_wait: None,
             recovery_wait: RECOVERY_WAIT,
+            clock: SystemTime::now,
         }
     }
 }
@@ -100,15 +108,10 @@ pub struct Executor<'a> {
     /// obstacle of each that was skipped.
     requested: BTreeMap<TopicPartition, Outcome>,
     lagging_leaders: BTreeSet<BrokerId>,
-    /// The brokers that may lead although they refuse this client's connections.
-    pub(crate) firewalled: BTreeSet<BrokerId>,
-    /// The brokers that the caller has already tested as leaders.
-    pub(crate) admitted: BTreeSet<BrokerId>,
-    /// The accepted differences between a new leader and the present ones, or `None` if the caller
-    /// has compared them itself.
-    pub(crate) accepted: Option<Accepted>,
-    /// Whether the run ends with a view of the whole cluster.
-    pub(crate) checks_result: bool,
+    /// [`Terms::firewalled`] of the current run.
+    firewalled: BTreeSet<BrokerId>,
+    /// Replaces the refusals of `plan` in the result.
+    refusals: Refusals,
     admissions: Vec<Admission>,
 }
 
@@ -139,6 +142,7 @@ impl<'a> Executor<'a> {
         let view = view.for_moves();
         Self {
             admin,
+            refusals: plan.refusals().clone(),
             plan: Arc::new(plan),
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
@@ -149,9 +153,6 @@ impl<'a> Executor<'a> {
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
             firewalled: BTreeSet::new(),
-            admitted: BTreeSet::new(),
-            accepted: Some(Accepted::default()),
-            checks_result: true,
             admissions: Vec::new(),
         }
     }
@@ -173,6 +174,10 @@ impl<'a> Executor<'a> {
                 continue;
             };
             let held = wait.and_then(|_| self.plan.reason_to_wait(change, cluster));
+            let leader = self.plan.goal(change)[0];
+            let is_refused = self.must_wait(change)
+                && (self.admissions.iter()).any(|it| it.broker == leader && !it.is_admitted());
+            let held = is_refused.then_some(Obstacle::NotAdmitted(leader)).or(held);
             let rejected = match reorder {
                 true => self.rejections.predict(self.plan.goal(change)),
                 false => None,
@@ -201,17 +206,43 @@ impl<'a> Executor<'a> {
             .await;
     }
 
+    /// Compares the new leaders with the present ones, so that the forecast has the refusals and
+    /// warnings of a run with `options` in its [`Execution::admissions`]. This changes nothing.
+    pub async fn compare_leaders(&mut self, options: ExecuteOptions) {
+        let policy = Policy::new(options.pace, options.strict, options.clock);
+        let (incoming, refusals) = (incoming_of(&self.plan, &self.view), &mut self.refusals());
+        self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
+    }
+
     /// Reorders replicas and elects leaders as planned. Per-partition errors do not stop the run;
     /// [`Executor::finish`] reports them. Dropping the future cancels the run, and a later run
     /// makes the remaining changes.
+    ///
+    /// A run that is neither paced nor strict overrides the [refusals](Plan::refusals) of the
+    /// brokers that it elects, and ends their record.
     pub async fn run(
         &mut self,
         options: ExecuteOptions,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let terms = Terms {
+            policy: Some(Policy::new(options.pace, options.strict, options.clock)),
+            ..Default::default()
+        };
+        self.run_with(options, terms, notify).await
+    }
+
+    /// Like [`Self::run`], for a caller that has its own `terms`.
+    pub(crate) async fn run_with(
+        &mut self,
+        options: ExecuteOptions,
+        mut terms: Terms,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
+        self.admissions.clear();
+        self.firewalled.clone_from(&terms.firewalled);
         self.verify(&self.view.cluster).await?;
         self.is_verified = true;
-        self.admissions.clear();
         self.wait_for_replicas(options.wait, &mut notify).await?;
         let plan = Arc::clone(&self.plan);
         let mut open: Vec<_> = plan.moves().iter().collect();
@@ -224,21 +255,26 @@ impl<'a> Executor<'a> {
         };
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
         let mut gate = Gate::new(Some(health), wait);
-        gate.checks_result = self.checks_result;
+        gate.checks_result = terms.checks_result;
         let waves = (options.batch_size, options.pause);
         if options.pace {
-            let terms = Terms {
-                admitted: self.admitted.clone(),
-                failed: self.plan.failed_leaders(),
-                accepted: self.accepted.clone(),
-                is_strict: options.strict,
-                may_reorder: true,
-            };
+            terms.failed.extend(self.plan.failed_leaders());
             run_paced(self, &open, waves, gate, terms, notify).await?;
-            require_admitted(&self.admissions)
-        } else {
-            run_waves(self, &open, waves, gate, notify).await
+            return require_admitted(&self.admissions);
         }
+        let mut overridden = Vec::new();
+        match &terms.policy {
+            Some(policy) if policy.strictness == Strictness::Override => {
+                overridden.extend(incoming_of(&plan, &self.view).into_keys())
+            }
+            Some(policy) => screen_unpaced(self, policy, &mut open, &mut notify).await?,
+            None => {}
+        }
+        run_waves(self, &open, waves, gate, notify).await?;
+        for broker in overridden {
+            self.refusals.remove(broker);
+        }
+        require_admitted(&self.admissions)
     }
 
     /// Consumes the executor and returns the result, even if the run is incomplete. The caller
@@ -264,6 +300,7 @@ impl<'a> Executor<'a> {
         };
         let outcomes = self.plan.moves().iter().map(outcome).collect();
         let mut plan = Plan::clone(&self.plan);
+        plan.set_refusals(self.refusals());
         if self.is_verified {
             plan.record(&after);
         }
@@ -626,6 +663,15 @@ impl PacedWork for Executor<'_> {
     fn skip(&mut self, change: &Move, obstacle: Obstacle) {
         self.requested
             .insert(id(change), Outcome::Skipped(obstacle));
+    }
+
+    fn refusals(&self) -> Refusals {
+        self.refusals.clone()
+    }
+
+    fn save_refusals(&mut self, refusals: Refusals) -> Result<(), LeadershipError> {
+        self.refusals = refusals;
+        Ok(())
     }
 
     fn is_drain(&self) -> bool {

@@ -85,6 +85,20 @@ pub(crate) async fn incomplete_replicas(
     Ok(incomplete)
 }
 
+/// Says why broker `id` must not lead its `count` [`incomplete_replicas`].
+pub(crate) fn describe_incomplete(id: BrokerId, count: usize, has_compacted: bool) -> String {
+    match has_compacted {
+        true => format!(
+            "under another cleanup policy, broker {id} may have compacted {count} of its \
+             partitions; as their leader, it would not serve the removed records"
+        ),
+        false => format!(
+            "under a shorter retention, broker {id} has deleted records of {count} of its \
+             partitions; as their leader, it would delete them on the other replicas too"
+        ),
+    }
+}
+
 /// Returns the replicated partitions of broker `id` that have records, and inherit its policy.
 async fn compactable(
     broker: &Admin,

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{ReassignError, ReassignEvent, Reassigner};
 use crate::TopicPartition;
+use crate::leadership::admission::Terms;
 use crate::leadership::moves::request::without_late_retries;
 use crate::leadership::read::view::wait_for_followers;
 use crate::leadership::{
@@ -74,7 +75,6 @@ impl Reassigner<'_> {
         }
         (plan.begin_apply(&self.view.cluster)).map_err(LeadershipError::Plan)?;
         let mut executor = Executor::with_view(self.admin, plan, self.view.clone(), read_at);
-        executor.admitted.clone_from(&returning);
         let mut options = ExecuteOptions {
             pace: true,
             // Missing evidence must not leave a partition with a broker that was refused.
@@ -83,9 +83,12 @@ impl Reassigner<'_> {
         };
         options.batch_size = self.options.batch_size.unwrap_or(options.batch_size);
         // The brokers have just been compared, also with the topics' configs in ZooKeeper mode.
-        executor.accepted = None;
+        let terms = Terms {
+            admitted: returning.clone(),
+            ..Default::default()
+        };
         let notify_of = |event| notify(ReassignEvent::HandOver(event));
-        let result = executor.run(options, notify_of).await;
+        let result = executor.run_with(options, terms, notify_of).await;
         let execution = executor.finish();
         let has_advanced = execution.outcomes.contains(&Outcome::Changed);
         let failure = first_failure(&execution);

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
-    PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified, View,
+    Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified,
+    View,
 };
 use klamm_protocol::SmallString;
 use tokio::time::Instant;
@@ -136,8 +137,9 @@ impl Reassigner<'_> {
     }
 
     pub(super) fn accepted(&self) -> Accepted {
+        let keys = self.options.expected_keys.iter().cloned();
         Accepted {
-            keys: self.options.expected_keys.clone(),
+            keys: keys.map(Expectation::Key).collect(),
             listeners: self.options.excluded_listeners.clone(),
         }
     }

@@ -130,6 +130,7 @@ impl Roll<'_> {
             StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name) => {
                 Some(Waiver::ExcludeListener(name.clone()))
             }
+            StopCause::Refused(refusal) => self.waive_settings(refusal),
             StopCause::Mismatch(mismatch) => mismatch.accepted_by.clone().map(Waiver::Expect),
             StopCause::Unverified | StopCause::Expired(WaitReason::Unverified) => {
                 Some(Waiver::OmitStrict)

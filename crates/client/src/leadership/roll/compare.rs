@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 use super::baseline::{NO_BASELINE, unreadable};
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, WaitReason};
-use crate::leadership::read::retention::incomplete_replicas;
+use crate::leadership::read::retention::{describe_incomplete, incomplete_replicas};
 use crate::leadership::{LeadershipError, Poller};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -193,17 +193,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             return Ok(());
         }
-        let count = incomplete.len();
-        let detail = match has_compacted {
-            true => format!(
-                "under another cleanup policy, broker {id} may have compacted {count} of its \
-                 partitions; as their leader, it would not serve the removed records"
-            ),
-            false => format!(
-                "under a shorter retention, broker {id} has deleted records of {count} of its \
-                 partitions; as their leader, it would delete them on the other replicas too"
-            ),
-        };
+        let detail = describe_incomplete(id, incomplete.len(), has_compacted);
         Err(self.fail(id, StopCause::IncompleteReplicas, detail))
     }
 

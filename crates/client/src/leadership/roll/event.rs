@@ -7,6 +7,7 @@ use klamm_plan::{Change, Mismatch, RollPhase, RollProgress, Unverified};
 use klamm_protocol::BrokerId;
 
 use super::Waiver;
+use crate::leadership::Admission;
 
 /// A progress notification of a [`Roll`](super::Roll).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +47,14 @@ pub enum RollEvent {
     Compared(BrokerId, Vec<Change>),
     /// The expected duration of the remaining paced elections. This precedes [`Self::Electing`].
     ElectionTimeLeft(Duration),
+    /// A broker is about to receive leadership despite these warnings. This can be repeated.
+    Screened(Admission),
+    /// The broker is tested as a leader. A run that is cancelled before [`Self::TrialEnded`] can
+    /// leave partitions with a broken leader. If the broker fails, the run drains it and returns
+    /// without that event.
+    Trial(BrokerId),
+    /// No trial is running, so the run can be cancelled safely.
+    TrialEnded,
 }
 
 /// Why a roll has [stopped](crate::leadership::LeadershipError::Roll).
@@ -82,6 +91,9 @@ pub enum StopCause {
     Hazard(Change),
     /// A broker has [incomplete replicas](klamm_plan::RollNode::incomplete_replicas).
     IncompleteReplicas,
+    /// A broker was to receive leadership, but would delete or reject records that the present
+    /// leaders keep or accept.
+    Refused(Admission),
 }
 
 /// Why a roll cannot continue yet.

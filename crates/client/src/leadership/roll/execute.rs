@@ -7,8 +7,9 @@ use klamm_protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::run::{Run, first};
-use super::{Roll, RollEvent, StopCause};
+use super::{RollEvent, StopCause};
 use crate::error::is_authorization;
+use crate::leadership::admission::{Terms, incoming_of};
 use crate::leadership::{
     AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
 };
@@ -94,22 +95,28 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let total = steps
             .filter(|it| matches!(it, Step::Change { elect: true, .. }))
             .count();
-        let mut executor = self.roll.executor(plan, view);
-        // The roll compares each broker with its own past.
-        executor.accepted = None;
-        executor.checks_result = purpose == Purpose::Move;
+        let read_at = Instant::now().into_std();
+        if purpose == Purpose::Move {
+            self.screen(&view, &incoming_of(&plan, &view), drained)
+                .await?;
+        }
+        let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
+        let mut terms = Terms {
+            checks_result: purpose == Purpose::Move,
+            ..Default::default()
+        };
         if let Some(id) = drained {
             // A successor with the same change is no worse, and must not block the repair of both.
             let repeated = self.roll.select(RollNode::is_repeat_pending);
             if repeated.contains(&id) {
-                executor.admitted = &repeated - &self.roll.select(|it| it.failure.is_some());
+                terms.admitted = &repeated - &self.roll.select(|it| it.failure.is_some());
             }
         } else {
             // The roll has run their trials itself.
-            executor.admitted = self.roll.select(|_| true);
+            terms.admitted = self.roll.select(|_| true);
             if !self.roll.options.strict {
                 // These brokers were just as unreachable when they last led.
-                executor.firewalled = self.roll.select(|it| it.is_firewalled && !it.is_reachable);
+                terms.firewalled = self.roll.select(|it| it.is_firewalled && !it.is_reachable);
             }
             if total > 0 {
                 self.emit(RollEvent::Electing { done: 0, total });
@@ -123,8 +130,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             ..Default::default()
         };
         let mut tested = Vec::new();
-        let run = executor.run(options, |event| match event {
-            Event::Trial { broker } => tested.push(broker),
+        let run = executor.run_with(options, terms, |event| match event {
+            Event::Trial { broker } => {
+                tested.push(broker);
+                self.emit(RollEvent::Trial(broker));
+            }
+            Event::TrialEnded => self.emit(RollEvent::TrialEnded),
             Event::Paced {
                 done,
                 total,
@@ -145,6 +156,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if let Some(refusal) = refusals.min_by_key(|it| it.result != AdmissionResult::Failed) {
             let node = drained.unwrap_or(refusal.broker);
             return Err(self.refuse_successor(node, refusal).into());
+        }
+        if result.is_err() && !tested.is_empty() {
+            self.emit(RollEvent::TrialEnded);
         }
         match result {
             Ok(()) => self.require_complete(execution, drained.is_some()),
@@ -210,11 +224,5 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             self.emit(RollEvent::Inconclusive(item));
         }
         Ok(())
-    }
-}
-
-impl<'a> Roll<'a> {
-    pub(super) fn executor(&self, plan: Plan, view: View) -> Executor<'a> {
-        Executor::with_view(self.admin, plan, view, Instant::now().into_std())
     }
 }

@@ -56,7 +56,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// The first cause is kept, because the run returns its first error.
-    fn stop(&mut self, node: BrokerId, cause: StopCause, detail: String) -> LeadershipError {
+    pub(super) fn stop(
+        &mut self,
+        node: BrokerId,
+        cause: StopCause,
+        detail: String,
+    ) -> LeadershipError {
         self.roll.stop_cause.get_or_insert(cause);
         LeadershipError::Roll {
             node,

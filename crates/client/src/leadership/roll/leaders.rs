@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::execute::{Purpose, Setback};
 use super::run::{Run, SETTLE_INTERVAL, first};
-use super::{Roll, RollEvent, Topics, WaitReason};
-use crate::leadership::{LeadershipError, Poller, read_view};
+use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
+use crate::leadership::{AdmissionStep, LeadershipError, Poller, read_view};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
@@ -27,10 +27,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let partition = view.cluster.partition(topic, index);
             partition.is_some_and(|it| is_drained(&*self.roll.is_checked, &brokers, topic, it))
         };
+        let earlier = self.roll.plan.drain().cloned();
         let plan = (self.roll.plan).begin_drain(&view.cluster, &brokers, is_selected)?;
         self.save()?;
         self.emit(RollEvent::Draining(brokers));
-        self.execute(plan, view, Purpose::Move).await
+        let result = self.execute(plan, view.clone(), Purpose::Move).await;
+        // Nothing has moved. After a log check the drain stays, because applying it is the override.
+        if let Some(StopCause::Refused(refusal)) = self.roll.stop_cause()
+            && refusal.step == Some(AdmissionStep::Settings)
+        {
+            self.drain_record().reset(earlier, &view.cluster)?;
+        }
+        result
     }
 
     /// Restores the brokers that were drained for a restart that is no longer planned.

@@ -90,9 +90,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                         Err(Setback::Stop(error)) => return Err(error),
                     }
                 }
-                Ok(step) => match self.watch(first, step, &view).await {
-                    Ok(watches) => return Ok(watches),
-                    Err(wait) => wait,
+                Ok(step) => match self.screen_stop(&step.0).await {
+                    Ok(()) => match self.watch(first, step, &view).await {
+                        Ok(watches) => return Ok(watches),
+                        Err(wait) => wait,
+                    },
+                    Err(Setback::Retry(cause)) => WaitReason::Unverified.at(first, cause),
+                    Err(Setback::Stop(error)) => return Err(error),
                 },
                 Err(wait) => wait,
             };
@@ -173,12 +177,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 impl Roll<'_> {
     /// Without a drain, Kafka's automatic rebalancer could elect a broker before its comparison.
     /// If the cluster has no other broker, there is nothing to drain to.
-    fn needs_drain(&self, step: &BTreeSet<BrokerId>) -> bool {
+    pub(super) fn needs_drain(&self, step: &BTreeSet<BrokerId>) -> bool {
         if self.latest_view().cluster.broker_ids().is_subset(step) {
             return false;
         }
         self.options.drain
             || !self.options.expect.is_empty()
+            || !self.plan.refusals.is_empty()
             || !self.select(RollNode::endangers_records).is_disjoint(step)
     }
 

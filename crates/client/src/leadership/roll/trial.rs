@@ -15,7 +15,7 @@ use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
 use crate::leadership::AdmissionResult;
 use crate::leadership::admission::{
-    Candidate, Command, DrainRecord, Progress, TrafficWatch, Trial, admit,
+    Candidate, Command, DrainRecord, Progress, TrafficWatch, Trial, admit, incoming,
 };
 
 /// The limits of the search for a partition that is being written.
@@ -56,25 +56,37 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let reason = "it was drained outside this roll, so restore that drain and test it";
             return Ok(self.warn_or_stop(id, vec![Unverified::new(Some(id), subject, reason)])?);
         }
+        let view = self.view.clone();
+        let elections = candidate.partitions.iter().map(|it| (it.clone(), id));
+        self.screen(&view, &incoming(&view, elections), None)
+            .await?;
+        let will_lead = !candidate.partitions.is_empty();
         let tests_idle = candidate.idle_test.is_some();
         let mut step = RollStep {
-            view: self.view.clone(),
+            view,
             run: self,
             broker: id,
             has_watched: false,
         };
-        let Some(admission) = admit(admin, &mut step, candidate).await? else {
+        let admission = admit(admin, &mut step, candidate).await;
+        let has_watched = step.has_watched;
+        if !matches!(&admission, Ok(Some(it)) if it.result == AdmissionResult::Failed) {
+            self.emit(RollEvent::TrialEnded);
+        }
+        let Some(admission) = admission? else {
             return Err(Setback::Retry(
                 "the topic of its trial was deleted".to_owned(),
             ));
         };
+        let is_untested = will_lead && admission.is_admitted() && !admission.has_accepted_records;
+        self.roll.plan.set_untested(id, is_untested);
         match admission.result {
             AdmissionResult::Passed => {
                 self.require_followers_back(id).await?;
                 self.has_tested_change = true;
             }
             AdmissionResult::Untested => {
-                self.has_tested_change |= tests_idle && step.has_watched;
+                self.has_tested_change |= tests_idle && has_watched;
                 let subject = format!("that followers can fetch from broker {id}");
                 let note = Unverified::new(Some(id), subject, admission.detail);
                 self.emit(RollEvent::Inconclusive(note));
@@ -98,8 +110,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Candidate {
             broker: id,
             partitions: self.roll.partitions_of(&self.view, id),
-            accepted: None,
-            is_strict: options.strict,
+            policy: None,
             traffic,
             search_time: options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
             idle_test: tests_idle.then(|| options.shorten(Duration::MAX)),
@@ -180,6 +191,7 @@ impl<N: FnMut(RollEvent)> Command for RollStep<'_, Run<'_, '_, N>> {
             }
         }
         self.has_watched = true;
+        self.run.emit(RollEvent::Trial(self.broker));
         Ok(true)
     }
 

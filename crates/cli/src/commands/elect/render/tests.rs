@@ -46,6 +46,7 @@ fn report(rows: Vec<Row>) -> Report {
         checks_leaders: false,
         rows,
         admissions: Vec::new(),
+        caveats: String::new(),
         brokers: Some(vec![row(1, 10, 12), row(2, 4, 2), row(3, 0, 0)]),
     }
 }

@@ -1,14 +1,16 @@
 //! Finds the defaults under which a broker would delete or reject records that the present leader
-//! keeps or accepts.
+//! keeps or accepts, and the limits under which it would fail the clients of a coordinator.
 //!
 //! The topics' own configs are read only once the brokers differ, because that request can block a
 //! request handler while ZooKeeper is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{Change, ChangeKind, Expectation, Expectations, Hazard, Unverified, View};
+use klamm_plan::{Change, ChangeKind, Expectations, Hazard, NodeProfile, Unverified, View};
 use klamm_protocol::SmallString;
 
+use self::Limit::{Expiry, Max, Min, Retention};
+use self::Scope::{Coordinator, Topic};
 use super::{AdmissionStep, Comparison, Pairs, Role, brokers_of};
 use crate::leadership::admission::sample::Replica;
 use crate::leadership::read::profile::read_profiles;
@@ -16,31 +18,51 @@ use crate::leadership::read::view::{MIN_ISR, caps_min_isr, forwarder};
 use crate::{Admin, BrokerId, ConfigResource, ConfigSource, DescribeConfigsOptions};
 
 const POLICY: &str = "cleanup.policy";
+const GROUPS: Scope = Coordinator("__consumer_offsets");
+const TRANSACTIONS: Scope = Coordinator("__transaction_state");
 
-/// The broker's keys that can make it lose records, each with the topic config that overrides it.
-const KEYS: [(&str, &str); 9] = [
-    (MIN_ISR, MIN_ISR),
-    ("log.cleanup.policy", POLICY),
-    ("log.retention.ms", "retention.ms"),
-    ("log.retention.bytes", "retention.bytes"),
-    ("message.max.bytes", "max.message.bytes"),
-    (
-        "max.decompressed.message.bytes",
-        "max.decompressed.message.bytes",
-    ),
-    (
-        "log.message.timestamp.after.max.ms",
-        "message.timestamp.after.max.ms",
-    ),
-    (
-        "log.message.timestamp.before.max.ms",
-        "message.timestamp.before.max.ms",
-    ),
-    (
-        "log.message.timestamp.difference.max.ms",
-        "message.timestamp.difference.max.ms",
-    ),
+/// The settings that every command compares.
+#[rustfmt::skip]
+const SETTINGS: [(&str, Limit, Scope); 16] = [
+    ("log.cleanup.policy",                      Retention, Topic(POLICY)),
+    ("log.retention.ms",                        Retention, Topic("retention.ms")),
+    ("log.retention.bytes",                     Retention, Topic("retention.bytes")),
+    (MIN_ISR,                                   Min, Topic(MIN_ISR)),
+    ("message.max.bytes",                       Max, Topic("max.message.bytes")),
+    ("max.decompressed.message.bytes",          Max, Topic("max.decompressed.message.bytes")),
+    ("log.message.timestamp.after.max.ms",      Max, Topic("message.timestamp.after.max.ms")),
+    ("log.message.timestamp.before.max.ms",     Max, Topic("message.timestamp.before.max.ms")),
+    ("log.message.timestamp.difference.max.ms", Max, Topic("message.timestamp.difference.max.ms")),
+    ("offsets.retention.minutes",               Expiry, GROUPS),
+    ("offset.metadata.max.bytes",               Max, GROUPS),
+    ("group.min.session.timeout.ms",            Min, GROUPS),
+    ("group.max.session.timeout.ms",            Max, GROUPS),
+    ("group.max.size",                          Max, GROUPS),
+    ("group.consumer.max.size",                 Max, GROUPS),
+    ("transaction.max.timeout.ms",              Max, TRANSACTIONS),
 ];
+
+/// What a setting limits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Limit {
+    /// The records that every replica keeps.
+    Retention,
+    /// The age at which a leader deletes records.
+    Expiry,
+    /// The largest value that a leader accepts.
+    Max,
+    /// The smallest value that a leader accepts.
+    Min,
+}
+
+/// The topics to which a setting applies.
+#[derive(Clone, Copy)]
+enum Scope {
+    /// Those that do not override it with this topic config.
+    Topic(&'static str),
+    /// This internal topic.
+    Coordinator(&'static str),
+}
 
 /// The configs that each topic sets itself. A topic that could not be read is missing.
 type Overrides = BTreeMap<SmallString, BTreeMap<&'static str, String>>;
@@ -49,7 +71,7 @@ pub(super) async fn compare(
     admin: &Admin,
     view: &View,
     pairs: &Pairs,
-    accepted: &BTreeSet<String>,
+    accepted: &Expectations,
     role: Role<'_>,
     comparison: &mut Comparison,
 ) {
@@ -60,20 +82,20 @@ pub(super) async fn compare(
             (comparison.unverified).push(Unverified::new(Some(id), subject, reason));
         }
     }
-    let accepted = Expectations::from_iter(accepted.iter().cloned().map(Expectation::Key));
     let mut differences = Vec::new();
     for (&broker, leaders) in pairs {
         for (&leader, topics) in leaders {
             if let (Ok(own), Ok(other)) = (&profiles[&broker], &profiles[&leader]) {
                 let mut changes = own.changes_since(other);
-                changes.retain(|it| harm(it).is_some() && !accepted.covers_key(&it.key));
+                changes.retain(|it| harm(it).is_some() && !is_accepted(it, accepted, other));
                 for change in changes {
-                    let topics = match change.key == MIN_ISR {
-                        true => {
-                            topics & &unwritable_topics(admin, view, broker, &change, role).await
-                        }
-                        false => topics.clone(),
-                    };
+                    let mut topics = topics.clone();
+                    if let Some((.., Coordinator(topic))) = setting(&change.key) {
+                        topics.retain(|it| it == topic);
+                    } else if change.key == MIN_ISR {
+                        topics =
+                            &topics & &unwritable_topics(admin, view, broker, &change, role).await;
+                    }
                     differences.push((broker, leader, change, topics));
                 }
             }
@@ -81,7 +103,8 @@ pub(super) async fn compare(
     }
     let topics = differences.iter().flat_map(|(.., topics)| topics.iter());
     // An election may run on a schedule, so in ZooKeeper mode it assumes that the topics set nothing.
-    let reads_topics = matches!(role, Role::Replica(_)) || !view.uses_zookeeper;
+    let uses_zookeeper = view.uses_zookeeper || admin.client.pool().has_zookeeper_broker();
+    let reads_topics = matches!(role, Role::Replica(_)) || !uses_zookeeper;
     let overrides = match reads_topics {
         true => read_overrides(admin, topics.cloned().collect()).await,
         false => Overrides::new(),
@@ -94,10 +117,17 @@ pub(super) async fn compare(
             let Change {
                 key, before, after, ..
             } = &change;
+            let victims = match setting(key) {
+                Some((_, Max | Min, Coordinator(_))) => "requests as the coordinator on",
+                _ => "records of",
+            };
             let mut detail = format!(
-                "broker {broker} would {harm} records of {topic}: its {key} is {after}, and that \
+                "broker {broker} would {harm} {victims} {topic}: its {key} is {after}, and that \
                  of broker {leader} is {before}"
             );
+            if is_retention(key) {
+                *comparison.deleting.entry(broker).or_default() |= change.enables_compaction();
+            }
             if key == MIN_ISR {
                 detail += "; the topic has fewer replicas, so every write with acks=all would fail";
             }
@@ -106,24 +136,29 @@ pub(super) async fn compare(
     }
 }
 
+/// An expected value does not excuse a shorter retention than the `leader` has with that value. Such
+/// a roll is the repair of that very broker.
+fn is_accepted(change: &Change, accepted: &Expectations, leader: &NodeProfile) -> bool {
+    accepted.iter().any(|expectation| {
+        let single = Expectations::from_iter([expectation.clone()]);
+        single.covers_key(&change.key)
+            && !(is_retention(&change.key) && single.are_proven_by(leader))
+    })
+}
+
 /// Returns what a broker does to records if it differs from their leader by `change`. The defaults
 /// of two releases do not count, because they differ throughout an ordinary upgrade.
 fn harm(change: &Change) -> Option<&'static str> {
-    topic_key(&change.key)?;
-    let limit = |value: &str| value.parse::<u64>().ok();
-    match change.kind {
-        ChangeKind::Setting | ChangeKind::Dynamic => {}
-        _ => return None,
+    if !matches!(change.kind, ChangeKind::Setting | ChangeKind::Dynamic) {
+        return None;
     }
-    if change.hazard() == Some(Hazard::ShorterRetention) {
-        return Some("delete");
+    let [before, after] = [&change.before, &change.after].map(|it| it.parse::<u64>().ok());
+    match setting(&change.key)?.1 {
+        Retention => (change.hazard() == Some(Hazard::ShorterRetention)).then_some("delete"),
+        Expiry => (after? < before?).then_some("delete"),
+        Max => (after? < before?).then_some("reject"),
+        Min => (after? > before?).then_some("reject"),
     }
-    let (before, after) = (limit(&change.before)?, limit(&change.after)?);
-    let is_stricter = match change.key == MIN_ISR {
-        true => after > before,
-        false => after < before,
-    };
-    is_stricter.then_some("reject")
 }
 
 /// Returns the topics that have too few replicas for the higher min ISR of `broker`. From
@@ -166,13 +201,30 @@ fn applies(key: &str, own: &BTreeMap<&str, String>) -> bool {
     !(is_overridden || is_only_compacted && key.starts_with("log.retention."))
 }
 
+fn setting(key: &str) -> Option<(&'static str, Limit, Scope)> {
+    SETTINGS.into_iter().find(|it| it.0 == key)
+}
+
+/// Returns `name` if it is the key of a compared setting.
+pub(super) fn key(name: &str) -> Option<&'static str> {
+    setting(name).map(|it| it.0)
+}
+
+pub(crate) fn is_retention(key: &str) -> bool {
+    matches!(setting(key), Some((_, Retention, _)))
+}
+
 fn topic_key(key: &str) -> Option<&'static str> {
-    KEYS.iter().find(|it| it.0 == key).map(|it| it.1)
+    match setting(key)?.2 {
+        Topic(key) => Some(key),
+        Coordinator(_) => None,
+    }
 }
 
 async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrides {
+    let keys = || SETTINGS.into_iter().filter_map(|it| topic_key(it.0));
     let options = DescribeConfigsOptions {
-        keys: Some(KEYS.map(|it| it.1.into()).into()),
+        keys: Some(keys().map(Into::into).collect()),
         ..Default::default()
     };
     let resources = Vec::from_iter(topics.into_iter().map(ConfigResource::topic));
@@ -184,7 +236,7 @@ async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrid
         .flatten()
         .filter_map(|(topic, configs)| {
             let configs = configs.ok()?;
-            let own = KEYS.into_iter().filter_map(|(_, key)| {
+            let own = keys().filter_map(|key| {
                 let entry = configs.get(key)?;
                 let value = entry.value.as_deref()?.to_owned();
                 (entry.source == ConfigSource::DynamicTopic).then_some((key, value))
@@ -196,7 +248,7 @@ async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrid
 
 #[cfg(test)]
 mod tests {
-    use klamm_plan::{NodeProfile, SettingSource};
+    use klamm_plan::SettingSource;
 
     use super::*;
 
@@ -220,6 +272,9 @@ mod tests {
             ("message.max.bytes", "2000", "1000", Some("reject")),
             ("max.decompressed.message.bytes", "20", "10", Some("reject")),
             (MIN_ISR, "1", "2", Some("reject")),
+            ("transaction.max.timeout.ms", "20", "10", Some("reject")),
+            ("group.min.session.timeout.ms", "10", "20", Some("reject")),
+            ("offsets.retention.minutes", "20", "10", Some("delete")),
             ("num.io.threads", "16", "8", None),
         ] {
             for source in [SettingSource::File, SettingSource::Node] {
@@ -227,6 +282,23 @@ mod tests {
                 assert_eq!(harm_of(source, key, strict, lenient), None, "{key}");
             }
             assert_eq!(harm_of(SettingSource::Default, key, lenient, strict), None);
+        }
+    }
+
+    #[test]
+    fn expected_value_excuses_no_unrepaired_broker() {
+        let profile =
+            |hours| NodeProfile::new([(SettingSource::File, "log.retention.hours", Some(hours))]);
+        let (leader, own) = (profile("720"), profile("1"));
+        for (expectation, expected) in [
+            ("log.retention.hours=1", true),
+            ("log.retention.*", true),
+            ("log.retention.hours=720", false),
+            ("none", false),
+        ] {
+            let accepted = Expectations::from_iter([expectation.parse().unwrap()]);
+            let found = is_accepted(&own.changes_since(&leader)[0], &accepted, &leader);
+            assert_eq!(found, expected, "{expectation}");
         }
     }
 

@@ -5,35 +5,56 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{DrainReason, Obstacle, Partition, View};
+use tokio::time::Instant;
 
 use super::{PacedWork, Pacer, name_of};
 use crate::leadership::admission::standing::{
     doubtful_leaders, mark_reassignments, proven_leaders, stalled_follower,
 };
 use crate::leadership::admission::{
-    Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, Role, TrafficWatch, Trial,
-    admit, compare,
+    Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
 };
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Gate;
+use crate::leadership::moves::screening::screen_changes;
 use crate::leadership::{Admission, AdmissionResult, Event, Execution, LeadershipError, Outcome};
 use crate::{BrokerId, TopicPartition};
 
 /// The time after which the partitions of a broker count as idle.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 
-/// The terms on which a paced run admits brokers. See [`Candidate`].
-pub(crate) struct Terms {
-    /// The brokers that need no admission.
-    pub(crate) admitted: BTreeSet<BrokerId>,
-    /// The brokers that only a passed trial admits.
-    pub(crate) failed: BTreeSet<BrokerId>,
-    pub(crate) accepted: Option<Accepted>,
-    pub(crate) is_strict: bool,
-    pub(crate) may_reorder: bool,
-}
+/// The duration of a screening after which the view is too old for a wave.
+const MAX_SCREENING_TIME: Duration = Duration::from_secs(2);
 
 impl<N: FnMut(Event)> Pacer<N> {
+    /// Screens the new leaders of `wave`, and returns whether it can proceed. If not, its open
+    /// changes are `remaining` again.
+    pub(super) async fn screen<'c, W: PacedWork>(
+        &mut self,
+        work: &mut W,
+        wave: &[&'c W::Change],
+        remaining: &mut Vec<&'c W::Change>,
+    ) -> Result<bool, LeadershipError> {
+        let mut brokers =
+            BTreeSet::from_iter(wave.iter().filter_map(|it| electable_leader(work, it)));
+        brokers.retain(|&id| !is_refused(work, id) && self.screened.insert(id));
+        let Some(policy) = self.terms.policy.as_ref().filter(|_| !brokers.is_empty()) else {
+            return Ok(true);
+        };
+        let (started, open) = (Instant::now(), [wave, remaining].concat());
+        let refused = screen_changes(work, policy, &brokers, &open, &mut self.notify).await?;
+        if refused.is_empty() && started.elapsed() < MAX_SCREENING_TIME {
+            return Ok(true);
+        }
+        *remaining = open;
+        for broker in refused {
+            self.terms.admitted.remove(&broker);
+            self.traffic.remove(&broker);
+            skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
+        }
+        Ok(false)
+    }
+
     /// Admits the brokers that need no trial. This uses the first view, because later ones show
     /// leaderships that this run has granted without a trial.
     pub(super) async fn admit_proven<W: PacedWork>(
@@ -58,17 +79,6 @@ impl<N: FnMut(Event)> Pacer<N> {
                 proven.remove(id);
             }
         }
-        // A follower in the ISR says nothing about the settings.
-        if self.terms.is_strict
-            && let Some(accepted) = &self.terms.accepted
-        {
-            let role = Role::ProvenLeader;
-            let comparison = compare(work.admin(), work.view(), &incoming, accepted, role).await;
-            // The admission then decides about each broker, and reports the cause.
-            proven.retain(|id| {
-                comparison.unverified.is_empty() && !comparison.objections.contains_key(id)
-            });
-        }
         let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
         self.terms.admitted.extend(&proven - &doubtful);
     }
@@ -92,12 +102,14 @@ impl<N: FnMut(Event)> Pacer<N> {
         broker: BrokerId,
         remaining: &mut Vec<&W::Change>,
     ) -> Result<(), LeadershipError> {
-        if work.admissions().iter().any(|it| it.broker == broker) {
+        if is_refused(work, broker) {
             self.traffic.remove(&broker);
             skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
             drain_refused(work, broker).await;
             return Ok(());
         }
+        // An admission can take long enough for another broker to restart with other settings.
+        self.screened.retain(|&id| id == broker);
         let admission = match find_broken_link(work, broker, remaining, &gate.ignored()).await {
             Some(evidence) => Admission::new(broker, AdmissionResult::Deferred, evidence),
             None => match self.test(work, gate, broker, remaining).await? {
@@ -106,7 +118,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             },
         };
         let is_admitted = admission.is_admitted();
-        work.admissions().push(admission);
+        admission.merge_into(work.admissions());
         if is_admitted {
             self.terms.admitted.insert(broker);
             return Ok(());
@@ -151,8 +163,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             broker,
             traffic: self.traffic.remove(&broker),
             partitions: changes.keys().cloned().collect(),
-            accepted: self.terms.accepted.clone(),
-            is_strict: self.terms.is_strict,
+            policy: self.terms.policy.clone(),
             search_time: SEARCH_TIME,
             idle_test: None,
             doubt: (self.terms.failed.contains(&broker))
@@ -171,7 +182,8 @@ impl<N: FnMut(Event)> Pacer<N> {
         };
         let admission = admit(&admin, &mut run, candidate).await;
         let obstacle = run.obstacle;
-        work.admissions().retain(|it| it.broker != broker);
+        work.admissions()
+            .retain(|it| it.broker != broker || it.is_admitted());
         if let (Ok(None), Some(obstacle)) = (&admission, obstacle) {
             // Electing only its idle partitions would make the broker look tested.
             skip(work, remaining, broker, obstacle);
@@ -248,7 +260,11 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
     fn report(&mut self, progress: Progress<'_>) {
         let broker = self.broker;
         match progress {
-            Progress::Differs(step) => (self.pacer.notify)(Event::Differs { broker, step }),
+            Progress::Differs(step) => (self.pacer.notify)(Event::Differs {
+                broker,
+                step,
+                key: None,
+            }),
             Progress::Watching(_) => {}
             Progress::TakingBack(name, state) => {
                 (self.work).skip(self.changes[name], Obstacle::NotAdmitted(broker));
@@ -344,13 +360,17 @@ fn first_omission(execution: &Execution) -> Option<String> {
     })
 }
 
+fn is_refused(work: &mut impl PacedWork, broker: BrokerId) -> bool {
+    (work.admissions().iter()).any(|it| it.broker == broker && !it.is_admitted())
+}
+
 fn refusal_of(work: &mut impl PacedWork, broker: BrokerId) -> &mut Admission {
     let mut admissions = work.admissions().iter_mut();
     (admissions.find(|it| it.broker == broker)).expect("the refusal has been recorded")
 }
 
 /// Removes the paced elections of `broker` from `remaining`.
-fn skip<W: PacedWork>(
+pub(in crate::leadership::moves) fn skip<W: PacedWork>(
     work: &mut W,
     remaining: &mut Vec<&W::Change>,
     broker: BrokerId,
@@ -366,7 +386,10 @@ fn skip<W: PacedWork>(
 }
 
 /// Returns the broker with which `change` replaces a working leader, now or after a wait.
-fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<BrokerId> {
+pub(in crate::leadership::moves) fn electable_leader<W: PacedWork>(
+    work: &W,
+    change: &W::Change,
+) -> Option<BrokerId> {
     if !work.must_wait(change) || work.is_blocked(change) {
         return None;
     }

@@ -1,0 +1,70 @@
+//! The one policy for records. Every new leader is screened, whether it is proven or not, and
+//! whichever command moves the partition. [`Strictness`] decides what the evidence leads to.
+
+use std::collections::BTreeMap;
+
+use klamm_plan::{Obstacle, Plan, Refusals, Step, View};
+
+use super::compare::{Role, compare};
+use super::{Admission, Policy, Strictness};
+use crate::{Admin, BrokerId, TopicPartition};
+
+/// The partitions that each broker is to receive.
+pub(crate) type Incoming = BTreeMap<BrokerId, Vec<TopicPartition>>;
+
+/// Compares the settings of each broker with those of the present leaders, and its logs too if
+/// `refusals` has it. Returns a refusal or warnings for each broker with a finding. The caller must
+/// store the updated `refusals`, unless this is a preview.
+pub(crate) async fn screen(
+    admin: &Admin,
+    view: &View,
+    incoming: &Incoming,
+    policy: &Policy,
+    refusals: &mut Refusals,
+) -> Vec<Admission> {
+    let mut comparison = compare(admin, view, incoming, &policy.accepted, Role::Leader).await;
+    (comparison.apply_refusals(admin, view, incoming, policy, refusals)).await;
+    if policy.strictness == Strictness::Override {
+        // Such a run verifies nothing, so its preview shows only what it has found.
+        comparison.unverified.clear();
+    }
+    let decisions = (incoming.keys()).map(|&id| comparison.decide(id, policy.strictness));
+    Vec::from_iter(decisions.filter(|it| !it.is_admitted() || !it.warnings.is_empty()))
+}
+
+/// Groups those `elections` by their new leader that replace a working one. Any other partition
+/// is unavailable, and gets its leader without a comparison.
+pub(crate) fn incoming(
+    view: &View,
+    elections: impl IntoIterator<Item = (TopicPartition, BrokerId)>,
+) -> Incoming {
+    let mut incoming = Incoming::new();
+    for (name, broker) in elections {
+        let partition = view.cluster.partition(&name.topic, name.partition.0);
+        if partition.is_some_and(|it| it.leader != Some(broker) && view.has_working_leader(it)) {
+            incoming.entry(broker).or_default().push(name);
+        }
+    }
+    incoming
+}
+
+/// Returns the elections that `plan` has left, including those for which a restore will wait.
+pub(crate) fn incoming_of(plan: &Plan, view: &View) -> Incoming {
+    let elections = plan.moves().iter().filter_map(|change| {
+        let broker = plan.goal(change)[0];
+        let elects = match plan.step(change, &view.cluster) {
+            Step::Change { elect, .. } => elect,
+            Step::Blocked(Obstacle::NotInSync(id)) => {
+                plan.is_restore() && id == broker && view.cluster.brokers.contains_key(&id)
+            }
+            _ => false,
+        };
+        elects.then(|| {
+            (
+                TopicPartition::new(change.topic.clone(), change.partition),
+                broker,
+            )
+        })
+    });
+    incoming(view, elections)
+}

@@ -1,0 +1,76 @@
+//! The terms on which a command gives brokers leadership.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use super::Accepted;
+use crate::BrokerId;
+
+/// Everything in which the admissions of two commands differ.
+#[derive(Debug)]
+pub(crate) struct Terms {
+    /// `None` if the caller has just compared the new leaders.
+    pub(crate) policy: Option<Policy>,
+    /// The brokers that need no trial.
+    pub(crate) admitted: BTreeSet<BrokerId>,
+    /// The brokers that only a passed trial admits.
+    pub(crate) failed: BTreeSet<BrokerId>,
+    /// The brokers that may lead although they refuse this client's connections.
+    pub(crate) firewalled: BTreeSet<BrokerId>,
+    /// Whether a take-back may change a replica order.
+    pub(crate) may_reorder: bool,
+    /// Whether the run ends with a view of the whole cluster.
+    pub(crate) checks_result: bool,
+}
+
+/// What a command does about a new leader that differs from the present one.
+#[derive(Clone, Debug)]
+pub(crate) struct Policy {
+    pub(crate) strictness: Strictness,
+    pub(crate) accepted: Accepted,
+    /// The wall clock, from which retention counts.
+    pub(crate) clock: fn() -> SystemTime,
+}
+
+/// Each level also refuses what the previous ones do, and warns about the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Strictness {
+    /// Refuses nothing.
+    Override,
+    /// Refuses a broker that lacks records after a recorded refusal.
+    Logs,
+    /// Refuses a broker that differs from the present leaders.
+    Differences,
+    /// Refuses a broker that could not be compared.
+    MissingEvidence,
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Self {
+            policy: None,
+            admitted: BTreeSet::new(),
+            failed: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
+            may_reorder: true,
+            checks_result: true,
+        }
+    }
+}
+
+impl Policy {
+    /// Returns the policy of an election or a plan.
+    pub(crate) fn new(pace: bool, strict: bool, clock: fn() -> SystemTime) -> Self {
+        Self {
+            strictness: match (pace, strict) {
+                (false, false) => Strictness::Override,
+                (true, false) => Strictness::Logs,
+                // An unpaced command does not require DESCRIBE_CONFIGS.
+                (false, true) => Strictness::Differences,
+                (true, true) => Strictness::MissingEvidence,
+            },
+            accepted: Accepted::default(),
+            clock,
+        }
+    }
+}

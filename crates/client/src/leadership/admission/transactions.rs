@@ -1,0 +1,89 @@
+//! Finds the topics that are written in transactions. Their logs grow by a marker for each commit
+//! or abort, even under a leader that rejects every record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::View;
+use klamm_protocol::SmallString;
+use klamm_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use tokio::task::JoinSet;
+
+use super::sample::{READ_TIMEOUT, Replica};
+use crate::ReplicaOffsetKind::{HighWatermark, LastStable};
+use crate::call::{Call, Effect};
+use crate::client::Route;
+use crate::{Admin, TopicPartition};
+
+/// Returns the transactional ones among the topics of `samples`, which has one partition of each.
+///
+/// The producer state of `replica` decides, but reading it needs READ on the topic. Otherwise, only
+/// a transaction that is open at this moment shows.
+pub(super) async fn transactional_topics(
+    admin: &Admin,
+    view: &View,
+    replica: &Replica,
+    samples: Vec<TopicPartition>,
+) -> BTreeSet<SmallString> {
+    let (described, mut found) = (describe_producers(replica, &samples).await, BTreeSet::new());
+    let mut unknown = BTreeMap::<_, Vec<_>>::new();
+    for name in samples {
+        let partition = view.cluster.partition(&name.topic, name.partition.0);
+        if let Some(is_transactional) = described.get(&name.topic) {
+            found.extend(is_transactional.then_some(name.topic));
+        } else if let Some(leader) = partition.and_then(|it| it.leader) {
+            unknown.entry(leader).or_default().push(name);
+        }
+    }
+    let reads = unknown.into_iter().filter_map(|(leader, names)| {
+        Some(open_transactions(Replica::new(admin, view, leader)?, names))
+    });
+    let open = JoinSet::from_iter(reads).join_all().await;
+    found.extend(open.into_iter().flatten());
+    found
+}
+
+/// Returns whether each readable topic has a producer that has used a transaction.
+async fn describe_producers(
+    replica: &Replica,
+    samples: &[TopicPartition],
+) -> BTreeMap<SmallString, bool> {
+    if samples.is_empty() {
+        return BTreeMap::new();
+    }
+    let topics = samples.iter().map(|it| TopicRequest {
+        name: it.topic.clone(),
+        partition_indexes: [it.partition.0].into_iter().collect(),
+        ..Default::default()
+    });
+    let request = DescribeProducersRequest {
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let deadline = replica.admin.deadline(Some(READ_TIMEOUT));
+    let call = Call::new(Route::Node(replica.id), Effect::Read, deadline);
+    let (client, mut failed) = (&replica.admin.client, Vec::new());
+    let reply = call.once(client, &mut failed, |_, _| request).await;
+    let topics = reply.into_iter().flat_map(|it| it.response.topics);
+    let readable = topics.filter_map(|topic| {
+        let partition = topic.partitions.first().filter(|it| it.error_code == 0)?;
+        let is_transactional = (partition.active_producers.iter())
+            .any(|it| it.coordinator_epoch >= 0 || it.current_txn_start_offset >= 0);
+        Some((topic.name, is_transactional))
+    });
+    readable.collect()
+}
+
+async fn open_transactions(leader: Replica, names: Vec<TopicPartition>) -> Vec<SmallString> {
+    // Both offsets only rise, so a later one that is lower proves an open transaction.
+    let committed = leader.offsets(&names, HighWatermark).await;
+    if committed.is_empty() {
+        return Vec::new();
+    }
+    let mut stable = leader.offsets(&names, LastStable).await;
+    stable.retain(|name, it| {
+        committed
+            .get(name)
+            .is_some_and(|end| it.offset < end.offset)
+    });
+    stable.into_keys().map(|it| it.topic).collect()
+}

@@ -1,0 +1,58 @@
+//! Applies the [policy for records](screen) to the changes of a run.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::Obstacle;
+
+use super::paced::{PacedWork, electable_leader, name_of, skip};
+use crate::BrokerId;
+use crate::leadership::admission::{Policy, incoming, screen};
+use crate::leadership::{AdmissionStep, Event, LeadershipError};
+
+/// Screens the new leaders of a run that is strict, but not paced.
+pub(super) async fn screen_unpaced<W: PacedWork>(
+    work: &mut W,
+    policy: &Policy,
+    changes: &mut Vec<&W::Change>,
+    notify: &mut impl FnMut(Event),
+) -> Result<(), LeadershipError> {
+    let brokers = BTreeSet::from_iter(changes.iter().filter_map(|it| electable_leader(work, it)));
+    for broker in screen_changes(work, policy, &brokers, changes, notify).await? {
+        skip(work, changes, broker, Obstacle::NotAdmitted(broker));
+    }
+    Ok(())
+}
+
+/// Screens `brokers` for the `changes` that elect them, and records the results in `work`. Returns
+/// the refused brokers.
+pub(super) async fn screen_changes<W: PacedWork>(
+    work: &mut W,
+    policy: &Policy,
+    brokers: &BTreeSet<BrokerId>,
+    changes: &[&W::Change],
+    notify: &mut impl FnMut(Event),
+) -> Result<BTreeSet<BrokerId>, LeadershipError> {
+    let mut elections = Vec::new();
+    for change in changes.iter().filter(|it| work.must_wait(it)) {
+        let broker = work.new_leader(change).filter(|id| brokers.contains(id));
+        elections.extend(broker.map(|id| (name_of::<W>(change), id)));
+    }
+    let (incoming, mut refusals) = (incoming(work.view(), elections), work.refusals());
+    let screening = screen(work.admin(), work.view(), &incoming, policy, &mut refusals);
+    let mut refused = BTreeSet::new();
+    for admission in Box::pin(screening).await {
+        let (broker, admissions) = (admission.broker, work.admissions());
+        let known = admissions.iter().find(|it| it.broker == broker);
+        if !admission.is_admitted() {
+            refused.insert(broker);
+        } else if !admission.settings.is_empty() && known.is_none_or(|it| it.settings.is_empty()) {
+            let (step, key) = (AdmissionStep::Settings, admission.settings.first().copied());
+            notify(Event::Differs { broker, step, key });
+        }
+        admission.merge_into(admissions);
+    }
+    if refusals != work.refusals() {
+        work.save_refusals(refusals)?;
+    }
+    Ok(refused)
+}
