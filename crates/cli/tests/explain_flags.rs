@@ -2,6 +2,24 @@ use crate::explain::CAPTURE;
 use crate::support::{file, klamm};
 
 #[tokio::test]
+async fn schemas_are_printed_as_json() {
+    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
+    let request = klamm("explain ElectPreferredLeaders --request --schema").await;
+    assert_eq!(parse(&request.stdout)["fields"][0]["name"], "ElectionType");
+    for (subject, expected) in [
+        ("43", ["ElectLeadersRequest", "ElectLeadersResponse"]),
+        (
+            "OffsetCommitValue",
+            ["OffsetCommitKey", "OffsetCommitValue"],
+        ),
+    ] {
+        let finished = klamm(&format!("explain {subject} --schema --json")).await;
+        let names = finished.stdout.lines().map(|it| parse(it)["name"].take());
+        assert_eq!(Vec::from_iter(names), expected, "{finished}");
+    }
+}
+
+#[tokio::test]
 async fn explain_rejects_flags_that_do_not_apply_to_the_input_or_output_format() {
     let empty = file("00000000000000000000.log", "");
     let log = empty.display();
@@ -9,6 +27,9 @@ async fn explain_rejects_flags_that_do_not_apply_to_the_input_or_output_format()
     let folder = folder.display();
     for (words, text) in [
         ("--list --request".to_owned(), "cannot be used with"),
+        ("--list --schema".to_owned(), "cannot be used with"),
+        ("43 --schema --version 1".to_owned(), "cannot be used with"),
+        ("43 --schema -o html".to_owned(), "cannot be used with"),
         ("--errors --response".to_owned(), "cannot be used with"),
         ("--error 84 --request".to_owned(), "cannot be used with"),
         (

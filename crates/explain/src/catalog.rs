@@ -121,6 +121,11 @@ pub fn schema(name: &str) -> Option<&'static Schema> {
     }))
 }
 
+/// The definition of a schema, such as `ElectLeadersRequest`, in Apache Kafka's JSON format.
+pub fn schema_source(name: &str) -> Option<&'static str> {
+    schemas::find(name).map(|schema| schema.text)
+}
+
 /// The schema of a request or response.
 pub fn message_schema(key: ApiKey, direction: Direction) -> Option<&'static Schema> {
     let suffix = match direction {
@@ -136,7 +141,7 @@ pub fn apis() -> impl Iterator<Item = ApiKey> {
 }
 
 /// Finds an API by key (`43`) or case-insensitive name (`ElectLeaders`), with an optional `Request`
-/// or `Response` suffix.
+/// or `Response` suffix. ElectLeaders also has its name from KIP-183, `ElectPreferredLeaders`.
 pub fn find_api(text: &str) -> Result<ApiKey, UnknownApi> {
     if let Ok(key) = text.parse::<i16>()
         && ApiKey(key).name().is_some()
@@ -150,6 +155,7 @@ pub fn find_api(text: &str) -> Result<ApiKey, UnknownApi> {
         .unwrap_or(&lower);
     ApiKey::from_name(&lower)
         .or_else(|| ApiKey::from_name(stem))
+        .or_else(|| (stem == "electpreferredleaders").then_some(ApiKey::ELECT_LEADERS))
         .ok_or_else(|| UnknownApi {
             name: text.to_owned(),
             similar: similar(stem),
@@ -206,12 +212,24 @@ mod tests {
         }
     }
 
+    /// The parser accepts comments, but the readers of `klamm explain --schema` do not.
+    #[test]
+    fn schema_sources_are_plain_json() {
+        for schema in schemas::ALL {
+            let source = schema_source(schema.name).unwrap();
+            let value: serde_json::Value = serde_json::from_str(source).unwrap();
+            assert_eq!(value["name"], schema.name);
+        }
+    }
+
     #[test]
     fn api_lookup_accepts_an_api_name_or_a_numeric_api_key() {
         for text in [
             "ElectLeaders",
             "electleaders",
             "43",
+            "ElectPreferredLeaders",
+            "ElectPreferredLeadersResponse",
             "ElectLeadersRequest",
             "ELECTLEADERSRESPONSE",
         ] {

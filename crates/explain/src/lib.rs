@@ -30,7 +30,9 @@ mod time;
 mod walk;
 mod words;
 
-pub use catalog::{Direction, UnknownApi, apis, find_api, is_readable, message_schema, schema};
+pub use catalog::{
+    Direction, UnknownApi, apis, find_api, is_readable, message_schema, schema, schema_source,
+};
 pub use changes::{Changes, FieldChange, Traits, changes};
 pub use contents::{Contents, RecordType};
 pub use node::{Node, Part, Place, Problem, Region, Role, Severity, Subject, Tree, Value};

@@ -3,7 +3,7 @@ use klamm_protocol::{ApiKey, ApiVersion};
 use super::element::Html;
 use super::message::whole;
 use super::shell::{Section, Shell};
-use super::versions::{Versions, changes, changes_section, schema};
+use super::versions::{Versions, changes, changes_section, json_section, schema};
 use crate::decode::{request, response};
 use crate::{Direction, NoSuchVersion, Options, about, json, message_schema, smallest_frame};
 
@@ -55,6 +55,8 @@ pub(super) fn page(api: ApiVersion, shell: Shell) -> Result<String, NoSuchVersio
     }
     facts(key, html);
     versions.add(&panels, &differences, html);
+    let schemas = Direction::BOTH.map(|direction| message_schema(key, direction));
+    json_section(schemas.into_iter().flatten(), html);
     Ok(shell.page(Section::Apis, &title, &content))
 }
 

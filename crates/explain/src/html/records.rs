@@ -6,7 +6,7 @@ use super::element::Html;
 use super::message::whole;
 use super::shell::{Section, Shell};
 use super::table::{named, table};
-use super::versions::{Versions, changes, changes_section, schema as schema_section};
+use super::versions::{Versions, changes, changes_section, json_section, schema as schema_section};
 use crate::changes::{Change, Sign, of_fields};
 use crate::{Options, about, decode, schema};
 
@@ -160,6 +160,7 @@ pub(super) fn page(of: &'static Schema, shell: Shell) -> String {
         ("Kind", group.map_or("", |group| group.title).to_owned()),
     ]);
     versions.add(&panels, &differences, html);
+    json_section([of], html);
     let title = format!("{} — Kafka protocol", of.name);
     shell.page(Section::Records, &title, &content)
 }

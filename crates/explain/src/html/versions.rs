@@ -5,6 +5,7 @@ use super::packed::packed;
 use super::table::{named, table};
 use crate::changes::{Change, Sign};
 use crate::fields::fields;
+use crate::schema_source;
 
 /// The versions that a page can switch between.
 pub(super) struct Versions {
@@ -71,6 +72,17 @@ pub(super) fn schema(schema: &'static Schema, version: i16, id: &str, html: &mut
                     html.leaf("td", &[], cell);
                 }
             });
+        }
+    });
+}
+
+/// Renders the JSON definitions of schemas, which cover all versions.
+pub(super) fn json_section(schemas: impl IntoIterator<Item = &'static Schema>, html: &mut Html) {
+    html.element("section", &[("id", "json"), ("data-tab", "JSON")], |html| {
+        for schema in schemas {
+            html.leaf("h2", &[], &format!("{}.json", schema.name));
+            let source = schema_source(&schema.name).unwrap_or_default();
+            html.leaf("pre", &[], source);
         }
     });
 }

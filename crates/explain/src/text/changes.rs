@@ -1,6 +1,6 @@
 use klamm_protocol::ApiKey;
 
-use super::Look;
+use super::{Look, wrap};
 use crate::changes::{Sign, between};
 use crate::{Direction, NoSuchVersion, message_schema};
 
@@ -24,9 +24,13 @@ pub fn changes(
                 Sign::Changed => "33",
                 Sign::Same => "2",
             };
-            let line = format!("{} {}", change.sign.symbol(), change.text);
-            out.push_str(&look.paint(code, &line));
-            out.push('\n');
+            let mut marker = change.sign.symbol().to_string();
+            let width = look.width.unwrap_or(usize::MAX).saturating_sub(2);
+            for line in wrap(&change.text, width) {
+                out.push_str(&look.paint(code, &format!("{marker} {line}")));
+                out.push('\n');
+                marker = " ".to_owned();
+            }
         }
     }
     Ok(out)

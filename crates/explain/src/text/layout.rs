@@ -89,7 +89,7 @@ pub(crate) fn runs(nodes: &[Node]) -> Vec<(Range<usize>, Part)> {
 
 /// Formats `frame 0-3, header 4-14, …`, or only the part names if there are too many ranges.
 fn legend(runs: &[(Range<usize>, Part)], look: Look) -> String {
-    let words: Vec<String> = if runs.len() <= MAX_RUNS {
+    let entries: Vec<(Part, String)> = if runs.len() <= MAX_RUNS {
         runs.iter()
             .map(|(range, part)| {
                 let (first, last) = (range.start, range.end - 1);
@@ -98,19 +98,25 @@ fn legend(runs: &[(Range<usize>, Part)], look: Look) -> String {
                 } else {
                     format!("{} {first}-{last}", part.name())
                 };
-                look.part(*part, &text)
+                (*part, text)
             })
             .collect()
     } else {
         let present = |part: &&Part| runs.iter().any(|(_, other)| other == *part);
         let parts = Part::ALL.iter().filter(present);
-        parts.map(|part| look.part(*part, part.name())).collect()
+        parts.map(|part| (*part, part.name().to_owned())).collect()
     };
-    if words.is_empty() {
-        String::new()
-    } else {
-        format!("{}\n", words.join(", "))
+    let (mut out, mut column) = (String::new(), 0);
+    for (part, text) in entries {
+        if column > 0 {
+            let fits = look.width.is_none_or(|width| column + text.len() < width);
+            out.push_str(if fits { ", " } else { ",\n" });
+            column = if fits { column } else { 0 };
+        }
+        out.push_str(&look.part(part, &text));
+        column += text.len() + ", ".len();
     }
+    if out.is_empty() { out } else { out + "\n" }
 }
 
 /// Colours the bytes of a hex dump by message section, and masks secrets. Bytes must be formatted

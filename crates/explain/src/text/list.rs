@@ -10,8 +10,8 @@ pub fn list(look: Look) -> String {
         ("KEY", Align::Right),
         ("NAME", Align::Left),
         ("VERSIONS", Align::Left),
-        ("FLEXIBLE", Align::Left),
-        ("LISTENERS", Align::Left),
+        ("FLEXIBLE", Align::Optional),
+        ("LISTENERS", Align::Wrap),
         ("PURPOSE", Align::Wrap),
     ]);
     for key in ApiKey::all() {

@@ -68,8 +68,8 @@ pub fn record_list(look: Look) -> String {
         ("TYPE", Align::Right),
         ("NAME", Align::Left),
         ("VERSIONS", Align::Left),
-        ("FLEXIBLE", Align::Left),
-        ("TOPIC", Align::Left),
+        ("FLEXIBLE", Align::Optional),
+        ("TOPIC", Align::Wrap),
         ("PURPOSE", Align::Wrap),
     ]);
     for kind in RecordType::all() {

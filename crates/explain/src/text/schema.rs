@@ -8,8 +8,8 @@ use crate::fields::fields;
 pub fn schema_text(schema: &'static Schema, version: i16, look: Look) -> String {
     let mut table = Table::new(&[
         ("FIELD", Align::Left),
-        ("TYPE", Align::Left),
-        ("VERSIONS", Align::Left),
+        ("TYPE", Align::Wrap),
+        ("VERSIONS", Align::Optional),
         ("NOTES", Align::Wrap),
     ]);
     for row in fields(schema, version) {

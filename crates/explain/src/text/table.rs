@@ -55,8 +55,10 @@ pub enum Align {
     Right,
     /// Left-aligned, and shortened with an ellipsis if necessary.
     Text,
-    /// Left-aligned, and wrapped if necessary. Only for the last column.
+    /// Left-aligned, and wrapped if necessary.
     Wrap,
+    /// Left-aligned, and omitted if the columns before the last one do not fit.
+    Optional,
 }
 
 /// A table cell. Control characters in its text are escaped.
@@ -108,9 +110,11 @@ impl Table {
 
     pub fn render(&self, look: Look) -> String {
         let widths = self.widths(look.width);
+        let shown = self.shown_columns(&widths, look.width.unwrap_or(usize::MAX));
         let mut out = String::new();
         for row in &self.rows {
-            out.extend([self.render_row(row, &widths, look).trim_end(), "\n"]);
+            let line = self.render_row(row, &shown, &widths, look);
+            out.extend([line.trim_end(), "\n"]);
         }
         out
     }
@@ -146,14 +150,36 @@ impl Table {
         }
     }
 
-    fn render_row(&self, cells: &[Cell], widths: &[usize], look: Look) -> String {
+    /// Returns the indexes of the columns to print. Optional ones are dropped from the right.
+    fn shown_columns(&self, widths: &[usize], available: usize) -> Vec<usize> {
+        let mut shown = Vec::from_iter(0..widths.len());
+        let fits = |shown: &[usize]| {
+            let leading = shown.iter().rev().skip(1).map(|&it| widths[it] + GAP.len());
+            leading.sum::<usize>().saturating_sub(GAP.len()) <= available
+        };
+        let is_optional = |&index: &usize| self.aligns[index] == Align::Optional;
+        while !fits(&shown)
+            && let Some(position) = shown.iter().rposition(is_optional)
+        {
+            shown.remove(position);
+        }
+        shown
+    }
+
+    fn render_row(&self, cells: &[Cell], shown: &[usize], widths: &[usize], look: Look) -> String {
         let mut line = String::new();
         let mut column = 0;
-        for ((cell, &width), align) in cells.iter().zip(widths).zip(&self.aligns) {
+        for &index in shown.iter().filter(|&&it| it < cells.len()) {
+            let (cell, width, align) = (&cells[index], widths[index], self.aligns[index]);
+            let overflows = || look.width.is_some_and(|it| column + cell.text.width() > it);
             let text = match align {
-                Align::Wrap => return append_wrapped(line, column, cell, look),
+                Align::Wrap if index + 1 == widths.len() || overflows() => {
+                    line = append_wrapped(line, column, cell, look) + GAP;
+                    column += cell.text.width() + GAP.len();
+                    continue;
+                }
                 Align::Text => &shorten(&cell.text, width),
-                Align::Left | Align::Right => &cell.text,
+                _ => &cell.text,
             };
             let used = text.width();
             let padding = " ".repeat(width.saturating_sub(used));
@@ -174,7 +200,8 @@ fn append_wrapped(mut line: String, column: usize, cell: &Cell, look: Look) -> S
     let Some(width) = look.width else {
         return line + &cell.style.paint(&cell.text, look);
     };
-    let indent = if width >= column + MIN_WRAP_WIDTH {
+    let words = cell.text.split_whitespace().map(str::width);
+    let indent = if width >= column + words.fold(MIN_WRAP_WIDTH, usize::max) {
         column
     } else {
         WRAP_INDENT

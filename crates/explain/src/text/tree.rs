@@ -3,15 +3,16 @@ use super::table::{Align, Cell, Style, Table};
 use super::value::shown;
 use crate::{Node, Role, Tree};
 
-/// Formats one row per node: offset, length, name, type, value, encoding and description.
+/// Formats one row per node: offset, length, name, type, value, encoding and description. A narrow
+/// terminal omits the encoding, and then the type.
 pub fn tree(tree: &Tree, look: Look) -> String {
     let mut table = Table::new(&[
         ("OFFSET", Align::Right),
         ("LENGTH", Align::Right),
         ("FIELD", Align::Left),
-        ("TYPE", Align::Left),
-        ("VALUE", Align::Left),
-        ("ENCODING", Align::Left),
+        ("TYPE", Align::Optional),
+        ("VALUE", Align::Wrap),
+        ("ENCODING", Align::Optional),
         ("MEANING", Align::Wrap),
     ]);
     for child in &tree.root.children {

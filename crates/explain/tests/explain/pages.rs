@@ -112,6 +112,27 @@ fn every_generated_html_page_is_within_the_page_size_budget() {
 }
 
 #[test]
+fn api_page_shows_the_json_schemas() {
+    let api = ApiVersion {
+        key: ApiKey::ELECT_LEADERS,
+        version: 2,
+    };
+    let markup = Markup::read(&api_page(api).unwrap(), "ElectLeaders");
+    let names = markup
+        .elements
+        .iter()
+        .filter(|it| it.tag == "pre")
+        .map(|it| {
+            let schema: serde_json::Value = serde_json::from_str(&it.text).unwrap();
+            schema["name"].clone()
+        });
+    assert_eq!(
+        Vec::from_iter(names),
+        ["ElectLeadersRequest", "ElectLeadersResponse"]
+    );
+}
+
+#[test]
 fn html_page_rendering_is_deterministic() {
     let site = Site::default();
     for page in site.pages() {

@@ -1,6 +1,6 @@
 use expect_test::{expect, expect_file};
 use klamm_explain::text::{self, Look};
-use klamm_explain::{Direction, Options, decode, json, smallest_frame};
+use klamm_explain::{Direction, Options, RecordType, apis, decode, json, smallest_frame};
 use klamm_protocol::{ApiKey, ApiVersion};
 
 const ELECT_LEADERS: ApiVersion = ApiVersion {
@@ -99,6 +99,27 @@ fn hex_dump_uses_different_colours_for_the_size_prefix_header_body_and_tagged_fi
         ^[2m0000^[0m  ^[33m00^[0m ^[33m00^[0m ^[33m00^[0m ^[33m19^[0m ^[36m00^[0m ^[36m2b^[0m ^[36m00^[0m ^[36m02^[0m  ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[93m00^[0m ^[32m00^[0m  ^[33m.^[0m^[33m.^[0m^[33m.^[0m^[33m.^[0m^[36m.^[0m^[36m+^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[93m.^[0m^[32m.^[0m
         ^[2m0010^[0m  ^[32m02^[0m ^[32m01^[0m ^[32m02^[0m ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[93m00^[0m  ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[93m00^[0m           ^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[93m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[93m.^[0m
     "#]].assert_eq(&text);
+}
+
+#[test]
+fn reference_fits_80_columns() {
+    let look = Look {
+        colour: false,
+        width: Some(80),
+    };
+    let mut all = text::list(look) + &text::record_list(look) + &text::errors(look);
+    for key in apis() {
+        let range = key.coded_versions();
+        for version in [range.min, range.max] {
+            all += &text::page(ApiVersion { key, version }, &Direction::BOTH, look).unwrap();
+        }
+        all += &text::changes(key, (range.min, range.max), &Direction::BOTH, look).unwrap();
+    }
+    for kind in RecordType::all() {
+        all += &text::record_page(kind, kind.value.valid_versions.max, look).unwrap();
+    }
+    let wide = Vec::from_iter(all.lines().filter(|line| line.chars().count() > 80));
+    assert!(wide.is_empty(), "{wide:#?}");
 }
 
 #[test]

@@ -111,6 +111,11 @@ pub(crate) struct ExplainArgs {
     )]
     pub(crate) diff: Option<Vec<i16>>,
 
+    /// Print the schema of NAME, for all versions, in Apache Kafka's JSON format.
+    #[arg(long, conflicts_with_all = ["version", "diff"])]
+    #[arg(conflicts_with_all = ["all", "list", "errors", "error", "bytes", "site", "serve"])]
+    pub(crate) schema: bool,
+
     /// Decode hex digits, a hex dump or a byte array; - reads standard input.
     #[arg(long, value_name = "HEX", help_heading = "Input")]
     pub(crate) hex: Option<String>,

@@ -1,7 +1,9 @@
 use std::path::Path;
 
 use klamm_explain::input::Form;
-use klamm_explain::{Direction, Options, RecordType, apis, find_api, html, json, text};
+use klamm_explain::{
+    Direction, Options, RecordType, apis, find_api, html, json, message_schema, schema_source, text,
+};
 use klamm_protocol::{ApiKey, ApiVersion};
 
 use crate::ui::errors::Problem;
@@ -63,6 +65,11 @@ impl Explain<'_> {
             }
             let key = api(name)?;
             match args.diff.as_deref() {
+                _ if args.schema => {
+                    let directions = self.directions().iter();
+                    let schemas = directions.filter_map(|it| message_schema(key, *it));
+                    self.schemas(schemas.map(|it| it.name.as_str()))?
+                }
                 Some(&[from, to]) => self.diff(key, (from, to))?,
                 _ => self.page(ApiVersion {
                     key,
@@ -133,8 +140,12 @@ impl Explain<'_> {
         if args.diff.is_some() || args.request || args.response {
             return Err(Problem::misuse(format!("{} is a record type", kind.name))
                 .because("--diff, --request and --response apply only to APIs")
-                .next("remove the flag; only --version applies to record types")
+                .next("remove the flag; only --version and --schema apply to record types")
                 .into());
+        }
+        if args.schema {
+            let schemas = kind.key.into_iter().chain([kind.value]);
+            return self.schemas(schemas.map(|it| it.name.as_str()));
         }
         let valid = kind.value.valid_versions;
         let version = args.version.unwrap_or(valid.max);
@@ -146,6 +157,18 @@ impl Explain<'_> {
             Problem::misuse(error.to_string()).next(format!("supported versions: {valid}"))
         })?;
         Ok(self.out.results(&text)?)
+    }
+
+    /// Prints schemas as they are stored, or with `--output json` on one line each.
+    fn schemas(&self, names: impl Iterator<Item = &'static str>) -> Result<(), EarlyExit> {
+        for source in names.filter_map(schema_source) {
+            let text = match self.args.output {
+                Format::Text | Format::Html => source.trim_end().to_owned(),
+                Format::Json => source.lines().map(str::trim).collect(),
+            };
+            self.out.results(&(text + "\n"))?;
+        }
+        Ok(())
     }
 
     fn all(&self) -> Result<(), EarlyExit> {

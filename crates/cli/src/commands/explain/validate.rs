@@ -11,9 +11,15 @@ use super::input::Source;
 use super::run::Explain;
 
 impl Explain<'_> {
-    /// Rejects decoding flags if there is no input to decode.
+    /// Rejects flags that do not apply to the reference, such as those for decoding.
     pub(super) fn check_subject_flags(&self) -> Result<(), Problem> {
         let args = self.args;
+        if args.schema && args.output == Format::Html {
+            return Err(
+                Problem::misuse("--schema cannot be used with --output html")
+                    .next("remove --schema; the page's JSON tab has the schema"),
+            );
+        }
         if args.has_bytes() {
             return Ok(());
         }
