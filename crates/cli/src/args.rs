@@ -32,7 +32,20 @@ const HELP_WIDTH: usize = 100;
 
 /// Returns the definition of the command line, with its complete help.
 pub(crate) fn command() -> clap::Command {
-    help::annotate(Cli::command())
+    help::annotate(with_output_spellings(Cli::command()))
+}
+
+/// Gives every `--output` its short form, and mentions `--json`, which [`crate::argv`] rewrites.
+fn with_output_spellings(command: clap::Command) -> clap::Command {
+    command
+        .mut_args(|arg| match (arg.get_long(), arg.get_help()) {
+            (Some("output"), Some(help)) => {
+                let help = format!("{help}; --json selects json");
+                arg.short('o').help(help)
+            }
+            _ => arg,
+        })
+        .mut_subcommands(with_output_spellings)
 }
 
 /// Inspect and move partition leadership in Kafka clusters.
@@ -44,9 +57,9 @@ pub(crate) fn command() -> clap::Command {
     arg_required_else_help = true,
     after_help = "\
 Examples:
-  klamm leaders --bootstrap-server kafka-1:9092
-  klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
-      --all-topic-partitions
+  klamm check -b kafka-1:9092
+  klamm elect -b kafka-1:9092 --all-topic-partitions --pace --strict \\
+      --plan elect.json
 
 'klamm help COMMAND' describes a command. Paths that begin with docs/ refer to
 the manual, which the archive installs in share/doc/klamm.
@@ -68,6 +81,7 @@ pub(crate) enum Command {
     Balance(BalanceArgs),
     Apply(ApplyArgs),
     Reassignments(ReassignmentsArgs),
+    #[command(aliases = ["status", "health"])]
     Check(CheckArgs),
     Roll(RollArgs),
     Recover(RecoverArgs),
@@ -85,4 +99,24 @@ pub(crate) enum Command {
     Quorum(QuorumArgs),
     Completions(CompletionsArgs),
     Man(ManArgs),
+}
+
+impl Command {
+    /// Whether the JSON result takes its `ok` from the exit status. These commands can still fail
+    /// after they have rendered it. The toolkit's other commands set `ok` themselves.
+    pub(crate) fn takes_ok_from_exit(&self) -> bool {
+        matches!(
+            self,
+            Self::Elect(_)
+                | Self::Drain(_)
+                | Self::Restore(_)
+                | Self::Transfer(_)
+                | Self::Balance(_)
+                | Self::Apply(_)
+                | Self::Reassignments(_)
+                | Self::Roll(_)
+                | Self::Recover(_)
+                | Self::History(_)
+        )
+    }
 }

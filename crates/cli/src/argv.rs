@@ -2,19 +2,38 @@
 
 use std::ffi::OsString;
 
-use clap::{Command, FromArgMatches};
+use clap::{ArgMatches, Command, FromArgMatches};
 
 use crate::args::{self, Cli};
+use crate::ui::output::Format;
 
-/// Parses the process's arguments, which start with the program name.
-pub(crate) fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let root = args::command();
-    let args = normalize(&root, args);
-    Cli::from_arg_matches_mut(&mut root.try_get_matches_from(args)?)
+/// A parsed command line.
+#[derive(Debug)]
+pub(crate) struct Invocation {
+    pub(crate) command: args::Command,
+    /// Whether the result is a JSON object whose `ok` is known only at exit.
+    pub(crate) defers_json: bool,
 }
 
-/// Rewrites arguments into spellings that clap accepts: `-flag` becomes `--flag`, and
-/// `--topic -name` becomes `--topic=-name`.
+/// Parses the process's arguments, which start with the program name.
+pub(crate) fn parse(args: Vec<OsString>) -> Result<Invocation, clap::Error> {
+    let root = args::command();
+    let args = normalize(&root, args);
+    let matches = root.try_get_matches_from(args)?;
+    let Cli { command } = Cli::from_arg_matches(&matches)?;
+    Ok(Invocation {
+        defers_json: command.takes_ok_from_exit() && format(&matches) == Some(Format::Json),
+        command,
+    })
+}
+
+fn format(matches: &ArgMatches) -> Option<Format> {
+    let (_, flags) = matches.subcommand()?;
+    flags.get_one("output").copied()
+}
+
+/// Rewrites arguments into spellings that clap accepts: `-flag` becomes `--flag`, `--json` becomes
+/// `--output=json`, and `--topic -name` becomes `--topic=-name`.
 ///
 /// Unlike clap's `allow_hyphen_values`, this never takes a flag as a topic name. Otherwise,
 /// `--topic $TOPIC --dry-run` with an empty `$TOPIC` would parse `--dry-run` as the topic.
@@ -37,6 +56,9 @@ fn normalize(root: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<Os
                 }
                 (Some(name), Some(previous)) if previous == "--topic" => {
                     previous.push(format!("=-{name}"))
+                }
+                _ if arg == "--json" && is_long_flag(&command, "output") => {
+                    normalized.push("--output=json".into())
                 }
                 _ => normalized.push(arg),
             }
@@ -61,13 +83,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn argument_parser_accepts_long_flags_written_with_a_single_dash() {
+    fn other_spellings_are_normalized() {
         for (input, expected) in [
             ("k", "k"),
             ("k elect -help -partition=0", "k elect --help --partition=0"),
             ("k leaders -topic -t", "k leaders --topic=-t"),
             ("k elect -topic -dry-run", "k elect --topic --dry-run"),
             ("k elect --topic --dryrun", "k elect --topic --dryrun"),
+            ("k health --json", "k health --output=json"),
+            ("k quorum status --json", "k quorum status --output=json"),
+            ("k server --json", "k server --json"),
             ("k format -sg -c -", "k format -sg -c -"),
             ("k server -- -config", "k server -- -config"),
         ] {

@@ -11,6 +11,7 @@ mod ui;
 use std::process::ExitCode;
 
 use crate::args::Command;
+use crate::engines::leadership::conclude;
 use crate::ui::exit::Exit;
 use crate::ui::logging;
 use crate::ui::output::Output;
@@ -30,7 +31,10 @@ fn main() -> ExitCode {
         }
     };
     connect::apply_krb5_config();
-    let out = Output::detect();
+    let mut out = Output::detect();
+    if cli.defers_json {
+        out.defer_json();
+    }
     let result = match &cli.command {
         Command::Elect(args) => commands::elect::run(args, &out),
         Command::Leaders(args) => commands::leaders::run(args, &out),
@@ -58,6 +62,8 @@ fn main() -> ExitCode {
         Command::Completions(args) => commands::pages::completions(args, args::command(), &out),
         Command::Man(args) => commands::pages::man(args, args::command(), &out),
     };
+    let written = out.finish_json(result == Ok(Exit::Done));
+    let result = conclude(result, written, &out);
     logging::flush();
     match result {
         Ok(exit) => exit.into(),

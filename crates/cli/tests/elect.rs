@@ -188,7 +188,7 @@ async fn elect_with_a_topic_glob_reports_the_matching_partitions_as_json() {
         cluster.flag()
     );
     expect![[r#"
-        {"election_type":"preferred","dry_run":false,"interrupted":false,"counts":{"elected":1,"not_needed":1,"failed":0},"partitions":[{"topic":"orders.eu","partition":0,"result":"elected","error_code":0,"error_name":"NONE","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":1},{"topic":"orders.eu","partition":1,"result":"not_needed","error_code":84,"error_name":"ELECTION_NOT_NEEDED","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":2}],"brokers":[{"broker":1,"leaders_before":0,"leaders_after":1},{"broker":2,"leaders_before":2,"leaders_after":1}]}
+        {"ok":true,"election_type":"preferred","dry_run":false,"interrupted":false,"counts":{"elected":1,"not_needed":1,"failed":0},"partitions":[{"topic":"orders.eu","partition":0,"result":"elected","error_code":0,"error_name":"NONE","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":1},{"topic":"orders.eu","partition":1,"result":"not_needed","error_code":84,"error_name":"ELECTION_NOT_NEEDED","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":2}],"brokers":[{"broker":1,"leaders_before":0,"leaders_after":1},{"broker":2,"leaders_before":2,"leaders_after":1}]}
         --- stderr
         preferred election: 1 elected, 1 not needed, 0 failed
         --- exit 0

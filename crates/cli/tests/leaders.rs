@@ -103,7 +103,7 @@ async fn leaders_watch_mode_appends_reports_until_ctrl_c_if_stdout_is_not_a_term
             .expect("failed to read klamm's stdout")
             .expect("leaders --watch should print a report");
         assert!(
-            line.starts_with("{\"counts\":") && line.ends_with("]}"),
+            line.starts_with(r#"{"ok":true,"counts":"#) && line.ends_with("]}"),
             "{line}"
         );
     }

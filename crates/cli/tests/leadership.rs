@@ -5,6 +5,7 @@
 mod check;
 mod degraded;
 mod flags;
+mod json;
 mod monitoring;
 mod pace;
 mod reassignments;
@@ -399,7 +400,7 @@ async fn rerun_completes_an_interrupted_leadership_transfer() {
         );
     }
     expect![[r#"
-        {"operation":"transfer","dry_run":false,"interrupted":false,"counts":{"changed":0,"not_needed":0,"skipped":1,"failed":0,"unknown":0,"pending":0},"partitions":[{"topic":"t","partition":0,"result":"skipped","reason":"not_in_sync","detail":"broker 3 is not in sync","leader_before":1,"leader_after":1,"replicas_before":[1,2,3],"replicas_after":[1,2,3]}],"brokers":[{"broker":1,"leaders_before":12,"leaders_after":12},{"broker":2,"leaders_before":0,"leaders_after":0}]}
+        {"ok":false,"operation":"transfer","dry_run":false,"interrupted":false,"counts":{"changed":0,"not_needed":0,"skipped":1,"failed":0,"unknown":0,"pending":0},"partitions":[{"topic":"t","partition":0,"result":"skipped","reason":"not_in_sync","detail":"broker 3 is not in sync","leader_before":1,"leader_after":1,"replicas_before":[1,2,3],"replicas_after":[1,2,3]}],"brokers":[{"broker":1,"leaders_before":12,"leaders_after":12},{"broker":2,"leaders_before":0,"leaders_after":0}]}
     "#]].assert_eq(&f.expect(&format!("{command} --output json"), 1, "").await);
     f.revive(3).await;
     // This is the state after a crash between the reorder and the election.

@@ -267,7 +267,7 @@ async fn voter_removal_is_rejected_unless_a_majority_of_the_remaining_voters_is_
         .await;
     assert_eq!(f.voters(), [1, 2, 3]);
     expect![[r#"
-        {"operation":"remove","id":3,"dry_run":false,"changed":true,"unregister":false,"voters":[1,2],"tolerated_failures":0}
+        {"ok":true,"operation":"remove","id":3,"dry_run":false,"changed":true,"unregister":false,"voters":[1,2],"tolerated_failures":0}
     "#]].assert_eq(&f.expect("remove 3 --output json", 0, "").await);
     expect![[r#"
         operation=remove id=2 dry_run=false changed=true unregister=false voters=1 tolerated_failures=0

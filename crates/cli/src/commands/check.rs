@@ -99,6 +99,7 @@ pub(crate) struct CheckArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
     /// Aligned columns.
+    #[value(alias = "text")]
     Table,
     /// One JSON object.
     Json,

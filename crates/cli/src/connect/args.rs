@@ -13,7 +13,7 @@ pub(crate) struct ConnectionArgs {
     ///
     /// One reachable broker is enough. Overrides bootstrap.servers in --command-config. Defaults to
     /// $KLAMM_BOOTSTRAP_SERVER, except for drill.
-    #[arg(long, value_name = "HOST:PORT,...")]
+    #[arg(long, short, value_name = "HOST:PORT,...")]
     pub(crate) bootstrap_server: Option<String>,
 
     /// Controllers to connect to, instead of brokers.

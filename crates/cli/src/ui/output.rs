@@ -1,5 +1,6 @@
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
+use std::sync::OnceLock;
 
 use clap::ValueEnum;
 use terminal_size::{Height, Width};
@@ -24,6 +25,8 @@ pub(crate) struct Output {
     pub(crate) stderr_is_terminal: bool,
     colours: bool,
     is_dumb: bool,
+    /// Holds the result between [`Self::defer_json`] and [`Self::finish_json`].
+    deferred_json: Option<OnceLock<String>>,
 }
 
 /// Why a result could not be written.
@@ -45,6 +48,20 @@ impl Output {
             stderr_is_terminal: io::stderr().is_terminal(),
             colours: !set("NO_COLOR") && !dumb,
             is_dumb: dumb,
+            deferred_json: None,
+        }
+    }
+
+    /// Makes [`show`] keep the command's result, which must be one JSON object without `ok`.
+    pub(crate) fn defer_json(&mut self) {
+        self.deferred_json = Some(OnceLock::new());
+    }
+
+    /// Prints the deferred result, if there is one, with `ok` as its first key.
+    pub(crate) fn finish_json(&mut self, ok: bool) -> Result<(), Problem> {
+        match self.deferred_json.take().and_then(OnceLock::into_inner) {
+            Some(json) => show(&json.replacen('{', &format!("{{\"ok\":{ok},"), 1), self),
+            None => Ok(()),
         }
     }
 
@@ -182,6 +199,7 @@ impl Output {
 pub(crate) enum Format {
     /// Aligned columns.
     #[default]
+    #[value(alias = "text")]
     Table,
     /// One JSON object.
     Json,
@@ -191,6 +209,11 @@ pub(crate) enum Format {
 
 /// Prints results. A closed pipe is not an error.
 pub(crate) fn show(text: &str, out: &Output) -> Result<(), Problem> {
+    if let Some(deferred) = &out.deferred_json
+        && deferred.set(text.to_owned()).is_ok()
+    {
+        return Ok(());
+    }
     match out.results(text) {
         Ok(()) | Err(WriteError::Closed) => Ok(()),
         Err(WriteError::Problem(problem)) => Err(problem),

@@ -12,6 +12,7 @@ use crate::ui::output::Format;
 /// controller requires its controller listener and CLUSTER_ACTION on the cluster.
 #[derive(Clone, Debug, Args)]
 #[command(
+    override_usage = "klamm history [OPTIONS] <--bootstrap-controller <HOST:PORT,...>|--dir <DIR>>",
     mut_arg("bootstrap_server", |arg| arg.hide(true)),
     mut_arg("bootstrap_controller", |arg| {
         arg.help("Controllers to fetch the metadata log from").long_help(None)

@@ -165,6 +165,8 @@ fn ids(ids: &[BrokerId]) -> String {
 /// The top-level object of `--output json`, described in `docs/reference/klamm-leaders.md`.
 #[derive(Serialize)]
 struct Document<'a> {
+    /// Always true, because a failed read has no report.
+    ok: bool,
     counts: Totals,
     brokers: &'a [BrokerRow],
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -202,6 +204,7 @@ fn json(snapshot: &Snapshot, partitions: bool) -> String {
             })
     };
     let document = Document {
+        ok: true,
         counts: snapshot.totals,
         brokers: &snapshot.brokers,
         partitions: partitions.then(|| rows().collect()),

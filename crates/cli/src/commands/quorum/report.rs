@@ -147,6 +147,8 @@ impl ReplicaRow {
 
 #[derive(Serialize)]
 pub(super) struct ChangeReport {
+    /// Always true, because a failed change has no report.
+    ok: bool,
     operation: &'static str,
     id: i32,
     dry_run: bool,
@@ -171,6 +173,7 @@ impl ChangeReport {
             Change::Remove { unregister, .. } => ("remove", unregister),
         };
         Ok(Self {
+            ok: true,
             operation,
             id: change.id().0,
             dry_run,

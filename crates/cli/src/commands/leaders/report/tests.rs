@@ -66,7 +66,7 @@ fn leader_counts_per_broker_render_as_table_plain_text_and_json() {
         Format::Json,
         Look::default(),
         &expect![[r#"
-            {"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4}]}
+            {"ok":true,"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4}]}
         "#]],
     );
 }
@@ -144,8 +144,8 @@ fn partition_leader_list_renders_as_table_plain_text_and_json() {
         Format::Json,
         Look::default(),
         &expect![[r#"
-        {"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4}],"partitions":[{"topic":"orders.eu","partition":0,"leader":1,"preferred":1,"replicas":[1,2,3],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[]},{"topic":"orders.us","partition":0,"leader":-1,"preferred":3,"replicas":[3],"isr":[],"elr":[3]},{"topic":"payments","partition":0,"leader":2,"preferred":2,"replicas":[2,1],"isr":[2,1],"elr":[]}]}
-    "#]],
+            {"ok":true,"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4}],"partitions":[{"topic":"orders.eu","partition":0,"leader":1,"preferred":1,"replicas":[1,2,3],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[]},{"topic":"orders.us","partition":0,"leader":-1,"preferred":3,"replicas":[3],"isr":[],"elr":[3]},{"topic":"payments","partition":0,"leader":2,"preferred":2,"replicas":[2,1],"isr":[2,1],"elr":[]}]}
+        "#]],
     );
 }
 
