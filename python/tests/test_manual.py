@@ -34,10 +34,9 @@ def examples(page: str, language: str) -> list[str]:
     return re.findall(rf"```{language}\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
 
 
-@pytest.mark.parametrize("page", ["README.md", GUIDE])
-def test_examples_fail_only_broken_applications(pytester: pytest.Pytester, page: str) -> None:
+def test_examples_fail_only_broken_applications(pytester: pytest.Pytester) -> None:
     source, failures, correct = "", {}, 0
-    for example in examples(page, "python"):
+    for example in examples(GUIDE, "python"):
         source += example
         for name in re.findall(r"def (test_\w+)", example):
             correct += 1

@@ -1,5 +1,5 @@
 //! Runs the commands of the manual's walk-through in a shell, and compares their output with the
-//! page. Only the ports differ.
+//! page. Only the ports differ. Also checks the README's examples of the ElectLeaders API.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -10,9 +10,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-use crate::support::{finish, interrupt};
+use crate::support::{finish, interrupt, klamm};
 
 const PAGE: &str = include_str!("../../../docs/guides/walk-through.md");
+const README: &str = include_str!("../../../README.md");
 
 /// A user's working directory, and the `export` commands so far.
 struct Shell {
@@ -102,4 +103,18 @@ async fn commands_work_as_printed() {
 
     interrupt(&cluster);
     assert_eq!(finish(cluster).await.code, Some(0));
+}
+
+#[test]
+fn readme_quotes_the_compiled_example() {
+    let example = include_str!("../../client/examples/elect_preferred.rs");
+    assert!(is_as_shown(example, blocks(README, "rust").next().unwrap()));
+}
+
+#[tokio::test]
+async fn readme_shows_the_bytes_of_elect_leaders() {
+    let mut steps = steps(README).into_iter();
+    let (command, shown) = steps.find(|it| it.0.starts_with("klamm explain")).unwrap();
+    let finished = klamm(command.trim_start_matches("klamm")).await;
+    assert!(is_as_shown(&finished.stdout, &shown), "{finished}");
 }

@@ -21,12 +21,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let election = admin.elect_leaders(ElectionType::Preferred, ElectionScope::All, options);
     // With `ElectionScope::All`, the response omits partitions that need no election.
     let outcomes = election.partitions().await?;
-    println!("{} partitions needed an election", outcomes.len());
-    for (partition, outcome) in outcomes {
+    for (partition, outcome) in &outcomes {
         match outcome {
             Ok(()) => println!("{partition}: elected"),
             Err(error) => println!("{partition}: {error}"),
         }
     }
+    println!("{} partitions needed an election", outcomes.len());
     Ok(())
 }

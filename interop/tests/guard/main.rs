@@ -1,5 +1,15 @@
 //! `klamm guard` beside Apache Kafka's brokers, under real faults of their processes and disks.
-//! docs/development/guard-trials.md has the method.
+//! docs/development/guard-trials.md has the results.
+//!
+//! One controller and three brokers of Apache Kafka 4.4.0 run with default settings, in private
+//! namespaces. Their JVMs have only the C1 compiler, and skip bytecode verification. The guards are
+//! unprivileged, with their unit's capabilities. Each log directory is ext4, or in some cases XFS,
+//! on a loop device, whose image is on a second one. `fsfreeze` on the first freezes the file
+//! system, and on the second hangs its device.
+//!
+//! Default clients send one record a second to each of six partitions, with three replicas and min
+//! ISR 2. A fault begins just before a send, and lasts at most 70 s. The brokers must then rejoin
+//! every ISR, and the acknowledged records are compared with the leaders' logs.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 #![allow(clippy::print_stdout, reason = "the tests report their figures")]

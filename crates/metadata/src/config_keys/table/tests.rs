@@ -11,6 +11,11 @@ The update mode says where a dynamic value may be stored. klamm's nodes apply dy
 key stores and trust stores; they read the other keys from the file, at startup.
 ";
 
+const TABLE_HEAD: &str = "\
+| Key | Type | Default | Valid values | Update mode | Roles | Description |
+| --- | --- | --- | --- | --- | --- | --- |
+";
+
 const SECTIONS: [(&[Support], &str); 5] = [
     (&[Support::Applied], "Node settings"),
     (
@@ -21,7 +26,7 @@ const SECTIONS: [(&[Support], &str); 5] = [
     (
         &[Support::Security],
         "TLS and SASL\n\n[The guide](node-security.md) lists the ones that klamm \
-         supports, and the one default that differs from Kafka's below. A node warns about each \
+         supports, and the one default that differs from Kafka's. A node warns about each \
          key that it does not use.",
     ),
     (
@@ -45,7 +50,7 @@ fn range(key: &NodeKey) -> String {
     }
 }
 
-fn reference_row(key: &NodeKey, has_details: bool) -> String {
+fn reference_row(key: &NodeKey) -> String {
     let name = key.name;
     let kind = key.kind.name().to_lowercase();
     let default = match key.default {
@@ -59,38 +64,29 @@ fn reference_row(key: &NodeKey, has_details: bool) -> String {
         UpdateMode::PerBroker => "per-broker",
         UpdateMode::ClusterWide => "cluster-wide",
     };
-    let common = format!(
-        "| `{name}` | {kind} | {default} | {} | {mode} |",
-        range(key)
-    );
-    if !has_details {
-        return common + "\n";
-    }
     let roles = format!("{:?}", key.roles).to_lowercase();
     let description = match inheriting_topic_key(name) {
         Some(topic) if key.description.is_empty() => format!("Default of `{}`.", topic.name),
         _ => key.description.to_owned(),
     };
-    format!("{common} {roles} | {description} |\n")
+    let range = range(key);
+    format!("| `{name}` | {kind} | {default} | {range} | {mode} | {roles} | {description} |\n")
 }
 
 #[test]
 fn config_reference_page_matches_the_config_key_table() {
     let mut page = INTRODUCTION.to_owned();
     for (supports, heading) in SECTIONS {
-        let has_details = matches!(supports, [Support::Applied | Support::Topic]);
-        let (titles, rules) = if has_details {
-            (" Roles | Description |", " --- | --- |")
-        } else {
-            ("", "")
-        };
-        page += &format!(
-            "\n## {heading}\n\n| Key | Type | Default | Valid values | Update mode |{titles}\n\
-             | --- | --- | --- | --- | --- |{rules}\n"
-        );
+        page += &format!("\n## {heading}\n\n");
         let keys = node_keys().iter();
         let keys = keys.filter(|key| supports.contains(&key.support));
-        page.extend(keys.map(|key| reference_row(key, has_details)));
+        if matches!(supports, [Support::Applied | Support::Topic]) {
+            page += TABLE_HEAD;
+            page.extend(keys.map(reference_row));
+        } else {
+            page += &Vec::from_iter(keys.map(|key| format!("`{}`", key.name))).join(",\n");
+            page += "\n";
+        }
     }
     expect_test::expect_file!["../../../../../docs/nodes/configuration-keys.md"].assert_eq(&page);
 }
