@@ -39,6 +39,7 @@ mod event;
 mod file;
 mod moves;
 mod poll;
+mod postcondition;
 mod read;
 mod reassign;
 mod recovery;
@@ -150,20 +151,23 @@ pub enum LeadershipError {
     /// The cluster runs on a platform that klamm would misjudge, or cannot change.
     #[error(transparent)]
     Platform(#[from] PlatformError),
-    /// A paced run has made its elections, but a partition commits no records under its new leader.
-    /// The fault may be the leader's, a follower's or the network's.
+    /// A partition for which the run is responsible cannot commit, because of a
+    /// [stalled link](klamm_plan::StalledLink).
     #[error(
-        "{partition} committed none of its pending records for {}: a follower does not fetch from \
-         the new leader, broker {leader}",
-        klamm_net::seconds(*waited)
+        "{partition} cannot commit records: for {}, {} has not replicated from its leader, broker \
+         {leader}",
+        klamm_net::seconds(*waited),
+        follower.map_or("a follower".to_owned(), |id| format!("broker {id}"))
     )]
     #[non_exhaustive]
     Stalled {
         /// The partition. Others may have stalled too.
         partition: TopicPartition,
-        /// Its new leader.
+        /// Its leader.
         leader: BrokerId,
-        /// How long its high watermark stood still.
+        /// The follower, if the offsets show which one has stalled.
+        follower: Option<BrokerId>,
+        /// How long the link stood still.
         waited: Duration,
     },
 }

@@ -126,6 +126,14 @@ pub enum FindingKind {
     DifferingSetting,
     /// A dynamic value overrides a different one in a broker's file.
     OverriddenSetting,
+    /// A follower does not replicate from a leader, and no single broker explains that.
+    LinkStalled,
+    /// A leader of `__consumer_offsets` serves none of a partition's groups.
+    CoordinatorDead,
+    /// A replica keeps up with its leader, but stays outside the ISR.
+    IsrStuck,
+    /// The partitions of a topic have different numbers of replicas.
+    UnevenReplication,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -258,6 +266,9 @@ impl FindingKind {
         Self::BrokerStarting,
         Self::BrokerTlsFailed,
         Self::MissingListener,
+        Self::LinkStalled,
+        Self::CoordinatorDead,
+        Self::IsrStuck,
     ];
 
     /// The kinds that never fail a check.
@@ -280,6 +291,7 @@ impl FindingKind {
         Self::FinalizingLowersMinIsr,
         Self::DifferingSetting,
         Self::OverriddenSetting,
+        Self::UnevenReplication,
     ];
 
     /// Returns a stable identifier for use in reports, such as `under_min_isr`.
@@ -319,6 +331,10 @@ impl FindingKind {
             Self::FinalizingLowersMinIsr => "finalizing_lowers_min_isr",
             Self::DifferingSetting => "differing_setting",
             Self::OverriddenSetting => "overridden_setting",
+            Self::LinkStalled => "link_stalled",
+            Self::CoordinatorDead => "coordinator_dead",
+            Self::IsrStuck => "isr_stuck",
+            Self::UnevenReplication => "uneven_replication",
         }
     }
 
@@ -332,6 +348,7 @@ impl FindingKind {
                 | Self::BrokerSilent
                 | Self::BrokerHung
                 | Self::BrokerTlsFailed
+                | Self::CoordinatorDead
         )
     }
 }

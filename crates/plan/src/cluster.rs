@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, SmallString, Uuid};
 
-use crate::{BrokerState, PlanError};
+use crate::{BrokerState, PlanError, StalledLink};
 
 /// A snapshot of a cluster's metadata.
 ///
@@ -28,7 +28,8 @@ pub struct Cluster {
     /// The part of a view's evidence that decides which brokers may lead. Only a
     /// [usable cluster](crate::View::usable_cluster) has any.
     pub(crate) evidence: BTreeMap<BrokerId, BrokerState>,
-    /// The lagging and suspected brokers, which planners avoid as new leaders.
+    pub(crate) stalled_links: Vec<StalledLink>,
+    /// The lagging brokers, which planners avoid as new leaders.
     pub(crate) lagging: BTreeSet<BrokerId>,
 }
 
@@ -88,6 +89,7 @@ impl Cluster {
             topic_errors: BTreeMap::new(),
             uncapped_min_isr: BTreeSet::new(),
             evidence: BTreeMap::new(),
+            stalled_links: Vec::new(),
             lagging: BTreeSet::new(),
         }
     }

@@ -9,7 +9,7 @@ use crate::check::regression_except;
 use crate::verdict::faulty;
 use crate::{
     BrokerState, BrokerStatus, Cluster, Finding, FindingKind, Obstacle, Partition, PartitionId,
-    View,
+    StalledLink, View,
 };
 
 /// A partition that a broker leads, or may lead.
@@ -31,27 +31,36 @@ impl View {
     /// [working leader](Self::has_working_leader), it must also be at most a second behind on this
     /// partition. If the leader responds, or has only let a request time out, the broker must have
     /// no [bad address](BrokerState::has_bad_address).
-    /// An urgent move may [override](Obstacle::is_overridable) these two conditions.
+    /// The election must not put an in-sync replica behind a [stalled link](Self::stalled_links).
+    /// An urgent move may [override](Obstacle::is_overridable) these three conditions.
     pub fn may_lead(
         &self,
         topic: &SmallString,
         partition: &Partition,
         broker: BrokerId,
     ) -> Result<(), Obstacle> {
-        Evidence(&self.brokers).may_lead(topic, partition, broker)
+        self.evidence().may_lead(topic, partition, broker)
     }
 
     /// Whether a partition has a leader that may be serving clients. If not, delaying an election
     /// would only prolong its outage.
     pub fn has_working_leader(&self, partition: &Partition) -> bool {
-        Evidence(&self.brokers).has_working_leader(partition)
+        self.evidence().has_working_leader(partition)
+    }
+
+    pub(crate) fn evidence(&self) -> Evidence<'_> {
+        Evidence {
+            brokers: &self.brokers,
+            links: [&self.stalled_links, &self.unverified_links],
+        }
     }
 
     /// Replaces [`Self::cluster`] with the [usable cluster](Self::usable_cluster). Planners then
     /// avoid the faulty brokers, and [`Plan::step`](crate::Plan::step) blocks the moves to them.
     #[must_use]
     pub fn for_moves(mut self) -> Self {
-        self.cluster.apply_evidence(&self.brokers);
+        let links = self.evidence().links().cloned().collect();
+        self.cluster.apply_evidence(&self.brokers, links);
         self
     }
 
@@ -81,7 +90,7 @@ impl View {
     }
 
     /// Like [`regression`](crate::regression), but also returns a broker that has become faulty or
-    /// unreachable.
+    /// unreachable, or an in-sync follower that has stalled.
     ///
     /// The loss of a broker, or of its place in an ISR, does not count if the broker is in
     /// `ignored` or was faulty before: that is often the reason for moving leadership away from it.
@@ -90,9 +99,17 @@ impl View {
         watched
             .find_map(|&id| self.new_fault(before, id))
             .or_else(|| {
+                let is_watched = |id| before.is_usable(id) && !ignored.contains(&id);
+                let mut links = self.new_stalled_links(before);
+                let link = links.find(|it| it.is_in_sync && it.ends().all(is_watched));
+                link.map(StalledLink::finding)
+            })
+            .or_else(|| {
                 let failed = before.faulty_brokers().chain(self.faulty_brokers());
                 let mut ignored = ignored.clone();
                 ignored.extend(failed.map(|(id, _)| id));
+                let leaving = before.stalled_links.iter().filter(|it| it.is_in_sync);
+                ignored.extend(leaving.filter_map(|it| it.follower));
                 regression_except(&before.cluster, &self.cluster, &ignored)
             })
     }
@@ -138,7 +155,10 @@ impl View {
 
 impl Cluster {
     pub(crate) fn evidence(&self) -> Evidence<'_> {
-        Evidence(&self.evidence)
+        Evidence {
+            brokers: &self.evidence,
+            links: [&self.stalled_links, &[]],
+        }
     }
 
     /// Yields a partition's leader. If the leader is [unlisted](Partition::has_unlisted_leader),
@@ -156,15 +176,30 @@ impl Cluster {
 
 /// The state of each broker, from a [`View`] or from the [`Cluster`] that planners receive.
 #[derive(Clone, Copy)]
-pub(crate) struct Evidence<'a>(&'a BTreeMap<BrokerId, BrokerState>);
+pub(crate) struct Evidence<'a> {
+    brokers: &'a BTreeMap<BrokerId, BrokerState>,
+    /// The stalled links, and those that may be.
+    links: [&'a [StalledLink]; 2],
+}
 
-impl Evidence<'_> {
+impl<'a> Evidence<'a> {
     /// See [`View::may_lead`].
     pub(crate) fn may_lead(
         self,
         topic: &SmallString,
         partition: &Partition,
         broker: BrokerId,
+    ) -> Result<(), Obstacle> {
+        self.may_succeed(topic, partition, broker, |_| false)
+    }
+
+    /// Like [`Self::may_lead`], but the links of the brokers that are being drained do not count.
+    pub(crate) fn may_succeed(
+        self,
+        topic: &SmallString,
+        partition: &Partition,
+        broker: BrokerId,
+        is_drained: impl Fn(BrokerId) -> bool,
     ) -> Result<(), Obstacle> {
         if let Some(status) = self.status(broker).filter(|it| !it.is_usable()) {
             return Err(Obstacle::Faulty(broker, status));
@@ -182,10 +217,38 @@ impl Evidence<'_> {
         if self.has_bad_address(broker) && is_reached {
             return Err(Obstacle::BadAddress(broker));
         }
+        let mut links = self.links().filter(|it| !it.ends().any(&is_drained));
+        if let Some(link) = links.find(|it| self.would_stall(it, partition, broker)) {
+            return Err(link.obstacle());
+        }
         match self.lag(topic, partition, broker) {
             Some(_) if self.has_working_leader(partition) => Err(Obstacle::Lagging(broker)),
             _ => Ok(()),
         }
+    }
+
+    /// Whether `link` would stall a replica that works under the present leader.
+    fn would_stall(self, link: &StalledLink, partition: &Partition, successor: BrokerId) -> bool {
+        let Some(leader) = partition.leader else {
+            return false;
+        };
+        let is_hung = |id| self.status(id) == Some(BrokerStatus::Hung);
+        if !self.has_working_leader(partition) {
+            // A broker that is hung only as a follower may still commit as a leader.
+            let may_commit = is_hung(leader) && !self.brokers[&leader].serves_no_follower;
+            return may_commit && link.leader == successor && link.follower == Some(leader);
+        }
+        let works = |id| !is_hung(id) && !self.is_stalled(leader, id);
+        link.is_losing(successor) && !is_hung(link.leader)
+            || (partition.reported_isr.iter()).any(|&id| link.separates(successor, id) && works(id))
+    }
+
+    pub(crate) fn links(self) -> impl Iterator<Item = &'a StalledLink> {
+        self.links.into_iter().flatten()
+    }
+
+    pub(crate) fn is_stalled(self, leader: BrokerId, follower: BrokerId) -> bool {
+        self.links().any(|link| link.separates(leader, follower))
     }
 
     /// Returns the number of offsets that a replica lacks, if it is more than a second behind.
@@ -195,12 +258,12 @@ impl Evidence<'_> {
         partition: &Partition,
         broker: BrokerId,
     ) -> Option<u64> {
-        let replicas = &self.0.get(&broker)?.lagging_replicas;
+        let replicas = &self.brokers.get(&broker)?.lagging_replicas;
         replicas.get(&(topic.clone(), partition.index)).copied()
     }
 
     pub(crate) fn has_bad_address(self, broker: BrokerId) -> bool {
-        self.0
+        self.brokers
             .get(&broker)
             .is_some_and(BrokerState::has_bad_address)
     }
@@ -208,7 +271,7 @@ impl Evidence<'_> {
     pub(crate) fn has_working_leader(self, partition: &Partition) -> bool {
         let works = |id| {
             !matches!(
-                self.leader_status(id),
+                self.status(id),
                 Some(BrokerStatus::Hung | BrokerStatus::Silent)
             ) && !partition.offline.contains(&id)
         };
@@ -219,18 +282,11 @@ impl Evidence<'_> {
     /// connection may have been lost.
     fn is_reached(self, leader: BrokerId) -> bool {
         let has_timed_out = |it: &BrokerState| it.status == BrokerStatus::Hung && it.is_unconfirmed;
-        self.leader_status(leader)
-            .is_some_and(BrokerStatus::responds)
-            || self.0.get(&leader).is_some_and(has_timed_out)
-    }
-
-    /// A broker that stands still behind one suspect may serve its own partitions.
-    fn leader_status(self, broker: BrokerId) -> Option<BrokerStatus> {
-        let state = self.0.get(&broker)?;
-        Some(state.suspect.map_or(state.status, |_| BrokerStatus::Slow))
+        self.status(leader).is_some_and(BrokerStatus::responds)
+            || self.brokers.get(&leader).is_some_and(has_timed_out)
     }
 
     fn status(self, broker: BrokerId) -> Option<BrokerStatus> {
-        self.0.get(&broker).map(|it| it.status)
+        self.brokers.get(&broker).map(|it| it.status)
     }
 }

@@ -40,6 +40,7 @@ mod planners;
 mod reassignment;
 mod recovery;
 mod refusals;
+mod replication;
 mod risks;
 mod roll;
 mod standing;
@@ -82,6 +83,9 @@ pub use recovery::{
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
 };
 pub use refusals::Refusals;
+pub use replication::StalledLink;
+#[doc(hidden)]
+pub use replication::{Debt, DebtExcuse, Debts, OffsetResult, OffsetSample};
 pub use roll::{ExternalRestart, RollNode, RollPhase, RollPlan, RollProgress, RollState};
 #[doc(hidden)]
 pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};

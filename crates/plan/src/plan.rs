@@ -140,6 +140,14 @@ pub enum Obstacle {
     BadAddress(BrokerId),
     /// A paced run has not admitted this broker as a leader.
     NotAdmitted(BrokerId),
+    /// The election would make the partition depend on this [stalled link](crate::StalledLink).
+    #[non_exhaustive]
+    LinkStalled {
+        /// The link's leader.
+        leader: BrokerId,
+        /// The link's follower, if it is known.
+        follower: Option<BrokerId>,
+    },
 }
 
 impl Plan {
@@ -315,6 +323,18 @@ impl Plan {
         }
     }
 
+    /// Returns the partitions that have the leader which this plan elects for them. This method is
+    /// only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn elected(&self, cluster: &Cluster) -> BTreeSet<PartitionId> {
+        let elected = self.moves.iter().filter(|change| {
+            let leader = change.locate(cluster).ok().and_then(|it| it.leader);
+            (change.elect || change.original[0] != change.target[0])
+                && leader == Some(self.goal(change)[0])
+        });
+        elected.map(|it| (it.topic.clone(), it.partition)).collect()
+    }
+
     /// Returns the next action needed to apply `change`, or to revert it if the plan is being
     /// restored.
     pub fn step(&self, change: &Move, cluster: &Cluster) -> Step {
@@ -375,13 +395,15 @@ impl Plan {
             return None;
         };
         let (partition, evidence) = (change.locate(cluster).ok()?, cluster.evidence());
-        let obstacle = (evidence.may_lead(&change.topic, partition, self.goal(change)[0])).err()?;
+        let is_drained = |id| !self.is_restore() && self.drains(id);
+        let successor = self.goal(change)[0];
+        let obstacle =
+            (evidence.may_succeed(&change.topic, partition, successor, is_drained)).err()?;
         let mut followers = partition
             .in_sync()
             .filter(|&id| partition.leader != Some(id));
         let is_excused = matches!(obstacle, Obstacle::Lagging(_))
-            && !self.is_restore()
-            && partition.leader.is_some_and(|id| self.drains(id))
+            && partition.leader.is_some_and(is_drained)
             && followers.all(|id| evidence.lag(&change.topic, partition, id).is_some());
         (!is_excused).then_some(obstacle)
     }
@@ -606,12 +628,16 @@ impl Obstacle {
             Self::Lagging(_) => "lagging",
             Self::BadAddress(_) => "bad_address",
             Self::NotAdmitted(_) => "not_admitted",
+            Self::LinkStalled { .. } => "link_stalled",
         }
     }
 
     /// Whether an urgent move, which is neither paced nor strict, elects the broker nevertheless.
     pub fn is_overridable(self) -> bool {
-        matches!(self, Self::Lagging(_) | Self::BadAddress(_))
+        matches!(
+            self,
+            Self::Lagging(_) | Self::BadAddress(_) | Self::LinkStalled { .. }
+        )
     }
 
     /// Whether the partition or its original replica set is gone, leaving nothing to restore.
@@ -637,6 +663,10 @@ impl fmt::Display for Obstacle {
             Self::Offline => "the partition is offline",
             Self::Lagging(id) => return write!(f, "broker {id} is more than a second behind"),
             Self::NotAdmitted(id) => return write!(f, "broker {id} was not admitted as a leader"),
+            Self::LinkStalled { leader, follower } => {
+                let follower = follower.map_or("a follower".into(), |id| format!("broker {id}"));
+                return write!(f, "{follower} does not replicate from broker {leader}");
+            }
             Self::BadAddress(id) => {
                 return write!(f, "broker {id} does not respond at its advertised address");
             }

@@ -165,14 +165,15 @@ pub(crate) fn prefer_eligible(
 ) {
     let evidence = cluster.evidence();
     let rank = |&id: &BrokerId| {
+        let obstacle = evidence.may_lead(topic, partition, id).err();
         // Any broker may replace a failed leader, but one with a working address is still better.
-        let has_bad_address = evidence.may_lead(topic, partition, id)
-            == Err(Obstacle::BadAddress(id))
+        let has_bad_address = obstacle == Some(Obstacle::BadAddress(id))
             || evidence.has_bad_address(id) && !evidence.has_working_leader(partition);
         // A broker that lags on other partitions is likely to lag on this one next.
         let is_suspect = partition.leader != Some(id) && cluster.lagging.contains(&id);
         (
             has_bad_address,
+            matches!(obstacle, Some(Obstacle::LinkStalled { .. })),
             evidence.lag(topic, partition, id),
             is_suspect,
         )

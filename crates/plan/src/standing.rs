@@ -1,45 +1,41 @@
-//! What the ISRs show about a broker as a leader.
+//! What a view shows about a broker as a leader. These methods are only for `klamm-client`.
 
 use std::collections::BTreeSet;
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
-use crate::View;
+use crate::{Partition, View};
 
+#[doc(hidden)]
 impl View {
-    /// Describes a running replica that does not follow `leader`, although its broker follows
-    /// another leader, or has no other to follow. The `ignored` brokers do not count. This method is
-    /// only for `klamm-client`.
-    #[doc(hidden)]
+    /// Returns the brokers that are known to work as leaders: each leads a partition that `counts`,
+    /// with an in-sync follower that has not stalled behind it.
+    pub fn proven_leaders(
+        &self,
+        counts: impl Fn(&SmallString, &Partition) -> bool,
+    ) -> BTreeSet<BrokerId> {
+        let (mut proven, evidence) = (BTreeSet::new(), self.evidence());
+        for (name, _, partition) in self.cluster.partitions() {
+            if let Some(leader) = partition.leader.filter(|id| !proven.contains(id)) {
+                let follows = |&id: &BrokerId| id != leader && !evidence.is_stalled(leader, id);
+                if partition.reported_isr.iter().any(follows) && counts(name, partition) {
+                    proven.insert(leader);
+                }
+            }
+        }
+        proven
+    }
+
+    /// Describes a stalled link to `leader` from a follower that is not `ignored`.
     pub fn missing_follower(
         &self,
         leader: BrokerId,
         ignored: &BTreeSet<BrokerId>,
     ) -> Option<String> {
-        let cluster = &self.cluster;
-        let settled = || cluster.partitions().filter(|(.., it)| !it.reassigning);
-        let (mut hosts, mut replicating) = (BTreeSet::<BrokerId>::new(), BTreeSet::new());
-        for (.., partition) in settled() {
-            if partition.leader.is_some_and(|id| id != leader) {
-                hosts.extend(&partition.replicas);
-                if partition.reported_isr.len() > 1 {
-                    replicating.extend(&partition.reported_isr);
-                }
-            }
-        }
-        let excused = &(&hosts - &replicating) | ignored;
-        let mut led = settled().filter(|(.., it)| it.leader == Some(leader));
-        led.find_map(|(name, _, partition)| {
-            let follower = partition.replicas.iter().find(|&&id| {
-                let follows = partition.isr.contains(&id) && self.is_usable(id);
-                let counts = id != leader && !excused.contains(&id);
-                counts && !follows && cluster.is_online(partition, id)
-            })?;
-            Some(format!(
-                "broker {follower} does not replicate {name}-{}, which broker {leader} leads; check \
-                 that it can connect to the inter-broker listener of broker {leader}",
-                partition.index
-            ))
-        })
+        let mut links = self.evidence().links().filter(|it| it.leader == leader);
+        let link = links.find(|it| it.follower.is_none_or(|id| !ignored.contains(&id)))?;
+        Some(format!(
+            "{link}; check that it can connect to the inter-broker listener of broker {leader}"
+        ))
     }
 }

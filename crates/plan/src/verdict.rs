@@ -1,13 +1,13 @@
 //! Verdicts on a verified view: whether the cluster is healthy, or nodes can stop, and if not, why.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
 use crate::check::{broker_down, check_majority, check_partition, is_exposed, voter_lagging};
 use crate::{
     BrokerState, BrokerStatus, Controllers, Finding, FindingKind, Partition, PartitionId,
-    PlanError, Topic, Unverified, View,
+    PlanError, StalledLink, Topic, Unverified, View,
 };
 
 /// The result of a check.
@@ -73,6 +73,13 @@ pub enum Cause {
     TooManyNodes,
     /// The broker rejects the requests for partitions in whose ISRs it is.
     NotServing(BrokerId),
+    /// A partition of this leader commits nothing, and the offsets do not show which follower has
+    /// stalled.
+    CommitsStalled(BrokerId),
+    /// This leader does not add a follower that keeps up with it to the ISR.
+    IsrStuck(BrokerId),
+    /// This broker leads a partition of `__consumer_offsets`, but serves none of its groups.
+    CoordinatorDead(BrokerId),
 }
 
 impl Assessment {
@@ -151,6 +158,15 @@ impl View {
                 }
             }
         }
+        let is_checked = |(name, _): &PartitionId| self.cluster.topics.contains_key(name);
+        for link in &self.stalled_links {
+            if self.hung_end(link).is_none() && link.partitions.iter().any(is_checked) {
+                problems.push((link.cause(), link.finding()));
+            }
+        }
+        problems.extend(self.stuck_isrs());
+        problems
+            .extend((self.dead_coordinators.iter()).filter_map(|&it| self.dead_coordinator(it)));
         if let Controllers::Quorum(quorum) = &self.controllers {
             let lagging = quorum.voters.difference(&quorum.caught_up);
             problems.extend(lagging.map(|&id| (Cause::VoterLagging(id), voter_lagging(id))));
@@ -228,12 +244,14 @@ impl View {
     }
 
     /// Checks whether `nodes` can stop together: each of their partitions keeps a leader and its
-    /// min ISR, the remaining in-sync replicas work, `nodes` host no hidden partition, and the
-    /// controllers can elect new leaders. Unknown ids are ignored; see [`Self::require_nodes`].
+    /// min ISR, the remaining in-sync replicas work and have no stalled link to that leader, `nodes`
+    /// host no hidden partition, and the controllers can elect new leaders.
+    ///
+    /// Unknown ids are ignored; see [`Self::require_nodes`].
     pub fn check_stop(&self, nodes: &BTreeSet<BrokerId>) -> Assessment {
         let mut problems = Vec::from_iter(self.quorum_problem(nodes));
         let (mut needed, mut topics) = (BTreeSet::new(), BTreeSet::new());
-        let mut failing_over = BTreeSet::new();
+        let (mut failing_over, mut links) = (BTreeSet::new(), BTreeMap::new());
         let unlisted = &self.cluster.unlisted_brokers() & nodes;
         for (name, topic, partition) in self.cluster.partitions() {
             let mut reported_isr = partition.reported_isr.iter();
@@ -244,15 +262,16 @@ impl View {
                     failing_over.extend(partition.leader.filter(|id| nodes.contains(id)));
                 }
                 problems.extend(self.stop_problem(name, topic, partition, nodes));
+                let needed_links = self.links_after_stop(partition, nodes);
+                links.extend(needed_links.map(|it| ((it.leader, it.follower), it)));
             }
         }
         let is_current = self.has_current_metadata();
         let has_tls_fault = |&id: &BrokerId| self.status(id) == Some(BrokerStatus::TlsFailed);
         for (&id, broker) in &self.brokers {
-            let mut at_fault = [id].into_iter().chain(broker.suspect);
             // Two brokers with bad certificates must not prevent each other's repair.
             let is_no_worse = has_tls_fault(&id) && nodes.iter().all(has_tls_fault);
-            let is_needed = at_fault.any(|id| needed.contains(&id)) && !is_no_worse;
+            let is_needed = needed.contains(&id) && !is_no_worse;
             let needs_drain = broker.serves_no_follower && failing_over.contains(&id);
             if is_needed || needs_drain || !is_current {
                 problems.extend(faulty(id, broker));
@@ -266,6 +285,9 @@ impl View {
                 problems.extend(findings.map(|it| (Cause::NotServing(id), it)));
             }
         }
+        // A hung broker has its own finding, if the stop depends on it.
+        links.retain(|_, link| self.hung_end(link).is_none());
+        problems.extend(links.into_values().map(|it| (it.cause(), it.finding())));
         problems.extend(self.unreadable(|name| topics.contains(name)));
         let matters = |id| nodes.contains(&id) || needed.contains(&id) && self.is_usable(id);
         let mut unverified = self.unverified_about(matters);
@@ -311,7 +333,15 @@ impl View {
         if partition.has_unlisted_leader() {
             return Cause::MissingListener;
         }
-        let reassignment = self.reassignments.get(&(name.clone(), partition.index));
+        let key = (name.clone(), partition.index);
+        let reassignment = self.reassignments.get(&key);
+        let stall = |id| {
+            let mut links = self.stalled_links.iter();
+            let link = links.find(|it| it.follower == Some(id) && it.partitions.contains(&key));
+            let leader = partition.leader?;
+            let is_left_out = self.left_out.contains_key(&(leader, id));
+            (link.map(StalledLink::cause)).or(is_left_out.then_some(Cause::IsrStuck(leader)))
+        };
         // No follower can catch up with a hung leader.
         let hung_leader = partition.leader.and_then(|id| {
             let leader = self.brokers.get(&id)?;
@@ -323,10 +353,12 @@ impl View {
             Some(broker) if !broker.status.is_usable() => fault_cause(id, broker),
             _ if partition.offline.contains(&id) => Cause::LogDirFailed(id),
             _ if partition.leader.is_none() => Cause::NoEligibleLeader,
-            Some(broker) => hung_leader.clone().unwrap_or(match broker.is_throttled {
-                true => Cause::Throttled(id),
-                false => Cause::ReplicasLagging(id),
-            }),
+            Some(broker) => {
+                (hung_leader.clone().or_else(|| stall(id))).unwrap_or(match broker.is_throttled {
+                    true => Cause::Throttled(id),
+                    false => Cause::ReplicasLagging(id),
+                })
+            }
         };
         let missing = (partition.replicas.iter()).filter(|id| !partition.isr.contains(id));
         let first = (missing.map(cause)).min_by_key(|cause| (!cause.is_failure(), cause.clone()));
@@ -334,6 +366,19 @@ impl View {
             Some(_) => Cause::TooFewReplicas,
             None => Cause::NoEligibleLeader,
         })
+    }
+
+    fn dead_coordinator(&self, index: i32) -> Option<(Cause, Finding)> {
+        let name = "__consumer_offsets";
+        let leader = self.cluster.partition(name, index)?.leader?;
+        let detail = format!(
+            "without a group coordinator: its leader, broker {leader}, returns NOT_COORDINATOR"
+        );
+        let finding = Finding {
+            partition: Some((name.into(), index)),
+            ..Finding::general(FindingKind::CoordinatorDead, detail)
+        };
+        Some((Cause::CoordinatorDead(leader), finding))
     }
 
     /// Describes the partitions that a broker does not serve, apart from excluded ones.
@@ -444,13 +489,9 @@ pub(crate) fn faulty(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Findi
 }
 
 fn fault_cause(id: BrokerId, broker: &BrokerState) -> Cause {
-    match (broker.status, broker.suspect) {
-        (BrokerStatus::Hung, Some(leader)) => Cause::ReplicationStalled {
-            leader,
-            follower: id,
-        },
-        (BrokerStatus::Slow, _) if broker.is_throttled => Cause::Throttled(id),
-        (status, _) => Cause::BrokerFaulty(id, status),
+    match broker.status {
+        BrokerStatus::Slow if broker.is_throttled => Cause::Throttled(id),
+        status => Cause::BrokerFaulty(id, status),
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
-use crate::{Cluster, Quorum};
+use crate::{Cluster, Debt, Quorum, StalledLink};
 
 /// A topic name and a partition index.
 pub type PartitionId = (SmallString, i32);
@@ -40,6 +40,17 @@ pub struct View {
     pub uses_zookeeper: bool,
     /// The evidence that could not be collected.
     pub unverified: Vec<Unverified>,
+    /// The followers that do not replicate from a leader.
+    pub stalled_links: Vec<StalledLink>,
+    /// The partitions of `__consumer_offsets` whose leaders serve none of their groups. Only the view
+    /// of a health check has them.
+    pub dead_coordinators: BTreeSet<i32>,
+    /// The links that stand still for a reason that may be harmless. Moves avoid them too.
+    pub(crate) unverified_links: Vec<StalledLink>,
+    /// By leader and follower, a partition whose replica keeps up but stays outside the ISR.
+    pub(crate) left_out: BTreeMap<(BrokerId, BrokerId), PartitionId>,
+    /// The offsets behind these findings, with which the next view continues.
+    pub(crate) debts: Vec<Debt>,
 }
 
 /// The evidence about a broker that the metadata lists as live.
@@ -71,13 +82,12 @@ pub struct BrokerState {
     pub has_throttle_rate: bool,
     /// Whether a replication throttle applies to one of the broker's replicas that are behind.
     pub is_throttled: bool,
-    /// The only leader behind which a hung broker stands still, if nothing shows that this leader
-    /// works. Either broker, or the network between them, can then be at fault.
+    /// Like [`Self::stalled_behind`], but only if no single broker explains the stalled links.
+    /// Either end, or the network between them, can then be at fault.
     pub suspect: Option<BrokerId>,
-    /// The only leader behind which a hung or slow broker stands still, even if that leader serves
-    /// other followers.
+    /// The leader of the only [stalled link](View::stalled_links) in which this broker follows.
     pub stalled_behind: Option<BrokerId>,
-    /// Whether the broker's followers receive no records from it. It can then shrink its ISRs to
+    /// Whether the broker is hung as the leader of several stalled links. It can shrink its ISRs to
     /// itself at any moment, so it must be drained before it stops.
     pub serves_no_follower: bool,
     /// Whether the broker's advertised address leads, or may lead, to another server.
@@ -107,8 +117,8 @@ pub enum BrokerStatus {
     Unreachable,
     /// The broker responds, but its metadata does not advance, so it would miss an election.
     Stale,
-    /// The broker sends heartbeats, but replicates nothing: it does not serve requests, its
-    /// replicas stand still, or its followers receive no records.
+    /// The broker sends heartbeats, but replicates nothing: it does not serve requests, or it alone
+    /// is on each of several [stalled links](View::stalled_links).
     Hung,
     /// The broker does not respond, and nothing shows it to be alive.
     Silent,
@@ -191,6 +201,11 @@ impl View {
             starting: BTreeSet::new(),
             unlisted: BTreeSet::new(),
             unverified: Vec::new(),
+            stalled_links: Vec::new(),
+            dead_coordinators: BTreeSet::new(),
+            unverified_links: Vec::new(),
+            left_out: BTreeMap::new(),
+            debts: Vec::new(),
         }
     }
 
@@ -223,7 +238,7 @@ impl View {
     /// [`Partition::isr`]: crate::Partition::isr
     pub fn usable_cluster(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
-        cluster.apply_evidence(&self.brokers);
+        cluster.apply_evidence(&self.brokers, self.evidence().links().cloned().collect());
         cluster
     }
 
@@ -261,11 +276,13 @@ impl View {
     }
 
     /// Removes the topics for which `keep` returns false, including hidden ones. They remain in
-    /// [`BrokerState::unserved`], because that fault spreads to other topics.
+    /// [`BrokerState::unserved`] and [`Self::stalled_links`], because those faults spread to other
+    /// topics.
     pub fn retain_topics(&mut self, keep: impl Fn(&str) -> bool) {
         self.cluster.topics.retain(|name, _| keep(name));
         self.cluster.topic_errors.retain(|name, _| keep(name));
         self.min_isr_errors.retain(|name, _| keep(name));
+        self.left_out.retain(|_, (name, _)| keep(name));
         self.reassignments.retain(|(name, _), _| keep(name));
         for broker in self.brokers.values_mut() {
             broker.hidden.retain(|(name, _)| keep(name));
@@ -275,19 +292,23 @@ impl View {
 
 impl Cluster {
     /// Makes the faulty brokers unelectable, and keeps the evidence that planners need.
-    pub(crate) fn apply_evidence(&mut self, brokers: &BTreeMap<BrokerId, BrokerState>) {
+    pub(crate) fn apply_evidence(
+        &mut self,
+        brokers: &BTreeMap<BrokerId, BrokerState>,
+        links: Vec<StalledLink>,
+    ) {
         let evidence = |broker: &BrokerState| BrokerState {
             lagging_replicas: broker.lagging_replicas.clone(),
             is_misdirected: broker.is_misdirected,
             is_refusing: broker.is_refusing,
             is_unconfirmed: broker.is_unconfirmed,
-            suspect: broker.suspect,
+            serves_no_follower: broker.serves_no_follower,
             ..BrokerState::new(broker.status, "")
         };
         self.evidence = brokers.iter().map(|(&id, it)| (id, evidence(it))).collect();
         let lagging = brokers.iter().filter(|(_, broker)| broker.is_lagging);
         self.lagging = lagging.map(|(&id, _)| id).collect();
-        (self.lagging).extend(brokers.values().filter_map(|broker| broker.suspect));
+        self.stalled_links = links;
         let is_usable = |id: &BrokerId| brokers.get(id).is_some_and(|it| it.status.is_usable());
         for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
             partition.isr.retain(is_usable);

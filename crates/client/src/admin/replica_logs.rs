@@ -174,17 +174,18 @@ impl Admin {
         Call::new(route, Effect::Read, self.deadline(Some(timeout)))
     }
 
-    /// Like [`Admin::replica_offsets`] for the log end, but grouped by topic, which is much
+    /// Like [`Admin::replica_offsets`], but grouped by topic, which is much
     /// cheaper for all replicas of a broker. A partition that the response lacks has no result.
     #[cfg(feature = "leadership")]
-    pub(crate) async fn end_offsets_by_topic(
+    pub(crate) async fn replica_offsets_by_topic(
         &self,
         broker: BrokerId,
         topics: Vec<(SmallString, Vec<i32>)>,
+        kind: ReplicaOffsetKind,
         timeout: Duration,
     ) -> Result<OffsetsByTopic, ClientError> {
         let call = self.replica_call(Some(broker), timeout);
-        (self.list_offsets_by_topic(call, topics, ReplicaOffsetKind::LogEnd)).await
+        self.list_offsets_by_topic(call, topics, kind).await
     }
 
     async fn list_offsets(

@@ -31,9 +31,11 @@ impl Poller {
         }
     }
 
-    /// Delays the next poll by at least `pause`, but not beyond the deadline.
+    /// Delays the next poll by at least `pause`, but not beyond the deadline. A caller that
+    /// thus limits its own load sleeps at most a second for a slow poll, which may only have waited.
     pub fn postpone(&mut self, pause: Duration) {
         self.not_before = self.deadline.within(pause);
+        self.last_poll += self.last_poll.elapsed().saturating_sub(Self::MAX_INTERVAL);
     }
 
     /// Sleeps until the next poll is due. Returns `false` if the timeout has already expired.

@@ -466,13 +466,13 @@ async fn health_check_ignores_metadata_from_brokers_with_a_different_cluster_id(
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_check_reports_a_follower_as_hung_or_slow_if_it_does_not_catch_up() {
+async fn follower_that_stays_behind_is_stalled_or_slow() {
     let cluster = healthy(&modern(), 1);
     set_end_offset(&cluster, 1, || 1_000);
-    let hung = view(&cluster).await;
-    assert_eq!(statuses(&hung), [Responding, Hung, Responding]);
-    assert_eq!(hung.brokers[&BrokerId(2)].lag, Some(990));
-    assert!(!hung.brokers[&BrokerId(2)].is_unconfirmed);
+    let stalled = view(&cluster).await;
+    assert_eq!(stalled.stalled_links[0].follower, Some(BrokerId(2)));
+    assert_eq!(stalled.brokers[&BrokerId(2)].lag, Some(990));
+    assert_eq!(stop(&stalled, 1), Verdict::Unsafe);
 
     for (rate, status, is_lagging) in [
         (1, Slow, true),

@@ -120,7 +120,7 @@ impl RollNode {
         };
         let has_failed = match broker.status {
             BrokerStatus::TlsFailed => true,
-            BrokerStatus::Hung | BrokerStatus::Silent => was_in_sync && broker.suspect.is_none(),
+            BrokerStatus::Hung | BrokerStatus::Silent => was_in_sync,
             _ => false,
         };
         if !has_failed {
@@ -192,6 +192,17 @@ impl RollNode {
         if self.is_reachable && view.status(id) == Some(BrokerStatus::Unreachable) {
             let reason = &view.brokers[&id].reason;
             return Some(format!("broker {id} does not respond: {reason}"));
+        }
+        let is_awaited =
+            |it: &PartitionId| view.cluster.topics.contains_key(&it.0) && !ignored.contains(it);
+        // A follower that has left the ISR, or that is hung, does not hold up its leader.
+        let stall = view.stalled_links.iter().find(|link| {
+            let blocks_leader = link.is_in_sync && view.hung_end(link).is_none();
+            (link.follower == Some(id) || link.leader == id && blocks_leader)
+                && link.partitions.iter().any(is_awaited)
+        });
+        if let Some(link) = stall {
+            return Some(link.to_string());
         }
         let mut behind = view.cluster.partitions().filter(|&(name, _, partition)| {
             let reassignment = || view.reassignments.get(&(name.clone(), partition.index));

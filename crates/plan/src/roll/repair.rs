@@ -53,7 +53,7 @@ impl RollNode {
     ///
     /// - The node may lead partitions below their min ISR, if a responding replica would take them
     ///   over. `with_elr` has their eligible leader replicas.
-    /// - It needs no drain if it serves no follower, because waiting would only let its ISRs shrink.
+    /// - Its followers may have stalled, because waiting would only let its ISRs shrink.
     pub fn check_repeated_stop(&self, view: &View, with_elr: &Cluster) -> Assessment {
         let exempt = self.unwritable_with_successor(view, with_elr);
         let mut assessment = view.check_stop(&[self.id].into());
@@ -61,6 +61,9 @@ impl RollNode {
             Cause::NotServing(_) => true,
             Cause::BrokerFaulty(id, _) if *id == self.id && finding.partition.is_none() => {
                 !view.has_current_metadata()
+            }
+            Cause::ReplicationStalled { leader, .. } if finding.partition.is_none() => {
+                *leader != self.id
             }
             _ => (finding.partition.as_ref()).is_none_or(|it| !exempt.contains(it)),
         });

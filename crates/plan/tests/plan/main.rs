@@ -19,6 +19,7 @@ mod recovery;
 mod released;
 mod released_0_6;
 mod released_roll;
+mod replication;
 mod risks;
 mod roll;
 mod roll_listeners;

@@ -171,16 +171,6 @@ fn failed_safe_to_stop_check_reports_why_min_isr_would_be_violated() {
 }
 
 #[test]
-fn safe_to_stop_check_treats_the_leader_of_a_stalled_follower_as_possibly_faulty() {
-    let mut view = with_status(4, Hung);
-    broker(&mut view, 4).suspect = Some(BrokerId(3));
-    assert_eq!(
-        [stop(&view, 1), stop(&view, 3)],
-        [Verdict::Unsafe, Verdict::Safe]
-    );
-}
-
-#[test]
 fn brokers_with_tls_faults_can_be_restarted_in_turn() {
     let mut view = with_status(3, TlsFailed);
     broker(&mut view, 2).status = TlsFailed;

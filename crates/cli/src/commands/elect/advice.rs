@@ -6,7 +6,8 @@ use klamm_plan::{BrokerId, Cluster, Partition, Plan};
 
 use super::args::ElectionType;
 use super::failure::{
-    BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ADMITTED, NOT_ASKED, OUTCOME_UNKNOWN,
+    BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, LINK_STALLED, NOT_ADMITTED, NOT_ASKED,
+    OUTCOME_UNKNOWN,
 };
 use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{
@@ -202,6 +203,10 @@ pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
         None if failure.name == LAGGING => {
             "These elections were not requested, because they would lose acks=1 records. Check the \
              broker's disk and network, then repeat this command with a longer --wait."
+        }
+        None if failure.name == LINK_STALLED => {
+            "These elections were not requested, because the partitions would stop committing. Run \
+             'klamm check' for the stalled link, repair it, and repeat this command."
         }
         None if failure.name == BAD_ADDRESS => {
             "These elections were not requested, because clients may not reach the new leader. \

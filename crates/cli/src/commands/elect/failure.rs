@@ -20,6 +20,9 @@ pub(crate) const LAGGING: &str = "LAGGING";
 /// The error name for an election that was not requested because of its broker's address.
 pub(crate) const BAD_ADDRESS: &str = "BAD_ADDRESS";
 
+/// The error name for an election that was not requested because of a stalled link.
+pub(crate) const LINK_STALLED: &str = "LINK_STALLED";
+
 /// The error name for a paced election whose broker was not admitted as a leader.
 pub(crate) const NOT_ADMITTED: &str = "NOT_ADMITTED";
 
@@ -48,6 +51,7 @@ impl<'a> Failure<'a> {
             Outcome::Skipped(Obstacle::Lagging(_)) => (None, LAGGING, None),
             Outcome::Skipped(Obstacle::BadAddress(_)) => (None, BAD_ADDRESS, None),
             Outcome::Skipped(Obstacle::NotAdmitted(_)) => (None, NOT_ADMITTED, None),
+            Outcome::Skipped(Obstacle::LinkStalled { .. }) => (None, LINK_STALLED, None),
             Outcome::Skipped(_) => (None, FAULTY_BROKER, None),
         };
         Some(Self {

@@ -107,6 +107,6 @@ pub(crate) fn not_serving_advice(broker: BrokerId) -> String {
 pub(crate) fn stall_advice(leader: BrokerId) -> String {
     format!(
         "search the followers' logs for failed fetches from broker {leader}, and check the network \
-         between them ('klamm check' may not show the follower until it has left the ISR)"
+         between them ('klamm check' lists all stalled links)"
     )
 }

@@ -411,7 +411,7 @@ fn advice(row: &Row<'_>) -> &'static str {
             "add a replica on another broker, or accept an outage while these brokers are down and \
              leave the topic out with --exclude-topic"
         }
-        Outcome::Skipped(Obstacle::Faulty(..)) => {
+        Outcome::Skipped(Obstacle::Faulty(..) | Obstacle::LinkStalled { .. }) => {
             "run 'klamm check' for the cause and the next step, then repeat this command with --wait"
         }
         Outcome::Skipped(Obstacle::Lagging(_)) => {

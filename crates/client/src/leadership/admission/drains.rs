@@ -160,15 +160,14 @@ impl Evacuation {
             latest.brokers.get(id).is_some_and(|it| match it.status {
                 BrokerStatus::Hung | BrokerStatus::Slow => !it.serves_no_follower,
                 BrokerStatus::Unreachable if it.is_refusing => false,
-                _ => self.lagging.contains(id),
+                _ => it.stalled_behind.is_some() || self.lagging.contains(id),
             })
         };
         let brokers = self.brokers.iter().filter(cannot_follow);
         brokers.flat_map(|&id| latest.drain_blockers(id)).collect()
     }
 
-    /// An urgent drain cannot wait for the offsets, so it keeps the faults that `latest` shows. A
-    /// follower that only stands still behind a failed broker has none.
+    /// An urgent drain cannot wait for the offsets, so it keeps the faults that `latest` shows.
     async fn read_view(&self, admin: &Admin, latest: &View) -> Result<View, LeadershipError> {
         let mut view = match self.is_urgent {
             true => read_view(admin, ViewOptions::METADATA).await?,
@@ -179,8 +178,7 @@ impl Evacuation {
             return Err(PlanError::ForeignCluster { planned, actual }.into());
         }
         for (id, fault) in latest.faulty_brokers() {
-            let is_excused = fault.suspect.is_some_and(|it| self.brokers.contains(&it));
-            if self.is_urgent && !is_excused {
+            if self.is_urgent {
                 view.brokers.entry(id).and_modify(|it| it.clone_from(fault));
             }
         }

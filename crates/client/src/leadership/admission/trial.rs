@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_net::seconds;
-use klamm_plan::{BrokerStatus, Partition, View};
+use klamm_plan::{BrokerStatus, Obstacle, Partition, View};
 use tokio::time::{Instant, sleep};
 
 use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
@@ -133,7 +133,10 @@ impl Trial {
             before: before.clone(),
             leader,
             followers: Vec::from_iter(usable.filter_map(|id| Replica::new(admin, view, id))),
-            eligible: those(&|id| view.may_lead(&name.topic, &elected, id).is_ok()),
+            eligible: those(&|id| {
+                let eligibility = view.may_lead(&name.topic, &elected, id);
+                matches!(eligibility, Ok(()) | Err(Obstacle::LinkStalled { .. }))
+            }),
             elected_order: None,
             judge: Judge::new(conditions),
             duration: limits.min_duration.max(match traffic {

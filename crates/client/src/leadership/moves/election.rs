@@ -20,12 +20,12 @@ use super::health::{
 use super::paced::{PacedWork, Pacer, preferred_leader, require_admitted, run_paced};
 use super::request::{Outcome, elect};
 use super::screening::screen_unpaced;
-use crate::leadership::admission::standing::{isolated_leaders, mark_reassignments};
 use crate::leadership::admission::{DrainRecord, Policy, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::{
     Admission, AdmissionResult, Event, LeadershipError, PlanFile, Poller, ViewOptions,
+    postcondition,
 };
 use crate::{
     Admin, BrokerId, ClientError, ElectionType, ErrorCode, PartitionError, TopicPartition,
@@ -130,7 +130,9 @@ impl<'a> Election<'a> {
 
     /// Elects leaders for `partitions`, in sorted order. An empty list checks authorization.
     ///
-    /// Whatever it elects, a strict run fails if a faulty broker leads a partition in the end.
+    /// A paced run fails if a partition that it or its plan has elected cannot commit in the end, or
+    /// has a dead group coordinator. For a strict run, that holds for every partition, and no faulty
+    /// broker may lead one.
     pub async fn run(
         &mut self,
         partitions: &[TopicPartition],
@@ -143,23 +145,38 @@ impl<'a> Election<'a> {
             let refusal = |id| Admission::new(id, AdmissionResult::Drained, detail);
             self.admissions = self.drained().into_iter().map(refusal).collect();
         }
-        let is_strict = options.strict;
+        let (is_paced, is_strict) = (options.pace, options.strict);
         self.elect_in_waves(partitions, options, notify).await?;
         require_admitted(&self.admissions)?;
-        if is_strict {
-            self.require_working_leaders().await?;
+        if is_paced || is_strict {
+            self.verify_result(is_strict).await?;
         }
         Ok(())
     }
 
-    /// An earlier run may have failed just after it elected a leader, so all of them are checked.
-    async fn require_working_leaders(&mut self) -> Result<(), LeadershipError> {
+    async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
         if self.view.is_none() {
             self.view = Some(self.read_view().await?);
         }
-        if !isolated_leaders(self.view()).is_empty() {
-            mark_reassignments(self.admin, self.view_mut()).await;
+        if is_strict {
+            self.require_working_leaders()?;
         }
+        let mut elected = BTreeSet::new();
+        if let Some(plan) = self.plan_file.as_ref().and_then(PlanFile::plan) {
+            elected = plan.elected(&self.view().cluster);
+        }
+        let changed = self.outcomes.keys().filter(|id| self.is_elected(id));
+        elected.extend(changed.map(Self::partition));
+        let warnings = postcondition::verify(self.admin, self.view(), |name, it| {
+            is_strict || elected.contains(&(name.clone(), it.index))
+        });
+        let warnings = warnings.await?;
+        self.view_mut().unverified.extend(warnings);
+        Ok(())
+    }
+
+    /// An earlier run may have failed just after it elected a leader, so all of them are checked.
+    fn require_working_leaders(&self) -> Result<(), LeadershipError> {
         let view = self.view();
         let mut leaders = view.cluster.leader_counts();
         leaders.retain(|_, count| *count > 0);
@@ -169,11 +186,7 @@ impl<'a> Election<'a> {
         if let Some(item) = view.unverified.first() {
             return Err(LeadershipError::Unverified(item.clone()));
         }
-        for (id, evidence) in isolated_leaders(view) {
-            self.admissions.retain(|it| it.broker != id);
-            (self.admissions).push(Admission::new(id, AdmissionResult::Deferred, evidence));
-        }
-        require_admitted(&self.admissions)
+        Ok(())
     }
 
     async fn elect_in_waves(

@@ -147,12 +147,6 @@ impl Gate {
         self.health.is_some()
     }
 
-    /// Returns the brokers whose failure does not stop the run.
-    pub(super) fn ignored(&self) -> BTreeSet<BrokerId> {
-        let ignored = self.health.iter().flat_map(|it| &it.ignored);
-        ignored.copied().collect()
-    }
-
     pub(super) fn ignore(&mut self, broker: BrokerId) {
         if let Some(health) = &mut self.health {
             health.ignored.insert(broker);

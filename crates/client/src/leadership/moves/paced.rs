@@ -11,11 +11,10 @@
 //! rounds of their own (`schedule`). The quiet ones move while the broker that gains or loses them
 //! all leads nothing that applications wait for: last in a drain, and otherwise first.
 //!
-//! A broker that is not known to work as a leader must first be admitted (`admit`). After the last
-//! wave, the new leaders must commit their records (`commits`).
+//! A broker that is not known to work as a leader must first be admitted (`admit`). The caller
+//! ends the run with the [`postcondition`].
 
 mod admit;
-mod commits;
 mod probe;
 mod quiet;
 mod schedule;
@@ -24,11 +23,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Obstacle, Refusals, Unverified, View};
+use klamm_plan::{BrokerStatus, Obstacle, Partition, Refusals, Unverified, View};
+use klamm_protocol::SmallString;
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::admit::{electable_leader, skip};
-use self::commits::verify_commits;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use self::schedule::Schedule;
 use super::batched::Work;
@@ -40,7 +39,7 @@ use super::pacing::{
 use super::request::{Outcome, elect};
 use crate::leadership::admission::{DrainRecord, Terms, TrafficWatch};
 use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
-use crate::leadership::{Admission, Event, LeadershipError, topic_partition};
+use crate::leadership::{Admission, Event, LeadershipError, postcondition, topic_partition};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
 
 /// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
@@ -115,7 +114,6 @@ pub(super) async fn run_paced<W: PacedWork>(
     let mut pacer = Pacer::new(terms, notify);
     let mut remaining = changes.to_vec();
     let mut is_first_read = true;
-    let mut excused = BTreeSet::new();
     loop {
         // This read also follows the last wave, because a leader that answers ListOffsets can
         // still fail to replicate.
@@ -130,14 +128,20 @@ pub(super) async fn run_paced<W: PacedWork>(
             )
             .await?;
         if std::mem::take(&mut is_first_read) {
-            excused.extend(reading.view.faulty_brokers().map(|(id, _)| id));
             Box::pin(admit::complete_drains(work)).await;
-            pacer.admit_proven(work, &gate, changes).await;
+            pacer.admit_proven(work, changes).await;
             let paced = changes.iter().filter(|it| work.must_wait(it));
             pacer.schedule = Schedule::new(paced.count());
         }
         pacer.adapt(&reading, started.elapsed());
-        pacer.verify_leaders(&reading.view, &gate)?;
+        pacer.verify_leaders(&reading.view)?;
+        if !gate.checks_health() {
+            // Nothing else would keep the next waves from stalling too.
+            let is_elected = |name: &SmallString, it: &Partition| {
+                (pacer.elected).contains(&TopicPartition::new(name.clone(), it.index))
+            };
+            postcondition::require_commits(work.admin(), &reading.view, is_elected).await?;
+        }
         let mut unread = match reading.is_partial() {
             true => remaining.split_off(expected),
             false => Vec::new(),
@@ -150,7 +154,6 @@ pub(super) async fn run_paced<W: PacedWork>(
             if !remaining.is_empty() {
                 continue;
             }
-            verify_commits(work.admin(), work.view(), &pacer.elected, &excused).await?;
             return gate.finish(work, &mut pacer.notify).await;
         }
         let size = pacer.choose_wave(work, &mut ready, batch_size);
@@ -455,7 +458,7 @@ impl<N: FnMut(Event)> Pacer<N> {
     }
 
     /// Fails if a broker that this run has elected no longer works.
-    fn verify_leaders(&mut self, view: &View, gate: &Gate) -> Result<(), LeadershipError> {
+    fn verify_leaders(&mut self, view: &View) -> Result<(), LeadershipError> {
         let responds = |id: &&BrokerId| view.status(**id) == Some(BrokerStatus::Responding);
         self.reachable.extend(view.brokers.keys().filter(responds));
         for &broker in &self.leaders {
@@ -463,18 +466,6 @@ impl<N: FnMut(Event)> Pacer<N> {
                 return Err(LeadershipError::Degraded(finding));
             }
             self.require_still_reachable(view, broker)?;
-        }
-        if gate.checks_health() {
-            return Ok(());
-        }
-        // Without a health check, nothing else finds a follower that stalls behind a new leader.
-        for &id in &self.reachable {
-            let leader = view.brokers.get(&id).and_then(|it| it.stalled_behind);
-            if leader.is_some_and(|leader| self.leaders.contains(&leader))
-                && let Some(finding) = view.fault(id)
-            {
-                return Err(LeadershipError::Degraded(finding));
-            }
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals, Step, View,
+    BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals, State, Step, View,
 };
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ use crate::leadership::admission::{Policy, Strictness, Terms, incoming_of, scree
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
 use crate::leadership::{
-    Admission, Event, Execution, LeadershipError, Poller, ViewOptions, read_view,
+    Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition, read_view,
 };
 use crate::{
     Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
@@ -104,6 +104,8 @@ pub struct Executor<'a> {
     /// Whether the cluster state in `view` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
     is_verified: bool,
+    /// Whether a paced run has begun, and has not passed its last check.
+    awaits_postcondition: bool,
     /// The controller's response for each partition whose change has been requested, and the
     /// obstacle of each that was skipped.
     requested: BTreeMap<TopicPartition, Outcome>,
@@ -150,6 +152,7 @@ impl<'a> Executor<'a> {
             view,
             read_at: Some(Instant::from_std(read_at)),
             is_verified: false,
+            awaits_postcondition: false,
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
             firewalled: BTreeSet::new(),
@@ -259,8 +262,10 @@ impl<'a> Executor<'a> {
         let waves = (options.batch_size, options.pause);
         if options.pace {
             terms.failed.extend(self.plan.failed_leaders());
-            run_paced(self, &open, waves, gate, terms, notify).await?;
-            return require_admitted(&self.admissions);
+            self.awaits_postcondition = true;
+run_paced(self, &open, waves, gate, terms, notify).await?;
+            require_admitted(&self.admissions)?;
+return self.verify_result(options.strict).await;
         }
         let mut overridden = Vec::new();
         match &terms.policy {
@@ -275,6 +280,26 @@ impl<'a> Executor<'a> {
             self.refusals.remove(broker);
         }
         require_admitted(&self.admissions)
+    }
+
+    /// A strict run answers for all partitions of its plan. The plan of a repeated balance is empty,
+    /// so that answers for the whole cluster.
+    async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
+        let mut counted = self.plan.elected(&self.view.cluster);
+        for change in self.plan.moves() {
+            let leader = |it: &Cluster| it.partition(&change.topic, change.partition)?.leader;
+            if is_strict || leader(&self.before) != leader(&self.view.cluster) {
+                counted.insert(Self::partition(change));
+            }
+        }
+        let counts_all = is_strict && *self.plan.operation() == Operation::Balance;
+        let warnings = postcondition::verify(self.admin, &self.view, |name, it| {
+            counts_all || counted.contains(&(name.clone(), it.index))
+        });
+        let warnings = warnings.await?;
+        self.view.unverified.extend(warnings);
+        self.awaits_postcondition = false;
+        Ok(())
     }
 
     /// Consumes the executor and returns the result, even if the run is incomplete. The caller
@@ -303,6 +328,10 @@ impl<'a> Executor<'a> {
         plan.set_refusals(self.refusals());
         if self.is_verified {
             plan.record(&after);
+        }
+        // A finished restore does not run again, so its repetition would succeed during the outage.
+        if self.awaits_postcondition && plan.state() == State::Restored {
+            plan = Plan::clone(&self.plan);
         }
         Execution {
             plan,

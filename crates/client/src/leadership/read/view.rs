@@ -25,7 +25,9 @@ mod unserved;
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
+use klamm_plan::{
+    BrokerState, BrokerStatus, Controllers, Debts, Quorum, Reassignment, Unverified, View,
+};
 use tokio::time::Instant;
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder, pinned};
@@ -57,8 +59,8 @@ pub struct ViewOptions {
     /// Whether to read the log directories, which reveal failed disks and hidden partitions. The
     /// default is true.
     pub log_dirs: bool,
-    /// Whether to compare the replicas' end offsets, which reveal lag, and hung or slow brokers
-    /// that still respond. The default is true.
+    /// Whether to compare the replicas' end offsets, which reveal lag, stalled links, and hung or
+    /// slow brokers that still respond. The default is true.
     pub replication: bool,
     /// Whether the view is for a health check. It then has the min ISRs and the confirmed quorum,
     /// and records a missing controller or an unreadable topic instead of failing. The default is
@@ -82,6 +84,8 @@ pub struct ViewOptions {
     pub(crate) only_failed_log_dirs: bool,
     /// Whether to omit the reassignments, and tolerate unreadable topics.
     pub(crate) is_unprivileged: bool,
+    /// Whether a replica that joins the ISR during the read still counts as out of sync.
+    pub(crate) is_polled: bool,
 }
 
 impl ViewOptions {
@@ -95,6 +99,7 @@ impl ViewOptions {
         zookeeper_topic_configs: true,
         only_failed_log_dirs: false,
         is_unprivileged: false,
+        is_polled: false,
     };
 
     /// All evidence, for a health check.
@@ -191,7 +196,7 @@ async fn read_scope(
     if previous.is_none() {
         platform::require_supported(admin, &view, query).await?;
     }
-    let evidence = add_evidence(admin, view, &mut reader, options, scope, &known);
+    let evidence = add_evidence(admin, view, &mut reader, options, scope, previous, &known);
     let mut view = boxed(evidence).await?;
     if options.is_unprivileged {
         require_current(&mut view, &reader)?;
@@ -244,8 +249,7 @@ async fn read_metadata<'a>(
     for &(&id, broker) in known {
         if !broker.status.is_usable() {
             let mut fault = BrokerState::new(broker.status, &broker.reason);
-            (fault.suspect, fault.is_unconfirmed) = (broker.suspect, broker.is_unconfirmed);
-            fault.stalled_behind = broker.stalled_behind;
+            fault.is_unconfirmed = broker.is_unconfirmed;
             fault.serves_no_follower = broker.serves_no_follower;
             reader.faults.insert(id, fault);
         }
@@ -261,6 +265,7 @@ async fn add_evidence(
     reader: &mut MetadataReader<'_>,
     options: ViewOptions,
     scope: &Scope,
+    previous: Option<&View>,
     known: &[(&BrokerId, &BrokerState)],
 ) -> Result<View, ClientError> {
     let started = Instant::now();
@@ -271,33 +276,45 @@ async fn add_evidence(
         reader.faults.extend(identities.faults);
         view = reader.read().await?;
     }
+    let apply_settings = |view: &mut View| {
+        for (id, broker) in &mut view.brokers {
+            if let Some(settings) = identities.settings.get(id) {
+                settings.apply_to(broker);
+            }
+        }
+    };
+    apply_settings(&mut view);
     if options.replication {
-        let brokers = Brokers::responding(admin, &view);
         // Without the topics' lists, a leftover throttle rate would excuse every stalled follower.
         let reads_lists = options.reads_topic_configs(&view);
-        let mut findings = replication::check(brokers, &view, scope, reads_lists).await;
-        (findings.unapplied).retain(|id, _| options.health && !findings.faults.contains_key(id));
-        let rejected = unserved::confirm(admin, &view, &findings.unapplied).await;
-        // A reorder from older metadata would revert a reassignment that completed during the wait.
-        let is_outdated = findings.has_waited && !options.health;
-        if is_outdated || !findings.faults.is_empty() || !rejected.is_empty() {
-            // The metadata may have changed while the faults were established.
-            reader.faults.extend(findings.faults);
-            let before = std::mem::replace(&mut view, reader.read().await?);
-            unserved::record(rejected, &before, &mut view);
+        let mut found = replication::measure(admin, &view, previous, scope, reads_lists).await;
+        (found.unapplied).retain(|id, _| options.health && !found.faults.contains_key(id));
+        let rejected = unserved::confirm(admin, &view, &found.unapplied).await;
+        // An ISR may have shrunk during the wait, and a reorder from older metadata would revert a
+        // reassignment that has completed since.
+        let mut before = None;
+        if found.is_outdated || !found.faults.is_empty() || !rejected.is_empty() {
+            reader.faults.extend(found.faults);
+            let before = before.insert(std::mem::replace(&mut view, reader.read().await?));
+            unserved::record(rejected, before, &mut view);
+            apply_settings(&mut view);
         }
-        view.unverified.extend(findings.unverified);
+        view.unverified.extend(found.unverified);
         for (id, broker) in &mut view.brokers {
-            broker.lag = findings.lags.get(id).copied();
-            broker.is_lagging = findings.lagging.contains_key(id);
-            broker.lagging_replicas = findings.lagging.remove(id).unwrap_or_default();
-            broker.is_throttled = findings.throttled.contains(id);
+            broker.lag = found.lags.get(id).copied();
         }
-    }
-    for (id, broker) in &mut view.brokers {
-        if let Some(settings) = identities.settings.get(id) {
-            settings.apply_to(broker);
+        // No leader can expand an ISR without an active controller.
+        if let Some(Err(error)) = &reader.quorum
+            && !matches!(error, ClientError::NotAuthorized { .. })
+        {
+            found.debts.forgive_joins();
         }
+        found.debts.conclude(&mut view);
+        if let Some(before) = before.filter(|_| options.is_polled) {
+            poller::keep_out_of_sync(&before.cluster, &mut view.cluster);
+        }
+    } else if let Some(previous) = previous {
+        Debts::carried(previous, &view).conclude(&mut view);
     }
     for &(id, earlier) in known {
         if let Some(broker) = view.brokers.get_mut(id) {

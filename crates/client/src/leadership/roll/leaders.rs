@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::execute::{Purpose, Setback};
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
-use crate::leadership::{AdmissionStep, LeadershipError, Poller, read_view};
+use crate::leadership::{AdmissionStep, LeadershipError, Poller, postcondition, read_view};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
@@ -94,7 +94,28 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         // Some faults appear only once the broker serves clients.
         self.settle(first, self.roll.options.settle).await?;
-        self.wait_for_coordinators(first).await
+        self.wait_for_coordinators(first).await?;
+        self.verify_leaders(&brokers).await
+    }
+
+    /// Ends a step with the postcondition, also if Kafka's rebalancer has made the elections.
+    async fn verify_leaders(
+        &mut self,
+        brokers: &BTreeSet<BrokerId>,
+    ) -> Result<(), LeadershipError> {
+        let result = postcondition::verify(self.roll.admin, &self.view, |_, it| {
+            it.leader.is_some_and(|id| brokers.contains(&id))
+        });
+        let warnings = result.await.map_err(|error| match error {
+            LeadershipError::NotServing { broker, .. } => {
+                self.fail(broker, StopCause::NodeFailed, error.to_string())
+            }
+            error => error,
+        })?;
+        for warning in warnings {
+            self.emit(RollEvent::Inconclusive(warning));
+        }
+        Ok(())
     }
 
     async fn elect_preferred(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {

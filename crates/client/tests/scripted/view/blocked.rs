@@ -102,7 +102,7 @@ async fn scheduled_reads_describe_no_topic() {
         });
     }
     for view in scheduled_views(&cluster).await {
-        assert_eq!(statuses(&view), [Responding, Hung, Responding]);
+        assert_eq!(view.stalled_links[0].follower, Some(BrokerId(2)));
     }
     assert!(!described.lock().unwrap().contains(&TOPIC));
 

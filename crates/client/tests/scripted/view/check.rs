@@ -68,7 +68,7 @@ async fn confirm_completes_a_partial_poll() {
 #[tokio::test(start_paused = true)]
 async fn hopeless_check_does_not_wait() {
     let (cluster, admin) = displaced(1).await;
-    set_isr(&cluster, 5, &[1]);
+    cluster.metadata().topics[5].partitions[0].leader_id = -1;
     let start = Instant::now();
     let impatient = new_check(waiting).giving_up_if(|_| true);
     assert!(!impatient.run(&admin, |_| {}).await.unwrap().passed);
@@ -86,6 +86,9 @@ async fn hopeless_check_does_not_wait() {
 async fn healthy_reassignment_fails_only_a_wait() {
     let cluster = healthy(&modern(), 1);
     set_isr(&cluster, 0, &[1]);
+    let mut copied = 0..;
+    set_end_offset(&cluster, 1, || 1_000_000);
+    set_end_offset(&cluster, 2, move || copied.next().unwrap());
     for server in &cluster.brokers {
         server.on(|_, _: ListPartitionReassignmentsRequest| {
             let partition = OngoingPartitionReassignment {

@@ -92,7 +92,7 @@ async fn health_check_identifies_the_broker_that_causes_stalled_replication() {
         leader: BrokerId(1),
         follower: BrokerId(2),
     };
-    let cases: [(&[Row], Cause); 9] = [
+    let cases: [(&[Row], Cause); 10] = [
         // No follower receives records from one leader.
         (&[(1, ALL, [Level, Stuck, Stuck])], faulty(1, Hung)),
         (&[(1, &[1], [Level, Stuck, Stuck])], faulty(1, Hung)),
@@ -103,9 +103,11 @@ async fn health_check_identifies_the_broker_that_causes_stalled_replication() {
             ],
             faulty(1, Hung),
         ),
-        // The leader serves another follower, or the follower stalls behind two leaders.
-        (&[(1, ALL, [Level, Stuck, Level])], faulty(2, Hung)),
-        (&[(1, ALL, [Level, Stuck, CatchingUp])], faulty(2, Hung)),
+        // One link proves nothing about either end.
+        (&[(1, ALL, [Level, Stuck, Level])], stalled.clone()),
+        (&[(1, ALL, [Level, Stuck, CatchingUp])], stalled.clone()),
+        (&[(1, &[1, 3], [Level, Stuck, Level])], stalled.clone()),
+        // The follower stalls behind two leaders.
         (
             &[
                 (1, &[1, 3], [Level, Stuck, Level]),
@@ -120,11 +122,11 @@ async fn health_check_identifies_the_broker_that_causes_stalled_replication() {
                 (1, ALL, [Level, Stuck, Level]),
                 (1, ALL, [Level, CatchingUp, Level]),
             ],
-            faulty(2, Slow),
+            stalled.clone(),
         ),
-        // Replicas outside the ISR are only reported as lagging.
-        (&[(1, &[1], [Level, Crawling, Stuck])], lagging(2)),
-        (&[(1, &[1, 3], [Level, Stuck, Level])], lagging(2)),
+        // A replica that advances has not stalled.
+        (&[(1, ALL, [Level, Crawling, Level])], faulty(2, Slow)),
+        (&[(1, &[1, 3], [Level, Crawling, Level])], lagging(2)),
     ];
     for (index, (rows, cause)) in cases.into_iter().enumerate() {
         assert_eq!(
@@ -153,27 +155,41 @@ async fn isolated_leader_must_be_drained_before_a_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn last_records_before_a_cut_do_not_clear_the_leader() {
-    let stalled = Cause::ReplicationStalled {
-        leader: BrokerId(1),
-        follower: BrokerId(2),
+async fn stop_is_checked_with_the_isr_after_the_wait() {
+    let cluster = replicating(&[(1, ALL, [Level, Stuck, Level])]);
+    let shrink = async {
+        tokio::time::sleep(3 * SECOND).await;
+        cluster.metadata().topics[0].partitions[0].isr_nodes = [1].into_iter().collect();
+        set_end_offset(&cluster, 2, || 1_000);
     };
-    // Broker 3's end offset in each sample. The leader's grows from 1,000, and broker 2 is stuck.
-    let cases: [(&[i64], Cause); 4] = [
-        (&[1_000], stalled.clone()),
-        (&[999, 1_000], stalled),
-        (&[1_000, 1_001], faulty(2, Hung)),
-        (&[999, 1_000, 1_001], faulty(2, Hung)),
+    assert_eq!(
+        stop(&tokio::join!(view(&cluster), shrink).0, 1),
+        Verdict::Unsafe
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_that_joins_ends_the_wait() {
+    let (cluster, start) = (replicating(&[(1, &[1, 3], [Level; 3])]), Instant::now());
+    let join = async {
+        tokio::time::sleep(2 * SECOND).await;
+        cluster.metadata().topics[0].partitions[0].isr_nodes = ALL.iter().copied().collect();
+    };
+    assert_eq!(causes(&tokio::join!(view(&cluster), join).0), []);
+    assert!(start.elapsed() < 4 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tiered_replica_is_not_verified() {
+    let cluster = replicating(&[(1, &[1, 3], [Level, Stuck, Level])]);
+    let configs = vec![
+        ("min.insync.replicas", "1"),
+        ("remote.storage.enable", "true"),
     ];
-    for (ends, cause) in cases {
-        let cluster = replicating(&[(1, ALL, [Level, Stuck, Level])]);
-        let (mut leader, mut follower) = (1_000.., ends.iter());
-        set_end_offset(&cluster, 1, move || leader.next().unwrap());
-        set_end_offset(&cluster, 3, move || {
-            *follower.next().or(ends.last()).unwrap()
-        });
-        assert_eq!(causes(&view(&cluster).await), [cause], "{ends:?}");
-    }
+    (1..=3).for_each(|id| set_configs(&cluster, id, Ok(configs.clone())));
+    let view = view(&cluster).await;
+    assert_eq!(view.stalled_links, []);
+    assert!(view.unverified[0].reason.contains("remote storage"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -47,6 +47,13 @@ async fn health_check_reports_the_documented_broker_state_for_each_fault() {
         let cells = Vec::from_iter(row.split('|').map(|cell| cell.trim_matches([' ', '`'])));
         let view = view(&cluster(cells[1])).await;
         let state = |id| match view.status(BrokerId(id)) {
+            _ if view
+                .brokers
+                .get(&BrokerId(id))
+                .is_some_and(|it| it.suspect.is_some()) =>
+            {
+                "link_stalled"
+            }
             Some(status) => status.name(),
             None if view.starting.contains(&BrokerId(id)) => "starting",
             None => "down",

@@ -8,9 +8,7 @@ use klamm_plan::{DrainReason, Obstacle, Partition, View};
 use tokio::time::Instant;
 
 use super::{PacedWork, Pacer, name_of};
-use crate::leadership::admission::standing::{
-    doubtful_leaders, mark_reassignments, proven_leaders, stalled_follower,
-};
+use crate::leadership::admission::standing::doubtful_leaders;
 use crate::leadership::admission::{
     Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
 };
@@ -60,10 +58,9 @@ impl<N: FnMut(Event)> Pacer<N> {
     pub(super) async fn admit_proven<W: PacedWork>(
         &mut self,
         work: &mut W,
-        gate: &Gate,
         changes: &[&W::Change],
     ) {
-        let mut proven = &proven_leaders(work.view(), &gate.ignored()) - &self.terms.admitted;
+        let mut proven = &work.view().proven_leaders(|_, _| true) - &self.terms.admitted;
         proven.retain(|id| !self.terms.failed.contains(id));
         for refused in work.admissions() {
             proven.remove(&refused.broker);
@@ -74,10 +71,6 @@ impl<N: FnMut(Event)> Pacer<N> {
                 incoming.entry(id).or_default().push(name_of::<W>(change));
             }
         }
-        for (id, names) in &incoming {
-            if stalled_follower(work.view(), *id, names, &gate.ignored()).is_some() {
-                proven.remove(id);
-            }
         }
         let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
         self.terms.admitted.extend(&proven - &doubtful);
@@ -110,12 +103,8 @@ impl<N: FnMut(Event)> Pacer<N> {
         }
         // An admission can take long enough for another broker to restart with other settings.
         self.screened.retain(|&id| id == broker);
-        let admission = match find_broken_link(work, broker, remaining, &gate.ignored()).await {
-            Some(evidence) => Admission::new(broker, AdmissionResult::Deferred, evidence),
-            None => match self.test(work, gate, broker, remaining).await? {
-                Some(admission) => admission,
-                None => return Ok(()),
-            },
+        let Some(admission) = self.test(work, gate, broker, remaining).await? else {
+            return Ok(());
         };
         let is_admitted = admission.is_admitted();
         admission.merge_into(work.admissions());
@@ -275,24 +264,6 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
             }
         }
     }
-}
-
-/// Describes a follower that already fails to fetch from `broker`, so that a trial would only harm.
-async fn find_broken_link<W: PacedWork>(
-    work: &mut W,
-    broker: BrokerId,
-    remaining: &[&W::Change],
-    ignored: &BTreeSet<BrokerId>,
-) -> Option<String> {
-    if work.view().missing_follower(broker, ignored).is_some() {
-        mark_reassignments(&work.admin().clone(), work.view_mut()).await;
-    }
-    let changes = remaining
-        .iter()
-        .filter(|it| work.new_leader(it) == Some(broker));
-    let incoming = Vec::from_iter(changes.map(|it| name_of::<W>(it)));
-    let missing = work.view().missing_follower(broker, ignored);
-    missing.or_else(|| stalled_follower(work.view(), broker, &incoming, ignored))
 }
 
 /// Completes the drains of brokers that still lead a partition which the file lists. Their

@@ -36,7 +36,16 @@ pub async fn probe_brokers(
     let read = async {
         let scope = &Scope::Everything;
         let (view, mut reader) = read_metadata(admin, scope, &[]).await?;
-        add_evidence(admin, view, &mut reader, ViewOptions::METADATA, scope, &[]).await
+        add_evidence(
+            admin,
+            view,
+            &mut reader,
+            ViewOptions::METADATA,
+            scope,
+            None,
+            &[],
+        )
+        .await
     };
     let read = read.await;
     let state = |id| match &read {

@@ -91,9 +91,10 @@ impl ViewPoller {
     async fn read(
         &mut self,
         admin: &Admin,
-        query: Query<'_>,
+        mut query: Query<'_>,
         watched: &BTreeSet<BrokerId>,
     ) -> Result<Coverage, LeadershipError> {
+        query.options.is_polled = true;
         let previous = self.view.as_ref();
         let focus = previous.map_or(Scope::Everything.into(), |view| Focus {
             scope: Scope::Partitions(partitions_where(&view.cluster, |name, it| {
@@ -133,5 +134,19 @@ impl ViewPoller {
     /// The pause before the next poll that keeps the download below about 1 MB/s.
     pub fn pause(&self) -> Duration {
         self.refresher.pause
+    }
+}
+
+/// Removes the followers that have joined since `before` from the ISRs of `after`. A read waits for
+/// such a replica, so a caller that needs a stable cluster would otherwise never see an ISR flap.
+pub(super) fn keep_out_of_sync(before: &Cluster, after: &mut Cluster) {
+    let shrunk = (before.partitions()).filter(|(.., it)| it.reported_isr.len() < it.replicas.len());
+    for (name, _, old) in shrunk {
+        if let Some(new) = after.partition_mut(name, old.index)
+            && (new.leader, &new.replicas) == (old.leader, &old.replicas)
+        {
+            new.isr.retain(|id| old.reported_isr.contains(id));
+            new.reported_isr.retain(|id| old.reported_isr.contains(id));
+        }
     }
 }

@@ -3,15 +3,15 @@
 //! A *partial* read asks every broker for its state, but reads only the partitions that the next
 //! step depends on. Two rules bound what it can miss:
 //!
-//! - If it shows anything new about a broker, it is repeated for the whole cluster, because a few
-//!   partitions can put the blame on the wrong broker.
+//! - If it shows anything new about a broker or a link, it is repeated for the whole cluster,
+//!   because a few partitions can put the blame on the wrong broker.
 //! - Everything is read again after a time that grows with the cluster. A small cluster is always
 //!   read completely.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::View;
+use klamm_plan::{Debts, View};
 use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
@@ -167,6 +167,11 @@ impl Refresher {
             partitions.extend(broker.lagging_replicas.keys().cloned());
             partitions.extend(broker.unserved.iter().cloned());
         }
+        partitions.extend(
+            Debts::carried(previous, previous)
+                .iter()
+                .map(|it| it.partition.clone()),
+        );
         // A request by name would fail for a topic that is hidden from this user.
         partitions.retain(|(name, _)| previous.cluster.topics.contains_key(name));
 
@@ -185,9 +190,10 @@ impl Refresher {
         };
         let bytes = admin.client.pool().received_bytes().saturating_sub(before);
         self.pause = Duration::from_secs_f64(bytes as f64 / WAITING_BYTES_PER_SECOND);
-        Ok(changed_brokers(previous, &view)
-            .is_subset(&watched)
-            .then_some(view))
+        let is_expected = changed_brokers(previous, &view).is_subset(&watched)
+            && (view.new_stalled_links(previous))
+                .all(|it| it.ends().any(|id| watched.contains(&id)));
+        Ok(is_expected.then_some(view))
     }
 }
 

@@ -7,22 +7,19 @@ use super::*;
 const TOTAL: usize = 400;
 /// The number of partitions, counted from the first, that receive records.
 const WRITTEN: i32 = 20;
-/// The log end of every replica but the old leader's, so that none lags.
-const END: i64 = 1_000_000;
 const SHORT: [&str; 3] = ["50"; 3];
 const DEFAULT: [&str; 3] = ["1000"; 3];
 
 impl Fixture {
-    /// The logs of the written partitions grow while broker 3 leads them. The new leaders need
+    /// The logs of the written partitions grow. The new leaders need
     /// `millis` for each partition of a round.
     fn skewed(backoffs: [&'static str; 3], millis: u32) -> Self {
         let (f, start) = (Self::with(TOTAL, backoffs), Instant::now());
-        let elections = f.elections.clone();
-        set_end_offsets(&f.cluster, 3, move |index| match index {
-            _ if elections.lock().unwrap().contains_key(&index) => END,
+        let end = move |index| match index {
             ..WRITTEN => start.elapsed().as_secs() as i64,
             _ => 7,
-        });
+        };
+        set_end_offsets(&f.cluster, 3, end);
         for id in 1..=2 {
             let elections = f.elections.clone();
             f.cluster
@@ -45,7 +42,7 @@ impl Fixture {
                         ListOffsetsPartitionResponse {
                             partition_index: it.partition_index,
                             error_code: error.0,
-                            offset: END,
+                            offset: end(it.partition_index),
                             ..Default::default()
                         }
                     });
@@ -94,14 +91,15 @@ impl Fixture {
 
 #[tokio::test(start_paused = true)]
 async fn quiet_partitions_go_first_in_short_rounds() {
-    for (backoffs, written_rounds) in [(SHORT, vec![1; 10]), (DEFAULT, vec![10])] {
+    for (backoffs, written_rounds) in [(SHORT, vec![1; 10]), (DEFAULT, vec![1, 9])] {
         for api in APIS {
             let f = Fixture::skewed(backoffs, 5);
             f.run(api).await.assert_complete();
             assert_eq!(f.round_sizes(true), written_rounds);
             let (quiet, written) = (f.times(false), f.times(true));
-            assert!(quiet[quiet.len() - 1] < written[0]);
-            assert!(written[0] - quiet[0] < 3 * SECOND, "{backoffs:?}");
+            // The first written partition is that of the trial.
+            assert!(quiet[quiet.len() - 1] < written[1]);
+            assert!(written[1] - quiet[0] < 3 * SECOND, "{backoffs:?}");
         }
     }
 }
@@ -153,7 +151,7 @@ async fn unreadable_offsets_count_as_written() {
 #[tokio::test(start_paused = true)]
 async fn internal_topic_counts_as_written() {
     let f = Fixture::skewed(SHORT, 0);
-    set_end_offset(&f.cluster, 3, || 7);
+    (1..=3).for_each(|id| set_end_offset(&f.cluster, id, || 7));
     let admin = f.cluster.admin().await;
     let view = read_view(&admin, Default::default()).await.unwrap();
     for (name, seconds) in [("t", 6.0), ("__consumer_offsets", 40.0)] {

@@ -35,17 +35,16 @@ fn fixture(high_watermark: HighWatermark, log_end: fn(usize, i32) -> i64) -> Fix
     f
 }
 
-/// Elects broker 1 for `t-0`, whose `replicas` all have the same log end offset.
-async fn elect(api: Api, replicas: &[i32], high_watermark: HighWatermark) -> Finished {
+/// Elects broker 1 for `t-0`, whose replicas have the same log end offset.
+async fn elect(api: Api, high_watermark: HighWatermark) -> Finished {
     let f = fixture(high_watermark, |_, _| LOG_END);
-    f.cluster.metadata().topics[0].partitions[0].replica_nodes = replicas.iter().copied().collect();
     let finished = f.run(api).await;
     assert_eq!(finished.outcomes[0], Outcome::Changed);
     finished
 }
 
 #[tokio::test(start_paused = true)]
-async fn known_stall_defers_a_leader_that_serves_others() {
+async fn known_stall_prevents_the_election() {
     for api in APIS {
         let log_end = |id, index| LOG_END - i64::from((id, index) == (3, 2));
         let f = fixture(|_| Ok(LOG_END), log_end);
@@ -55,8 +54,9 @@ async fn known_stall_defers_a_leader_that_serves_others() {
             it.isr_nodes = it.replica_nodes.clone();
         }
         f.set_leader(0, 2);
-        let error = f.run(api).await.result.unwrap_err();
-        assert!(matches!(error, LeadershipError::NotAdmitted(_)), "{error}");
+        let outcome = &f.run(api).await.outcomes[0];
+        let is_skipped = matches!(outcome, Outcome::Skipped(Obstacle::LinkStalled { .. }));
+        assert!(is_skipped, "{outcome:?}");
         assert_eq!(f.elections_of(1), []);
     }
 }
@@ -69,11 +69,9 @@ async fn stalled_high_watermark_fails_the_run() {
     ];
     for api in APIS {
         for stall in stalls {
-            let error = elect(api, &[1, 3], stall).await.result.unwrap_err();
-            assert!(
-                error.to_string().starts_with("t-0 committed none"),
-                "{error}"
-            );
+            let error = elect(api, stall).await.result.unwrap_err();
+            let text = error.to_string();
+            assert!(text.contains("t-0") && text.contains("broker 3"), "{text}");
         }
     }
 }
@@ -81,16 +79,35 @@ async fn stalled_high_watermark_fails_the_run() {
 #[tokio::test(start_paused = true)]
 async fn slow_commits_are_no_stall() {
     for api in APIS {
-        let finished = elect(api, &[1, 3], |time| Ok(time.as_secs() as i64 / 4)).await;
+        let finished = elect(api, |time| Ok(time.as_secs() as i64 / 4)).await;
         finished.result.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn shrunk_isr_explains_the_high_watermark() {
+async fn missing_follower_counts_only_below_the_min_isr() {
+    for (api, min_isr) in APIS.into_iter().flat_map(|api| [(api, "2"), (api, "3")]) {
+        let f = fixture(|_| Ok(LOG_END), |_, _| LOG_END);
+        f.cluster.metadata().topics[0].partitions[0].replica_nodes =
+            [1, 3, 2].into_iter().collect();
+        (1..=3).for_each(|id| set_min_isr(&f.cluster, id, Ok(min_isr)));
+        let finished = f.run(api).await;
+        match finished.result {
+            Ok(()) if min_isr == "2" => assert!(finished.unverified.contains("broker 2 does not")),
+            Err(LeadershipError::Stalled { .. }) if min_isr == "3" => {}
+            result => panic!("{result:?} with min ISR {min_isr}"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn strict_repetition_fails_during_the_outage() {
     for api in APIS {
-        let finished = elect(api, &[1, 3, 2], |_| Ok(LOG_END - 1)).await;
-        finished.result.unwrap();
+        let mut f = fixture(|_| Ok(LOG_END - 1), |_, _| LOG_END);
+        f.run(api).await.result.unwrap_err();
+        f.options.strict = true;
+        let error = f.run(api).await.result.unwrap_err();
+        assert!(matches!(error, LeadershipError::Stalled { .. }), "{error}");
     }
 }
 
@@ -105,8 +122,5 @@ async fn leader_that_hangs_during_a_stall_fails_the_run() {
         .0
         .result
         .unwrap_err();
-    assert!(
-        matches!(error, LeadershipError::NotServing { .. }),
-        "{error}"
-    );
+    assert!(error.to_string().contains("broker 1 is hung"), "{error}");
 }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::sampler::BATCH_SIZE;
 use super::{Brokers, Sampler};
 use crate::Admin;
+use crate::ReplicaOffsetKind::LogEnd;
 
 /// A follower trails if it still lacks, after this time, a record that another follower had.
 const DELAY: Duration = Duration::from_millis(100);
@@ -44,20 +45,17 @@ pub async fn compare_followers(admin: &Admin, view: &mut View) {
     if replicas.is_empty() {
         return;
     }
-    let mut sampler = Sampler {
-        brokers: Brokers::responding(admin, view),
-        failures: BTreeMap::new(),
-    };
+    let mut sampler = Sampler::new(Brokers::responding(admin, view));
     let mut comparison = Comparison::default();
-    let mut earlier = sampler.read(&replicas).await;
+    let mut earlier = sampler.read(&replicas, LogEnd).await;
     let started = Instant::now();
     while !comparison.is_complete(started.elapsed()) {
         sleep(DELAY).await;
-        let later = sampler.read(&replicas).await;
+        let later = sampler.read(&replicas, LogEnd).await;
         comparison.add(&partitions, |name, index, id| {
-            let earlier = earlier.get(name, index, id)?.as_ref().ok()?;
-            let later = later.get(name, index, id)?.as_ref().ok()?;
-            Some((earlier.offset.0, later.offset.0))
+            earlier
+                .offset(name, index, id)
+                .zip(later.offset(name, index, id))
         });
         let is_idle = comparison.rounds == 1 && comparison.scores.is_empty() && later == earlier;
         if is_idle {

@@ -1,14 +1,16 @@
-//! Reads the end offsets of replicas.
+//! Reads the log end offsets of replicas, and the high watermarks of their leaders.
 //!
 //! A large cluster is read in batches of whole partitions. The offsets of a partition's replicas are
 //! thus from the same moment, and no request is so large that a slow link makes it time out.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use klamm_plan::{OffsetResult, OffsetSample, Partition};
 use klamm_protocol::{BrokerId, SmallString};
 
-use super::{Brokers, EndOffset};
-use crate::{ClientError, PartitionError};
+use super::Brokers;
+use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
+use crate::{ClientError, PartitionError, ReplicaOffset};
 
 /// The number of replicas in a batch, whose requests take about 400 kB together.
 pub(super) const BATCH_SIZE: usize = 12_000;
@@ -22,6 +24,8 @@ pub(super) struct Sampler<'a> {
     pub(super) failures: BTreeMap<BrokerId, ClientError>,
 }
 
+type EndOffset = Result<ReplicaOffset, PartitionError>;
+
 /// The end offsets of a topic's replicas, sorted by partition index and broker.
 type TopicEnds = Vec<((i32, BrokerId), EndOffset)>;
 
@@ -29,18 +33,60 @@ type TopicEnds = Vec<((i32, BrokerId), EndOffset)>;
 #[derive(PartialEq)]
 pub(super) struct Sample {
     ends: HashMap<SmallString, TopicEnds>,
-    responded: BTreeSet<BrokerId>,
+    pub(super) responded: BTreeSet<BrokerId>,
     /// The result for a replica that a response lacks.
     missing: EndOffset,
 }
 
-impl Sampler<'_> {
+/// The offsets of whole partitions.
+pub(super) struct PartitionSample {
+    pub(super) log_ends: Sample,
+    high_watermarks: Sample,
+}
+
+impl<'a> Sampler<'a> {
+    pub(super) fn new(brokers: Brokers<'a>) -> Self {
+        Self {
+            brokers,
+            failures: BTreeMap::new(),
+        }
+    }
+
+    /// Reads the log ends of the sorted `partitions` that have a leader, and then the high watermarks
+    /// of those with records and a full ISR.
+    pub(super) async fn read_partitions(
+        &mut self,
+        partitions: &[(&SmallString, &Partition)],
+    ) -> PartitionSample {
+        let mut replicas = Vec::new();
+        for &(name, it) in partitions.iter().filter(|(_, it)| it.leader.is_some()) {
+            replicas.extend(it.replicas.iter().map(|&id| (name, it.index, id)));
+        }
+        let log_ends = self.read(&replicas, LogEnd).await;
+        replicas.clear();
+        for &(name, it) in partitions {
+            let has_records = |&id: &BrokerId| log_ends.offset(name, it.index, id) > Some(0);
+            let is_full = it.replicas.len() > 1 && it.reported_isr.len() == it.replicas.len();
+            if is_full && it.replicas.iter().any(has_records) {
+                replicas.extend(it.leader.map(|id| (name, it.index, id)));
+            }
+        }
+        PartitionSample {
+            log_ends,
+            high_watermarks: self.read(&replicas, HighWatermark).await,
+        }
+    }
+
     /// Reads `replicas`, which must be distinct, and sorted by topic and partition.
-    pub(super) async fn read(&mut self, mut replicas: &[Replica<'_>]) -> Sample {
+    pub(super) async fn read(
+        &mut self,
+        mut replicas: &[Replica<'_>],
+        kind: ReplicaOffsetKind,
+    ) -> Sample {
         let mut ends = HashMap::new();
         while let Some(last) = replicas.get(BATCH_SIZE - 1).or(replicas.last()) {
             let size = replicas.partition_point(|it| (it.0, it.1) <= (last.0, last.1));
-            self.read_batch(&replicas[..size], &mut ends).await;
+            self.read_batch(&replicas[..size], kind, &mut ends).await;
             replicas = &replicas[size..];
         }
         for topic in ends.values_mut() {
@@ -56,6 +102,7 @@ impl Sampler<'_> {
     async fn read_batch(
         &mut self,
         replicas: &[Replica<'_>],
+        kind: ReplicaOffsetKind,
         ends: &mut HashMap<SmallString, TopicEnds>,
     ) {
         let mut requests: BTreeMap<BrokerId, Vec<(SmallString, Vec<i32>)>> = BTreeMap::new();
@@ -71,7 +118,11 @@ impl Sampler<'_> {
             let topics = requests.get(&id).cloned();
             async move {
                 match topics {
-                    Some(topics) => broker.end_offsets_by_topic(id, topics, timeout).await,
+                    Some(topics) => {
+                        broker
+                            .replica_offsets_by_topic(id, topics, kind, timeout)
+                            .await
+                    }
                     None => Ok(Vec::new()),
                 }
             }
@@ -105,5 +156,33 @@ impl Sample {
         let position = ends.binary_search_by_key(&(index, broker), |it| it.0);
         let end = position.map_or(&self.missing, |position| &ends[position].1);
         self.responded.contains(&broker).then_some(end)
+    }
+
+    /// Returns a replica's offset, if it could be read.
+    pub(super) fn offset(&self, topic: &SmallString, index: i32, broker: BrokerId) -> Option<i64> {
+        Some(self.get(topic, index, broker)?.as_ref().ok()?.offset.0)
+    }
+}
+
+impl OffsetSample for PartitionSample {
+    fn log_end(&self, topic: &SmallString, index: i32, broker: BrokerId) -> Option<OffsetResult> {
+        self.log_ends.get(topic, index, broker).map(convert)
+    }
+
+    fn high_watermark(
+        &self,
+        topic: &SmallString,
+        index: i32,
+        leader: BrokerId,
+    ) -> Option<OffsetResult> {
+        self.high_watermarks.get(topic, index, leader).map(convert)
+    }
+}
+
+fn convert(result: &EndOffset) -> OffsetResult {
+    match result {
+        Ok(it) if it.offset.0 < 0 => Err(PartitionError::left_out().code),
+        Ok(it) => Ok((it.offset.0, it.leader_epoch)),
+        Err(error) => Err(error.code),
     }
 }

@@ -1,0 +1,75 @@
+//! The last check of a paced run, of a step of a roll, and of a reassignment. Their success is a
+//! claim about what applications see: the elected partitions commit, and their groups have
+//! coordinators.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{Partition, PartitionId, StalledLink, Unverified, View};
+use klamm_protocol::SmallString;
+
+use super::read::view::evidence_timeout;
+use super::{LeadershipError, read_min_isr, topic_partition};
+use crate::Admin;
+
+/// The min ISR of a topic for which neither its own value nor the brokers' default can be read.
+const ASSUMED_MIN_ISR: usize = 2;
+
+/// Fails if a partition that `counts` cannot commit behind a stalled link, or has a dead coordinator.
+/// `view` must have measured replication since the last election.
+///
+/// Returns the other stalled links and the coordinators that could not be tested. They are warnings,
+/// even for a strict run.
+pub(super) async fn verify(
+    admin: &Admin,
+    view: &View,
+    counts: impl Fn(&SmallString, &Partition) -> bool,
+) -> Result<Vec<Unverified>, LeadershipError> {
+    require_commits(admin, view, &counts).await?;
+    Ok(view.stalled_links.iter().map(warning).collect())
+}
+
+/// Fails if a partition that `counts` cannot commit behind a stalled link.
+pub(super) async fn require_commits(
+    admin: &Admin,
+    view: &View,
+    counts: impl Fn(&SmallString, &Partition) -> bool,
+) -> Result<(), LeadershipError> {
+    let counts = |(name, index): &PartitionId| {
+        (view.cluster.partition(name, *index)).is_some_and(|it| counts(name, it))
+    };
+    let listed = view.stalled_links.iter().flat_map(|it| &it.partitions);
+    let topics = BTreeSet::from_iter(listed.filter(|id| counts(id)).map(|(name, _)| &**name));
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let view = with_min_isrs(admin, view, &topics).await;
+    let stall = view.stalled_partitions().find(|(id, _)| counts(id));
+    stall.map_or(Ok(()), |(id, link)| {
+        Err(LeadershipError::Stalled {
+            partition: topic_partition(id),
+            leader: link.leader,
+            follower: link.follower,
+            waited: view.stall_window(evidence_timeout(admin)),
+        })
+    })
+}
+
+/// Returns the part of `view` with `topics`. In ZooKeeper mode, a request for their configurations
+/// could block a request handler, so they get the brokers' default.
+async fn with_min_isrs(admin: &Admin, view: &View, topics: &BTreeSet<&str>) -> View {
+    let mut view = view.clone();
+    view.retain_topics(|name| topics.contains(name));
+    if view.uses_zookeeper || read_min_isr(admin, &mut view.cluster).await.is_err() {
+        let defaults = view.brokers.values().filter_map(|it| it.default_min_isr);
+        let default = defaults.max().unwrap_or(ASSUMED_MIN_ISR);
+        for topic in view.cluster.topics.values_mut() {
+            topic.min_isr = topic.min_isr.max(default);
+        }
+    }
+    view
+}
+
+fn warning(link: &StalledLink) -> Unverified {
+    let subject = format!("that every partition of broker {} commits", link.leader);
+    Unverified::new(Some(link.leader), subject, link)
+}

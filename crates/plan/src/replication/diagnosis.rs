@@ -1,0 +1,182 @@
+//! Decides what the debts that remain after the last sample show.
+//!
+//! | Debt | Result |
+//! | --- | --- |
+//! | It has stood for the window | A stalled link |
+//! | The same, on several links that share exactly one broker | That broker is hung |
+//! | The same, but a throttle or remote storage may explain it | Not verified |
+//! | An in-sync replica stays behind, but advances or is throttled | Its broker is slow |
+//! | A replica keeps up with its leader, but stays outside the ISR | The leader's ISR is stuck |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+
+use super::StalledLink;
+use super::debts::{Debt, DebtExcuse, Debts, State};
+use crate::{BrokerStatus, Unverified, View};
+
+impl Debts {
+    /// Records the diagnosis in `view`, whose metadata must be no older than the last sample.
+    pub fn conclude(mut self, view: &mut View) {
+        self.review(&view.cluster);
+        self.open.retain(|debt| debt.counts_in(view));
+        self.record_followers(view);
+        view.stalled_links = self.stalled_links(view);
+        self.record_doubts(view);
+        blame(view);
+        for debt in self.iter().filter(|it| it.state == State::LeftOut) {
+            let link = debt.follower.map(|id| (debt.leader, id));
+            (view.left_out).extend(link.map(|it| (it, debt.partition.clone())));
+        }
+        self.open.retain(Debt::is_settled);
+        view.debts = self.open;
+    }
+
+    /// Records the brokers that are lagging, throttled or slow.
+    fn record_followers(&self, view: &mut View) {
+        for (id, broker) in &mut view.brokers {
+            broker.is_throttled = self.throttled.contains(id);
+        }
+        for ((id, partition), lag) in &self.lagging {
+            if let Some(broker) = view.brokers.get_mut(id) {
+                broker.is_lagging = true;
+                (broker.lagging_replicas).extend(lag.map(|lag| (partition.clone(), lag)));
+            }
+        }
+        for debt in self.iter().filter(|it| it.is_behind()) {
+            if (debt.state == State::Advancing || debt.excuse == Some(DebtExcuse::Throttled))
+                && let Ok(end) = debt.offset
+                && let Some(broker) = debt.follower.and_then(|id| view.brokers.get_mut(&id))
+                && broker.status.is_usable()
+            {
+                let ((name, index), seconds) = (&debt.partition, self.seconds_behind(debt));
+                broker.status = BrokerStatus::Slow;
+                broker.reason = format!(
+                    "its replica of {name}-{index} was at offset {end}, {seconds} s after the \
+                     leader, broker {}, was at {}",
+                    debt.leader, debt.target
+                );
+            }
+        }
+    }
+
+    fn seconds_behind(&self, debt: &Debt) -> u64 {
+        match debt.state {
+            State::Stalled(time) => time.as_secs(),
+            _ => self.elapsed.as_secs(),
+        }
+    }
+
+    fn stalled_links(&self, view: &View) -> Vec<StalledLink> {
+        let named = || self.iter().filter(|it| it.follower.is_some());
+        let explained = BTreeSet::from_iter(named().map(|it| &it.partition));
+        let known = BTreeSet::from_iter(named().filter(|it| it.is_stalled()).map(Debt::link));
+        let stalled = self.iter().filter(|debt| {
+            debt.is_stalled() && (debt.follower.is_some() || !explained.contains(&debt.partition))
+        });
+        self.group(stalled, |debt| {
+            debt.follower.or_else(|| {
+                // The partition may have only one follower, or one that has stalled elsewhere.
+                let replicas = &debt.locate(&view.cluster)?.replicas;
+                let mut followers = replicas.iter().copied().filter(|&id| id != debt.leader);
+                followers
+                    .find(|&id| replicas.len() == 2 || known.contains(&(debt.leader, Some(id))))
+            })
+        })
+    }
+
+    /// Records the replicas that cannot be read, or whose excuse may not hold.
+    fn record_doubts(&self, view: &mut View) {
+        let is_doubtful = |debt: &&Debt| {
+            let may_hold = debt.excuse.is_some_and(|it| it != DebtExcuse::Throttled);
+            may_hold && matches!(debt.state, State::Stalled(_))
+        };
+        view.unverified_links = self.group(self.iter().filter(is_doubtful), |it| it.follower);
+        let doubts = (self.iter()).filter(|it| it.is_unreadable() || is_doubtful(it));
+        for (id, debt) in BTreeMap::from_iter(doubts.filter_map(|it| Some((it.follower?, it)))) {
+            let subject = format!("that broker {id} replicates");
+            (view.unverified).push(Unverified::new(Some(id), subject, self.describe(debt)));
+        }
+    }
+
+    fn group<'a>(
+        &self,
+        debts: impl Iterator<Item = &'a Debt>,
+        follower_of: impl Fn(&Debt) -> Option<BrokerId>,
+    ) -> Vec<StalledLink> {
+        let mut links = BTreeMap::new();
+        for debt in debts {
+            let (leader, follower) = (debt.leader, follower_of(debt));
+            let link = (links.entry((leader, follower)))
+                .or_insert_with(|| StalledLink::new(leader, follower, self.describe(debt)));
+            link.partitions.insert(debt.partition.clone());
+            link.is_in_sync |= debt.is_in_sync;
+        }
+        links.into_values().collect()
+    }
+
+    fn describe(&self, debt: &Debt) -> String {
+        let ((name, index), seconds) = (&debt.partition, self.seconds_behind(debt));
+        let observation = match (debt.follower, debt.offset) {
+            (None, _) => {
+                format!("{name}-{index} committed none of its pending records for {seconds} s")
+            }
+            (_, Err(code)) => format!("ListOffsets for {name}-{index} failed with {code}"),
+            (_, Ok(end)) if end == debt.leader_end => format!(
+                "its replica of {name}-{index} stayed outside the ISR for {seconds} s, at the \
+                 leader's offset {end}"
+            ),
+            (_, Ok(end)) => format!(
+                "its replica of {name}-{index} stayed at offset {end} for {seconds} s, while the \
+                 leader was at {}",
+                debt.leader_end
+            ),
+        };
+        observation
+            + match debt.excuse {
+                Some(DebtExcuse::MayBeThrottled) => ", and the throttles could not be read",
+                Some(DebtExcuse::Tiered) => ", but it may be rebuilding from remote storage",
+                _ => "",
+            }
+    }
+}
+
+impl Debt {
+    /// A broker that has failed during the samples explains the debt.
+    fn counts_in(&self, view: &View) -> bool {
+        let is_running = |id| view.status(id) != Some(BrokerStatus::Silent);
+        self.locate(&view.cluster).is_some_and(|partition| {
+            let mut followers = partition.replicas.iter().filter(|&&id| id != self.leader);
+            self.ends().all(is_running)
+                && (self.follower.is_some() || followers.all(|&id| view.is_usable(id)))
+        })
+    }
+}
+
+/// Marks the broker that alone is on every stalled link as hung, which takes several links.
+fn blame(view: &mut View) {
+    let links = Vec::from_iter((view.stalled_links.iter()).filter(|it| it.follower.is_some()));
+    let Some(first) = links.first() else { return };
+    let is_on_all = |&id: &BrokerId| links.iter().all(|link| link.ends().any(|it| it == id));
+    let shared = Vec::from_iter(first.ends().filter(is_on_all));
+    for (&id, broker) in &mut view.brokers {
+        let followed = links.iter().filter(|it| it.follower == Some(id));
+        let leaders = Vec::from_iter(followed.map(|it| it.leader));
+        if let [leader] = leaders[..] {
+            broker.stalled_behind = Some(leader);
+            broker.suspect = (shared.len() != 1).then_some(leader);
+        }
+        if shared == [id] && broker.status != BrokerStatus::Hung {
+            let count = links.len();
+            broker.status = BrokerStatus::Hung;
+            broker.serves_no_follower = count - leaders.len() > 1;
+            broker.reason = match leaders.len() {
+                0 => format!("{count} followers receive no records from it"),
+                all if all == count => format!("it receives no records from {count} leaders"),
+                _ => format!("it is on each of {count} stalled links"),
+            };
+            broker.reason += &format!("; {first}");
+        }
+    }
+}
