@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals, State, Step, View,
+    BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals, State, Step,
+    View,
 };
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -263,9 +264,9 @@ impl<'a> Executor<'a> {
         if options.pace {
             terms.failed.extend(self.plan.failed_leaders());
             self.awaits_postcondition = true;
-run_paced(self, &open, waves, gate, terms, notify).await?;
+            run_paced(self, &open, waves, gate, terms, notify).await?;
             require_admitted(&self.admissions)?;
-return self.verify_result(options.strict).await;
+            return self.verify_result(options.strict).await;
         }
         let mut overridden = Vec::new();
         match &terms.policy {
@@ -325,7 +326,6 @@ return self.verify_result(options.strict).await;
         };
         let outcomes = self.plan.moves().iter().map(outcome).collect();
         let mut plan = Plan::clone(&self.plan);
-        plan.set_refusals(self.refusals());
         if self.is_verified {
             plan.record(&after);
         }
@@ -333,6 +333,7 @@ return self.verify_result(options.strict).await;
         if self.awaits_postcondition && plan.state() == State::Restored {
             plan = Plan::clone(&self.plan);
         }
+        plan.set_refusals(self.refusals());
         Execution {
             plan,
             before: self.before.clone(),

@@ -71,7 +71,6 @@ impl<N: FnMut(Event)> Pacer<N> {
                 incoming.entry(id).or_default().push(name_of::<W>(change));
             }
         }
-        }
         let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
         self.terms.admitted.extend(&proven - &doubtful);
     }
