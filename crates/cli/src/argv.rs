@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::{ArgMatches, Command, FromArgMatches};
 
 use crate::args::{self, Cli};
+use crate::commands::reassignments::translate_kafka_flags;
 use crate::ui::output::Format;
 
 /// A parsed command line.
@@ -19,7 +20,8 @@ pub(crate) struct Invocation {
 pub(crate) fn parse(args: Vec<OsString>) -> Result<Invocation, clap::Error> {
     let root = args::command();
     let args = normalize(&root, args);
-    let matches = root.try_get_matches_from(args)?;
+    let matches = root.try_get_matches_from(&args);
+    let matches = matches.map_err(|error| translate_kafka_flags(&args).unwrap_or(error))?;
     let Cli { command } = Cli::from_arg_matches(&matches)?;
     Ok(Invocation {
         defers_json: command.takes_ok_from_exit() && format(&matches) == Some(Format::Json),

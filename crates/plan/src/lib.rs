@@ -73,8 +73,8 @@ pub use placement::{
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, elect, transfer, transfer_partitions};
 pub use reassignment::{
-    ConfigUpdates, ConfigValues, ReassignmentJournal, ReassignmentPlan, ReassignmentState,
-    TemporaryConfig, UnrecordedMinIsr,
+    ConfigUpdates, ConfigValues, ReassignmentGoal, ReassignmentJournal, ReassignmentPlan,
+    ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
 };
 #[doc(hidden)]
 pub use reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};

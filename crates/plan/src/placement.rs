@@ -1,28 +1,38 @@
-//! Places new replicas, to raise a replication factor, to replace brokers, or to fill new ones.
+//! Places replicas, to change a replication factor, to replace brokers, or to fill new ones.
 
 mod fill;
 mod shares;
 mod space;
 mod spread;
+mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 use thiserror::Error;
 
+pub(crate) use self::fill::fill_around;
 pub use self::fill::{Filling, fill_brokers};
 pub use self::space::DiskSpace;
 use self::spread::{Draft, Spreader};
+use self::trim::Trimmer;
+use crate::reassignment::{require_min_isr, require_successors};
 use crate::{BrokerStatus, Partition, PartitionId, View};
 
 /// The goal of [`place_replicas`]. The default changes nothing.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct PlacementOptions {
-    /// The minimum number of replicas. A partition that has more keeps its number.
+    /// The minimum number of replicas. By default, a partition that has more keeps its number.
     pub replication_factor: usize,
     /// The brokers whose replicas are replaced.
     pub remove: BTreeSet<BrokerId>,
+    /// Whether a partition with more replicas than a nonzero factor loses the others. The view must
+    /// then have the min ISRs.
+    ///
+    /// In order of priority, the partition keeps its leader, working in-sync replicas, its racks and
+    /// its preferred leader. The brokers with the most replicas of the topic lose theirs first.
+    pub allow_lower: bool,
 }
 
 /// A partition's new replica list.
@@ -90,6 +100,10 @@ pub enum PlacementObstacle {
     /// any rack.
     #[error("broker {0} has no broker.rack, although other brokers do")]
     MissingRack(BrokerId),
+    /// The partition has more replicas than another of its topic, and the goal does not state its
+    /// factor. An interrupted run leaves such lists.
+    #[error("more replicas than other partitions of the topic, as after an interrupted move")]
+    ExtraReplicas,
 }
 
 /// A replica list in which `None` stands for a replica that has yet to be placed.
@@ -104,7 +118,8 @@ type Slots = Vec<Option<BrokerId>>;
 /// 1. a broker whose [disks](DiskSpace) stay below 90%, or else the least full one;
 /// 2. the fewest replicas of the topic;
 /// 3. for a new preferred leader, the fewest preferred leaderships;
-/// 4. the fewest replicas in all.
+/// 4. the fewest replicas in all;
+/// 5. the fewest bytes.
 pub fn place_replicas(
     view: &View,
     options: &PlacementOptions,
@@ -113,6 +128,7 @@ pub fn place_replicas(
     let mut candidates = BTreeSet::from_iter(view.brokers.keys().copied());
     candidates.retain(|&id| view.accepts_replicas(id) && !options.remove.contains(&id));
     let mut spreader = Spreader::new(view, &candidates);
+    let mut trimmer = options.lowers().then(|| Trimmer::new(view));
     let mut assignments = Vec::new();
     let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     let mut reject = |obstacle, id| obstacles.entry(obstacle).or_default().insert(id);
@@ -124,11 +140,14 @@ pub fn place_replicas(
     }
     for (name, topic) in &view.cluster.topics {
         let (mut changed, mut drafts) = (Vec::new(), Vec::new());
+        if let Some(trimmer) = &mut trimmer {
+            trimmer.begin_topic(topic);
+        }
         for partition in &topic.partitions {
             if !is_selected(name, partition.index) || options.is_met(view, name, partition) {
                 continue;
             }
-            match options.slots(view, partition, &candidates) {
+            match options.slots(view, name, partition, &candidates, trimmer.as_mut()) {
                 Ok(slots) => {
                     changed.push(partition);
                     let bytes = view.partition_bytes(&(name.clone(), partition.index));
@@ -192,24 +211,44 @@ pub(crate) fn require_source(view: &View, partition: &Partition) -> Result<(), P
 }
 
 impl PlacementOptions {
+    fn lowers(&self) -> bool {
+        self.allow_lower && self.replication_factor > 0
+    }
+
     /// Whether a partition meets the goal, or will once its running reassignment completes.
     fn is_met(&self, view: &View, name: &SmallString, partition: &Partition) -> bool {
         let running = view.reassignments.get(&(name.clone(), partition.index));
         let remains = |id: &&BrokerId| running.is_none_or(|it| !it.removing.contains(id));
         let mut target = partition.replicas.iter().filter(remains);
-        target.clone().count() >= self.replication_factor
+        let (count, factor) = (target.clone().count(), self.replication_factor);
+        (count == factor || count > factor && !self.lowers())
             && !target.any(|id| self.remove.contains(id))
     }
 
     fn slots(
         &self,
         view: &View,
+        name: &str,
         partition: &Partition,
         candidates: &BTreeSet<BrokerId>,
+        trimmer: Option<&mut Trimmer<'_>>,
     ) -> Result<Slots, PlacementObstacle> {
         require_source(view, partition)?;
         let keep = |&id| (!self.remove.contains(&id)).then_some(id);
         let mut slots: Slots = partition.replicas.iter().map(keep).collect();
+        if let Some(trimmer) = trimmer
+            && slots.len() > self.replication_factor
+        {
+            trimmer.trim(partition, &mut slots, self.replication_factor);
+            let kept = Vec::from_iter(slots.iter().flatten().copied());
+            require_successors(view, partition, &kept)?;
+            let leaders = if kept.is_empty() {
+                &partition.replicas
+            } else {
+                &kept
+            };
+            require_min_isr(&view.cluster, name, partition, slots.len(), leaders)?;
+        }
         let mut available = candidates.len();
         for &id in slots.iter().flatten().filter(|id| !candidates.contains(id)) {
             view.require_keeps_replica(id)?;
@@ -227,7 +266,7 @@ impl PlacementOptions {
     fn hidden<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a PartitionId> {
         // A broker that did not list its replicas may host any of them.
         let is_unread = |id| view.brokers.get(id).is_none_or(|it| it.log_dirs.is_none());
-        let all = self.replication_factor > 1 || self.remove.iter().any(is_unread);
+        let all = self.replication_factor > 1 || self.lowers() || self.remove.iter().any(is_unread);
         let brokers = view.brokers.iter();
         let brokers = brokers.filter(move |(id, _)| all || self.remove.contains(id));
         brokers.flat_map(|(_, broker)| &broker.hidden)

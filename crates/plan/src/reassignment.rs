@@ -2,6 +2,7 @@
 
 mod configs;
 mod execution;
+mod goal;
 mod journal;
 mod meter;
 mod relocation;
@@ -12,6 +13,8 @@ use klamm_protocol::BrokerId;
 
 pub use configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 pub use execution::{ReassignmentPlan, ReassignmentState};
+pub(crate) use execution::{require_min_isr, require_successors};
+pub use goal::ReassignmentGoal;
 pub use journal::{ReassignmentJournal, UnrecordedMinIsr};
 pub use schedule::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
 

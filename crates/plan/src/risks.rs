@@ -34,6 +34,12 @@ impl View {
             }
             risks.extend(self.min_isr_too_high(name, topic));
         }
+        risks.extend(self.uneven_topics().map(|(name, counts)| {
+            let (lowest, highest) = counts.into_inner();
+            let detail =
+                format!("topic {name} has partitions with {lowest} and with {highest} replicas");
+            Finding::general(FindingKind::UnevenReplication, detail)
+        }));
         for (&id, broker) in &self.brokers {
             if has_partitions {
                 risks.extend(empty_broker(id, broker));

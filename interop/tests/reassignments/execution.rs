@@ -92,13 +92,13 @@ impl Execution {
 }
 
 /// A running `--execute`.
-struct Run<'a> {
+pub(crate) struct Run<'a> {
     site: &'a Site<'a>,
     process: Process,
 }
 
 impl<'a> Run<'a> {
-    fn start(site: &'a Site, args: &[String], flags: &[&str]) -> Self {
+    pub(crate) fn start(site: &'a Site, args: &[String], flags: &[&str]) -> Self {
         let file = |name| File::create(site.cluster.dir().join(name)).unwrap();
         let mut command = klamm(site);
         command.args(args).args(flags);
@@ -107,14 +107,19 @@ impl<'a> Run<'a> {
         Self { site, process }
     }
 
-    /// Kills the command as soon as a partition satisfies a condition.
-    fn kill_at(mut self, is_due: impl Fn(&Partition) -> bool) {
-        self.site.cluster.wait("the moment to kill klamm", || {
+    /// Waits until a partition satisfies a condition, while the command keeps running.
+pub(crate) fn wait_for(&mut self, is_due: impl Fn(&Partition) -> bool) {
+self.site.cluster.wait("a step of the reassignment", || {
             let status = self.process.0.try_wait().unwrap();
             assert_eq!(status, None, "{}", self.output("stderr"));
             self.site.partitions().iter().any(&is_due)
         });
-        self.process.0.kill().unwrap();
+        }
+
+/// Kills the command as soon as a partition satisfies a condition.
+pub(crate) fn kill_at(mut self, is_due: impl Fn(&Partition) -> bool) {
+self.wait_for(is_due);
+self.process.0.kill().unwrap();
         let status = self.process.0.wait().unwrap();
         assert_eq!(status.code(), None, "{}", self.output("stderr"));
     }
@@ -133,10 +138,11 @@ impl<'a> Run<'a> {
 }
 
 /// Prepares a command that keeps its journal in the cluster's directory.
-fn klamm(site: &Site) -> Command {
-    let mut command = Process::command(binary());
+pub(crate) fn klamm(site: &Site) -> Command {
+    let mut command = Process::command(binary().canonicalize().unwrap());
     command.env("KLAMM_BOOTSTRAP_SERVER", site.cluster.bootstrap());
-    command.env("XDG_STATE_HOME", site.cluster.dir());
+    command.current_dir(site.cluster.dir());
+command.env("XDG_STATE_HOME", site.cluster.dir());
     command
 }
 

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
 mod execution;
+mod retirement;
 mod site;
 
 use std::process::ExitCode;
@@ -23,7 +24,10 @@ fn main() -> ExitCode {
         tests.extend([
             Test("killed_retiring_is_continued", killed_retiring),
             Test("cordoned_broker_is_retired", cordoned_broker),
-            Test("zookeeper_broker_is_filled_and_retired", zookeeper),
+            Test("ten_strict_fills_pass", strict_fills),
+Test("guide_retires_a_cordoned_broker", retirement::with_cordon),
+Test("guide_retires_a_broker_of_3_9", retirement::on_3_9),
+Test("zookeeper_broker_is_filled_and_retired", zookeeper),
         ]);
     }
     klamm_harness::run("reassignments", &tests, || start(Spec::separate(1, 4)))
@@ -60,7 +64,16 @@ fn killed_retiring(cluster: &mut Cluster) {
     site.finish();
 }
 
-/// The controller rejects every list with a cordoned broker, so the hand-over is not verified.
+/// Copies keep finishing during the hand-overs, and remove replicas that the run is sampling.
+fn strict_fills(cluster: &mut Cluster) {
+    let site = Site::new(cluster, "strict");
+    for _ in 0..10 {
+        fill(&site, Ending::Normal).undo(&site);
+    }
+    site.finish();
+}
+
+/// No replica survives in the unreplicated topic, so its hand-over is not verified.
 fn cordoned_broker(cluster: &mut Cluster) {
     let site = Site::new(cluster, "cordoned");
     fill(&site, Ending::Normal);

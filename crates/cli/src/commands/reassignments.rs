@@ -7,6 +7,7 @@ mod execute;
 mod file;
 mod generate;
 mod journal;
+mod kafka_tool;
 mod progress;
 mod report;
 mod throttle;
@@ -25,6 +26,7 @@ use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
 use crate::engines::leadership::no_topic_matches;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output};
@@ -38,6 +40,7 @@ use cancel::CancelStatus;
 use configs::ConfigArgs;
 use execute::ExecuteArgs;
 use generate::GenerateArgs;
+pub(crate) use kafka_tool::translate_kafka_flags;
 use progress::Progress;
 use report::Report;
 
@@ -49,7 +52,7 @@ const MAX_NAMED: usize = 50;
 ///
 /// Shows how much of the leader's log each new replica has copied, and which broker a stuck
 /// reassignment waits for. Cancelling removes the new replicas and keeps the original ones.
-/// --generate plans a higher replication factor, a new broker's share of the replicas, or the
+/// --generate plans another replication factor, a new broker's share of the replicas, or the
 /// replacement of a broker's replicas, and --execute carries it out.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").multiple(true))]
@@ -67,8 +70,8 @@ Exit status:
   0         listed, generated, executed, configured, or no selected
             reassignment remains
   1         a reassignment was not cancelled or did not finish within --wait,
-            the placement is impossible, a broker was refused, or the command
-            failed
+            the placement is impossible, a broker was refused or still has
+            replicas, or the command failed
   2         invalid arguments
   128+N     interrupted by signal N; repeat --execute to finish
 
@@ -119,8 +122,8 @@ pub(crate) struct ReassignmentsArgs {
     /// The file in which --execute keeps the original configs and replicas.
     ///
     /// The default is one file for each cluster in $XDG_STATE_HOME/klamm or ~/.local/state/klamm.
-    /// Rollback files are written beside it.
-    #[arg(long, value_name = "FILE", requires = "change")]
+    /// Rollback files are written beside it. Listing, --generate and --cancel read it.
+    #[arg(long, value_name = "FILE", conflicts_with = "ConfigArgs")]
     journal: Option<PathBuf>,
 
     /// Show what would be executed or cancelled, without changing the cluster.
@@ -128,7 +131,7 @@ pub(crate) struct ReassignmentsArgs {
     dry_run: bool,
 
     /// Execute or cancel without a prompt; required without a terminal.
-    #[arg(long, requires = "change")]
+    #[arg(short, long, requires = "change")]
     yes: bool,
 
     /// Wait up to this long for the selected reassignments to finish: 10m, 24h.
@@ -164,6 +167,15 @@ impl ReassignmentsArgs {
             .unwrap_or(Reassigner::DEFAULT_THROTTLE.cast_signed())
     }
 
+    /// Returns the flags that a printed command keeps, each with a leading space.
+    fn kept_flags(&self) -> String {
+        let journal = self.journal.iter().map(|it| it.to_string_lossy());
+        let journal = journal.map(|it| format!(" --journal {}", quoted(&it)));
+        journal
+            .chain(self.strict.strict.then(|| " --strict".to_owned()))
+            .collect()
+    }
+
     fn selects(&self, topic: &str, index: i32) -> bool {
         any_matches(&self.topic, topic)
             && self.partition.as_ref().is_none_or(|it| it.contains(index))
@@ -193,8 +205,12 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let mut interrupt = Interrupt::new();
         let prepared = interrupt.race(async {
             let admin = target.connect().await?;
-            if let Some(timeout) = args.wait {
-                wait(&admin, args, timeout, out).await?;
+            if !is_changing {
+                let cluster_id = read_cluster_id(&admin).await?;
+                journal::mention(args, &cluster_id, out);
+                if let Some(timeout) = args.wait {
+                    wait(&admin, &cluster_id, args, timeout, out).await?;
+                }
             }
             let prepared = prepare(&admin, args, out).await?;
             Ok((admin, prepared))
@@ -203,8 +219,12 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let (admin, (mut report, cancellation)) = prepared.await.map_err(interrupted)??;
         let (true, Some(mut cancellation)) = (is_changing, cancellation) else {
             report.show(args.output, out)?;
-            journal::mention(args, &report.cluster_id, out);
             return match args.wait {
+                Some(_) if report.rows.iter().any(|it| it.is_copied) => {
+                    Err(Problem::failure("the reassignment is unfinished")
+                        .because("some partitions are copied, and only --execute can finish them")
+                        .next("unless that command is still running, repeat it"))
+                }
                 Some(wait) if !report.rows.is_empty() => Err(Problem::failure(format!(
                     "reassignments are still running after {}",
                     Shown(wait)
@@ -244,12 +264,23 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
     })
 }
 
+async fn read_cluster_id(admin: &Admin) -> Result<String, Problem> {
+    let described = admin.describe_cluster(Default::default()).await;
+    let described = described.map_err(|error| read_problem(error.into()))?;
+    Ok(described
+        .cluster_id
+        .as_deref()
+        .unwrap_or_default()
+        .to_owned())
+}
+
 /// Keeps the download of a wait near 400 kB/s.
 const PAUSE_PER_REASSIGNMENT: Duration = Duration::from_micros(100);
 
 /// Waits until no selected reassignment is running, or `timeout` expires.
 async fn wait(
     admin: &Admin,
+    cluster_id: &str,
     args: &ReassignmentsArgs,
     timeout: Duration,
     out: &Output,
@@ -263,10 +294,11 @@ async fn wait(
             .keys()
             .filter(|id| args.selects(&id.topic, id.partition.0));
         let count = selected.count();
-        if count == 0 {
+        // Kafka lists nothing between two steps of a running --execute.
+        if count == 0 && !(args.topic.is_empty() && journal::is_in_use(args, cluster_id)) {
             break;
         }
-        if std::mem::replace(&mut reported, count) != count {
+        if count > 0 && std::mem::replace(&mut reported, count) != count {
             out.talk(&format!("waiting for {}", plural(count, "reassignment")));
         }
     }
@@ -311,11 +343,7 @@ async fn observe(
     options.for_changes = false;
     let view = reading(admin, out, read_view(admin, options)).await;
     let mut view = view.map_err(read_problem)?;
-    // Waiting cannot finish the partitions that only the journal has.
-    let unfinished = match args.wait {
-        Some(_) => view.reassignments.clone(),
-        None => journal::unfinished(args, &view, out),
-    };
+    let unfinished = journal::unfinished(args, &view, out);
     let mut rows = select(&view, &unfinished, args)?;
     let mut cancellation = None;
     if args.cancel {

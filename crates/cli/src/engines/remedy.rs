@@ -1,6 +1,8 @@
 //! The next steps that need new replicas. A `klamm reassignments --generate` command is offered only
 //! if its placement succeeds on the current view.
 
+pub(crate) mod goals;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{

@@ -1,6 +1,7 @@
 //! `klamm reassignments`.
 
 mod execute;
+mod goals;
 mod steps;
 
 use klamm_client::{ConfigChange, ConfigOperation, ConfigResource, ConfigSource};
@@ -125,7 +126,7 @@ async fn generated_file_unblocks_a_stop() {
         .await;
     let generated = klamm(&f.line(command)).await;
     expect![[r#"
-        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}],"cluster_id":"ID"}
+        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}],"cluster_id":"ID","goal":{"replication_factor":3,"topics":["t"]}}
     "#]]
     .assert_eq(&generated.stdout.replace(&usable_cluster(&f.admin).await.id, "ID"));
     let (_, steps) = generated.stderr.split_once("\n\n").unwrap();
@@ -181,7 +182,7 @@ async fn impossible_or_invalid_request_prints_no_file() {
             "3 replicas: wide-0",
         ),
         ("--replication-factor 3 --topic t", 1, "start broker 3"),
-        ("--replication-factor 1 --topic t", 1, "never lowers"),
+        ("--replication-factor 1 --topic t", 1, "add --allow-lower"),
         ("--remove-broker 1 --topic lost", 1, "eligible leader"),
         ("--remove-broker 3 --topic x", 1, "no topic matches"),
         (

@@ -10,6 +10,7 @@
 
 mod cancel;
 pub(super) mod configs;
+mod differences;
 mod finish;
 mod prepare;
 mod report;
@@ -21,8 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
 use klamm_plan::{
-    Assignment, ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle, ReassignmentPlan,
-    ReassignmentSchedule, TemporaryConfig, UnrecordedMinIsr, Unverified, View,
+    Assignment, Change, ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle,
+    ReassignmentGoal, ReassignmentPlan, ReassignmentSchedule, TemporaryConfig, UnrecordedMinIsr,
+    Unverified, View,
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -66,6 +68,9 @@ pub struct Reassigner<'a> {
     unverified: Vec<Unverified>,
     inconclusive: Vec<Unverified>,
     admissions: Vec<Admission>,
+    differences: BTreeMap<BrokerId, Vec<Change>>,
+    /// The cordoned brokers whose stand-ins have been compared.
+    cordoned: BTreeSet<BrokerId>,
     /// The configs that the last round has found or put into effect.
     applied: ConfigValues,
     /// The configs that another tool has reset once.
@@ -91,6 +96,14 @@ pub struct ReassignOptions {
     pub expected_keys: BTreeSet<String>,
     /// The listeners that need not work on a new replica's broker.
     pub excluded_listeners: BTreeSet<String>,
+    /// The goal from which the targets were generated. The run is not
+    /// [complete](ReassignReport::is_complete) while a broker to remove has a selected replica.
+    pub goal: ReassignmentGoal,
+    /// Whether to skip a target whose partition does not exist. Set this if the names have been valid
+    /// before. A topic that is deleted during the run is always skipped.
+    pub skip_deleted: bool,
+    /// The arguments of a command that continues this run. The journal stores them for its readers.
+    pub command: Vec<String>,
 }
 
 impl Default for ReassignOptions {
@@ -102,6 +115,9 @@ impl Default for ReassignOptions {
             strict: false,
             expected_keys: BTreeSet::new(),
             excluded_listeners: BTreeSet::new(),
+            goal: ReassignmentGoal::default(),
+            skip_deleted: false,
+            command: Vec::new(),
         }
     }
 }
@@ -182,6 +198,7 @@ impl<'a> Reassigner<'a> {
         file.journal().require_cluster(&view.cluster)?;
         let options = ReassignOptions {
             throttle: file.journal().throttle,
+            command: file.journal().command.clone(),
             ..Default::default()
         };
         Ok(Self {
@@ -197,6 +214,8 @@ impl<'a> Reassigner<'a> {
             unverified: Vec::new(),
             inconclusive: Vec::new(),
             admissions: Vec::new(),
+            differences: BTreeMap::new(),
+            cordoned: BTreeSet::new(),
             applied: ConfigValues::new(),
             reset: BTreeSet::new(),
             restored: ConfigUpdates::new(),
@@ -235,10 +254,16 @@ impl<'a> Reassigner<'a> {
         &self.unverified
     }
 
-    /// Returns the listeners whose probe also fails on a present leader, as behind a firewall. They
-    /// do not fail a strict run.
+    /// Returns the listeners whose probe also fails on a present leader, as behind a firewall, and
+    /// the doubts of the final check. They do not fail a strict run.
     pub fn inconclusive(&self) -> &[Unverified] {
         &self.inconclusive
+    }
+
+    /// Returns the settings in which each new broker differs from all the others, whose value is
+    /// [`Change::before`]. They do not fail a run.
+    pub fn differences(&self) -> &BTreeMap<BrokerId, Vec<Change>> {
+        &self.differences
     }
 
     /// Returns the decisions about the new leaders that were not known to work.

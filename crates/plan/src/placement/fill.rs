@@ -3,6 +3,9 @@
 //! The brokers are levelled within each topic first. Shares are rounded down, so a topic with few
 //! partitions gives nothing at that stage, and a second stage levels the totals. Every move goes
 //! from an old broker to a new one, so the stages can be repeated until neither finds a move.
+//! Finally, `sizes` chooses among the results with the same counts.
+
+mod sizes;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +17,7 @@ use super::shares::{Layout, Load, Measure};
 use super::{Assignment, DiskSpace, PlacementObstacle, require_source};
 use crate::{Partition, PartitionId, View};
 
-/// The result of [`fill_brokers`].
+/// The result of [`fill_brokers`] and of [`ReassignmentGoal::place`](crate::ReassignmentGoal::place).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filling {
@@ -30,10 +33,21 @@ pub struct Filling {
 /// Only `brokers` get new replicas and preferred leaderships, and they take them from the brokers
 /// that have the most. A share is the average of all brokers, rounded down. A broker gets less if
 /// a partition would be spread over its racks less evenly, or if its [disks](DiskSpace) would reach
-/// 90%. It gets more if that levels the brokers of its own rack.
+/// 90%. It gets more if that levels the brokers of its own rack. Among the partitions that give the
+/// same counts, it prefers those that level the brokers' bytes.
 pub fn fill_brokers(
     view: &View,
     brokers: &BTreeSet<BrokerId>,
+    is_selected: impl Fn(&str, i32) -> bool,
+) -> Result<Filling, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
+    fill_around(view, brokers, &BTreeSet::new(), is_selected)
+}
+
+/// Like [`fill_brokers`], but the `pinned` partitions only count towards the shares.
+pub(crate) fn fill_around(
+    view: &View,
+    brokers: &BTreeSet<BrokerId>,
+    pinned: &BTreeSet<PartitionId>,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Filling, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
     let usable = (brokers.iter()).try_for_each(|&id| require_fillable(view, id));
@@ -51,7 +65,7 @@ pub fn fill_brokers(
                 }
             }
         }
-        topics.push(filler.add_topic(name, &selected));
+        topics.push(filler.add_topic(name, &selected, pinned));
     }
     if !obstacles.is_empty() {
         return Err(obstacles);
@@ -68,6 +82,7 @@ pub fn fill_brokers(
             }
         }
     }
+    filler.level_sizes();
     Ok(filler.finish())
 }
 
@@ -109,6 +124,10 @@ struct List<'a> {
     partition: &'a Partition,
     /// The index of its topic's load.
     topic: usize,
+    /// Whether it is the only selected partition of its topic.
+    is_alone: bool,
+    is_pinned: bool,
+    bytes: u64,
     replicas: Vec<BrokerId>,
 }
 
@@ -141,15 +160,24 @@ impl<'a> Filler<'a> {
         }
     }
 
-    fn add_topic(&mut self, name: &SmallString, partitions: &[&'a Partition]) -> Scope {
+    fn add_topic(
+        &mut self,
+        name: &SmallString,
+        partitions: &[&'a Partition],
+        pinned: &BTreeSet<PartitionId>,
+    ) -> Scope {
         let (topic, start) = (self.loads.len(), self.lists.len());
         self.loads.push(Load::default());
         for &partition in partitions {
             for load in [topic, TOTAL] {
                 self.loads[load].add(&self.layout, &partition.replicas);
             }
+            let id = (name.clone(), partition.index);
             self.lists.push(List {
-                id: (name.clone(), partition.index),
+                is_alone: partitions.len() == 1,
+                is_pinned: pinned.contains(&id),
+                bytes: self.view.partition_bytes(&id).unwrap_or_default(),
+                id,
                 partition,
                 topic,
                 replicas: partition.replicas.clone(),
@@ -204,6 +232,7 @@ impl<'a> Filler<'a> {
     /// the topic, so that topics with the same layout do not all offer the same leaderships.
     fn offers(&self, scope: &Scope, measure: Measure) -> BTreeMap<BrokerId, Vec<usize>> {
         let mut indexes = Vec::from_iter(scope.lists.clone());
+        indexes.retain(|&index| !self.lists[index].is_pinned);
         indexes.sort_by_cached_key(|&index| {
             let replicas = &self.lists[index].replicas;
             let new = replicas.iter().filter(|&&id| !self.is_old(id)).count();
@@ -276,8 +305,7 @@ impl<'a> Filler<'a> {
         if list.replicas.contains(&to) {
             return true;
         }
-        let bytes = self.view.partition_bytes(&list.id).unwrap_or_default();
-        let incoming = self.incoming_bytes[&to].saturating_add(bytes);
+        let incoming = self.incoming_bytes[&to].saturating_add(list.bytes);
         let space = self.space.get(&to);
         if space.is_some_and(|it| it.is_exhausted_by(incoming)) {
             self.short_of_space.insert(to);

@@ -4,13 +4,18 @@
 //! Further passes therefore move each new replica to a strictly better rack, or to a broker with a
 //! strictly lower [load](Broker::load), until there is none. They terminate because a move never
 //! worsens the racks, and one between equal racks lowers the higher of the two brokers' loads.
+//! Two brokers of one rack then exchange new replicas if that levels their bytes.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
 use super::{DiskSpace, Slots};
 use crate::{Topic, View};
+
+/// The replicas with which an exchange of each new replica is tried. This keeps the search linear.
+const PROBES: usize = 16;
 
 pub(super) struct Spreader {
     /// The brokers that may get replicas, sorted by id.
@@ -31,10 +36,15 @@ pub(super) struct Draft {
     bytes: u64,
 }
 
+/// The index of a [`Draft`], and that of one of its open slots.
+type OpenSlot = (usize, usize);
+
 struct Broker {
     id: BrokerId,
     rack: usize,
     space: Option<DiskSpace>,
+    /// The size of the present replicas.
+    hosted_bytes: u128,
     /// The size of the new replicas, in a type in which their sum cannot overflow.
     incoming_bytes: u128,
     /// The number of replicas of the topic that is being placed.
@@ -61,6 +71,7 @@ impl Spreader {
             id,
             rack,
             space: space.get(&id).copied(),
+            hosted_bytes: hosted_bytes(view, id),
             incoming_bytes: 0,
             in_topic: 0,
             leaders: 0,
@@ -84,20 +95,67 @@ impl Spreader {
         for (index, draft) in drafts.iter().enumerate() {
             open.extend(draft.open.iter().map(|&slot| (index, slot)));
         }
-        // Preferred leaders go first, while the choice of brokers is widest.
-        open.sort_by_key(|&(_, slot)| slot > 0);
+        // Preferred leaders and large replicas go first, while the choice of brokers is widest.
+        open.sort_by_key(|&(index, slot)| (slot > 0, Reverse(drafts[index].bytes)));
         let replicas = topic.partitions.iter().flat_map(|it| &it.replicas);
         self.count(replicas, |it| &mut it.in_topic);
-        let mut has_moved = true;
-        while std::mem::take(&mut has_moved) {
-            for &(index, slot) in &open {
-                has_moved |= self.place(&mut drafts[index], slot, self.placed + index);
-            }
+        self.settle(drafts, &open);
+        if self.level_sizes(drafts, &open) {
+            // An exchange may have made room for a replica of a nearly full broker.
+            self.settle(drafts, &open);
         }
         self.placed += drafts.len();
         for draft in drafts.iter_mut().filter(|it| it.open.contains(&0)) {
             self.choose_leader(draft);
         }
+    }
+
+    /// Places the `open` slots until none has a better broker.
+    fn settle(&mut self, drafts: &mut [Draft], open: &[OpenSlot]) {
+        let mut has_moved = true;
+        while std::mem::take(&mut has_moved) {
+            for &(index, slot) in open {
+                has_moved |= self.place(&mut drafts[index], slot, self.placed + index);
+            }
+        }
+    }
+
+    /// Offers each new replica in exchange for smaller ones. Returns whether any was exchanged.
+    fn level_sizes(&mut self, drafts: &mut [Draft], open: &[OpenSlot]) -> bool {
+        let mut has_exchanged = false;
+        for peers in open.chunk_by(|a, b| (a.1 == 0) == (b.1 == 0)) {
+            for (rank, &large) in peers.iter().enumerate() {
+                for &small in peers[rank + 1..]
+                    .iter()
+                    .step_by(peers.len().div_ceil(PROBES))
+                {
+                    has_exchanged |= self.exchange(drafts, large, small);
+                }
+            }
+        }
+        has_exchanged
+    }
+
+    fn exchange(&mut self, drafts: &mut [Draft], large: OpenSlot, small: OpenSlot) -> bool {
+        let difference = drafts[large.0].bytes - drafts[small.0].bytes;
+        let locate = |(index, slot): OpenSlot| self.position(drafts[index].slots[slot]?);
+        let Some((from, to)) = locate(large).zip(locate(small)) else {
+            return false;
+        };
+        let (giver, taker) = (&self.candidates[from], &self.candidates[to]);
+        let is_better = difference > 0
+            && taker.bytes() + u128::from(difference) < giver.bytes()
+            && taker.rack == giver.rack
+            && taker.load(difference).0.is_none()
+            && !drafts[large.0].slots.contains(&Some(taker.id))
+            && !drafts[small.0].slots.contains(&Some(giver.id));
+        if is_better {
+            drafts[large.0].slots[large.1] = Some(taker.id);
+            drafts[small.0].slots[small.1] = Some(giver.id);
+            self.candidates[from].incoming_bytes -= u128::from(difference);
+            self.candidates[to].incoming_bytes += u128::from(difference);
+        }
+        is_better
     }
 
     /// Puts the best broker in a slot, and returns whether the slot changed. Ties rotate with
@@ -119,7 +177,8 @@ impl Spreader {
             .filter(|(_, it)| !slots.contains(&Some(it.id)))
             .min_by_key(|&(position, it)| {
                 let is_move = current != Some(position);
-                let tie_break = (is_move, is_leader.then_some(it.leaders), it.total);
+                let size = (bytes > 0).then_some(it.bytes());
+                let tie_break = (is_move, is_leader.then_some(it.leaders), it.total, size);
                 (self.in_rack[it.rack], it.load(bytes), tie_break)
             })
             .expect("the caller has counted the candidates");
@@ -160,7 +219,18 @@ impl Spreader {
     }
 }
 
+fn hosted_bytes(view: &View, id: BrokerId) -> u128 {
+    let dirs = view.brokers[&id].log_dirs.iter().flatten();
+    dirs.flat_map(|dir| dir.replicas.values())
+        .map(|&it| u128::from(it))
+        .sum()
+}
+
 impl Broker {
+    fn bytes(&self) -> u128 {
+        self.hosted_bytes + self.incoming_bytes
+    }
+
     /// Ranks the broker for a replica of this size. Disk usage counts only from 90%.
     fn load(&self, bytes: u64) -> (Option<u128>, usize) {
         let incoming = u64::try_from(self.incoming_bytes + u128::from(bytes)).unwrap_or(u64::MAX);

@@ -39,6 +39,8 @@ pub enum ReassignmentState {
     Failed(String),
     /// The reassignment waits for its turn.
     Waiting,
+    /// The partition's topic has been deleted, so nothing is left to do.
+    Deleted,
 }
 
 impl ReassignmentPlan {
@@ -94,11 +96,7 @@ impl ReassignmentPlan {
         }
         validate(view, now, target)?;
         require_successors(view, now, target)?;
-        // The min ISR of a broker that leaves does not count.
-        let min_isr = |&id| cluster.min_isr(&cluster.topics[name], now, Some(id));
-        if target.len() < now.replicas.len() && target.iter().any(|id| target.len() < min_isr(id)) {
-            return Err(PlacementObstacle::TooFewReplicas);
-        }
+        require_min_isr(cluster, name, now, target.len(), target)?;
         let mut adding = target.to_vec();
         adding.retain(|id| !now.replicas.contains(id));
         let mut copying = now.clone();
@@ -186,6 +184,12 @@ impl View {
         ))
     }
 
+    /// Whether the metadata may lack a partition for another reason than its deletion.
+    pub(super) fn hides(&self, id: &PartitionId) -> bool {
+        self.cluster.topic_errors.contains_key(&id.0)
+            || self.brokers.values().any(|it| it.hidden.contains(id))
+    }
+
     /// Returns a broker because of which Kafka 4.4 would reject a replica list.
     pub(super) fn first_cordoned(&self, replicas: &[BrokerId]) -> Option<BrokerId> {
         replicas.iter().copied().find(|&id| self.is_cordoned(id))
@@ -213,11 +217,26 @@ pub(super) fn validate(
     Ok(())
 }
 
+/// Fails if `factor` lowers a partition's replicas below its min ISR under one of the `leaders`.
+pub(crate) fn require_min_isr(
+    cluster: &Cluster,
+    topic: &str,
+    now: &Partition,
+    factor: usize,
+    leaders: &[BrokerId],
+) -> Result<(), PlacementObstacle> {
+    let min_isr = |&id| cluster.min_isr(&cluster.topics[topic], now, Some(id));
+    if factor < now.replicas.len() && leaders.iter().any(|id| factor < min_isr(id)) {
+        return Err(PlacementObstacle::TooFewReplicas);
+    }
+    Ok(())
+}
+
 /// Fails if the replicas that remain could not take over from those that are removed.
 ///
 /// The controller may elect any ISR member, even a hung one, and then deletes the old replicas. Not
 /// every release waits for the remaining replicas before it lowers a replication factor.
-pub(super) fn require_successors(
+pub(crate) fn require_successors(
     view: &View,
     now: &Partition,
     target: &[BrokerId],

@@ -1,9 +1,8 @@
 //! The configs that reassignments have changed and not yet restored, and the replica lists of the
 //! partitions that are underway.
 //!
-//! The journal records no progress. The cluster alone shows whether a config is still needed, so
-//! any later run can restore it, whichever step was interrupted and whichever file that run
-//! executes.
+//! The cluster alone shows whether a config is still needed, so any later run can restore it,
+//! whichever step was interrupted and whichever file that run executes.
 //!
 //! klamm takes back only what it wrote: its own items of a list, and a value that is still its own.
 //!
@@ -33,6 +32,8 @@ const IN_USE: &str = "a running reassignment uses it";
 pub struct ReassignmentJournal {
     /// The rate of the latest run, in bytes per second.
     pub throttle: Option<u64>,
+    /// The arguments of the command that continues the latest run, if that run has stated them.
+    pub command: Vec<String>,
     cluster_id: String,
     entries: BTreeMap<TemporaryConfig, Entry>,
     partitions: BTreeMap<PartitionId, PartitionEntry>,
@@ -58,6 +59,8 @@ struct Document {
     klamm_reassignment_version: u32,
     cluster_id: String,
     throttle: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    command: Vec<String>,
     configs: Vec<(TemporaryConfig, Entry)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     partitions: Vec<PartitionEntry>,
@@ -237,6 +240,7 @@ impl ReassignmentJournal {
             klamm_reassignment_version: VERSION,
             cluster_id: self.cluster_id.clone(),
             throttle: self.throttle,
+            command: self.command.clone(),
             configs: self.entries.clone().into_iter().collect(),
             partitions: self.partitions.values().cloned().collect(),
         };
@@ -252,6 +256,7 @@ impl ReassignmentJournal {
         }
         Ok(Self {
             throttle: document.throttle,
+            command: document.command,
             cluster_id: document.cluster_id,
             entries: document.configs.into_iter().collect(),
             partitions: PartitionEntry::index(document.partitions)?,

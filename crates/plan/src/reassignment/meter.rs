@@ -25,6 +25,12 @@ struct Log {
     least_remaining: Option<u64>,
 }
 
+/// Whether a partition belongs to a topic such as `__consumer_offsets`, whose leaders are
+/// coordinators.
+pub(super) fn is_internal(id: &PartitionId) -> bool {
+    id.0.starts_with("__")
+}
+
 impl Meter {
     /// Updates the write rates of the partitions.
     pub(super) fn sample<'a>(
@@ -67,7 +73,7 @@ impl Meter {
     /// Whether applications may be waiting for a partition. That is assumed without a measurement,
     /// and for the topics of the coordinators.
     pub(super) fn is_written(&self, id: &PartitionId) -> bool {
-        self.write_rate(id) != Some(0) || id.0.starts_with("__")
+        self.write_rate(id) != Some(0) || is_internal(id)
     }
 
     /// Returns the demands of a running copy, or of one that would start now.

@@ -17,8 +17,9 @@ pub(super) struct Relocation {
     pub(super) is_undo: bool,
     /// Whether the controller has accepted a list with all target replicas.
     pub(super) is_requested: bool,
-    /// Whether that list has only the target replicas, but in another order.
-    pub(super) lacks_order: bool,
+    /// Whether the run has requested the target replicas with a survivor in front, so that only the
+    /// hand-over remains. A drain leaves the same list, so the journal records this.
+    pub(super) awaits_hand_over: bool,
     pub(super) stage: Stage,
     /// Why the next step has to wait.
     pub(super) obstacle: Option<String>,
@@ -30,7 +31,7 @@ pub(super) enum Stage {
     Waiting,
     /// The copy is running, or is about to be requested.
     Copying,
-    /// The partition has the target replicas, and others that have to be removed.
+    /// The partition has the target replicas, and awaits its hand-over or the removal of others.
     Copied,
     /// The partition has the target replicas in another order.
     Misordered,
@@ -41,6 +42,8 @@ pub(super) enum Stage {
     /// Another command has cancelled or replaced the reassignment. The brokers' metadata can trail
     /// the controller's list of reassignments, so this is certain only if it lasts.
     Overruled,
+    /// The topic has been deleted, and possibly recreated.
+    Deleted,
     /// The run has given the partition up, for this reason.
     Failed(String),
 }
@@ -59,16 +62,24 @@ impl Relocation {
             target: target.to_vec(),
             is_undo: false,
             is_requested: false,
-            lacks_order: false,
+            awaits_hand_over: false,
             stage: Stage::Waiting,
             obstacle: None,
+        }
+    }
+
+    /// Adopts the order of a `target` that has the same replicas. A running copy may end in another.
+    pub(super) fn continue_to(&mut self, view: &View, target: Vec<BrokerId>) {
+        self.target = target;
+        if self.stage == Stage::Copying {
+            self.record_request(&view.target_replicas(&self.id).unwrap_or_default());
         }
     }
 
     /// Makes the original replicas the target.
     pub(super) fn reverse(&mut self) {
         std::mem::swap(&mut self.original, &mut self.target);
-        (self.is_undo, self.is_requested, self.lacks_order) = (true, false, false);
+        (self.is_undo, self.is_requested, self.awaits_hand_over) = (true, false, false);
     }
 
     /// Looks up the partition, unless its topic has been deleted or recreated.
@@ -86,27 +97,22 @@ impl Relocation {
 
     /// Derives the stage from `view`.
     pub(super) fn update(&mut self, view: &View) {
-        if matches!(self.stage, Stage::Failed(_)) {
-            return;
-        }
-        self.stage = self.stage_in(view);
-        self.is_requested |= matches!(self.stage, Stage::Copying | Stage::Finished);
-        match self.stage {
-            Stage::Copying => self.begin_copy(&view.target_replicas(&self.id).unwrap_or_default()),
-            Stage::Finished => self.lacks_order = false,
-            _ => {}
+        if self.partition(view).is_none() && !view.hides(&self.id) {
+            self.stage = Stage::Deleted;
+        } else if !matches!(self.stage, Stage::Failed(_)) {
+            self.stage = self.stage_in(view);
+            self.is_requested |= matches!(self.stage, Stage::Copying | Stage::Finished);
         }
     }
 
-    /// Records a copy that ends with the replicas in `list`.
-    pub(super) fn begin_copy(&mut self, list: &[BrokerId]) {
-        self.stage = Stage::Copying;
-        self.lacks_order = is_same_set(list, &self.target) && list != self.target;
+    /// Records that the partition is about to have the replicas in `list`.
+    pub(super) fn record_request(&mut self, list: &[BrokerId]) {
+        self.awaits_hand_over = is_same_set(list, &self.target) && list != self.target;
     }
 
     fn stage_in(&self, view: &View) -> Stage {
         let Some(goal) = self.partition(view).and(view.target_replicas(&self.id)) else {
-            return Stage::Failed("the partition no longer exists".to_owned());
+            return Stage::Failed("the topic can no longer be described".to_owned());
         };
         let is_known = |id| self.original.contains(id) || self.target.contains(id);
         if !goal.iter().all(is_known) {
@@ -122,7 +128,9 @@ impl Relocation {
             } else {
                 Stage::Overruled
             }
-        } else if is_target && (self.is_requested && !self.lacks_order || goal == self.target) {
+        } else if is_target && self.awaits_hand_over {
+            Stage::Copied
+        } else if is_target && (self.is_requested || goal == self.target) {
             Stage::Finished
         } else if is_target {
             Stage::Misordered
@@ -135,12 +143,17 @@ impl Relocation {
         }
     }
 
-    /// Whether the partition has neither its original nor its target replicas.
+    /// Whether the partition has taken its first step, but not its last.
     pub(super) fn is_underway(&self) -> bool {
         matches!(
             self.stage,
             Stage::Copying | Stage::Copied | Stage::Cancelling
         )
+    }
+
+    /// Whether the copy has finished, and has already removed the old replicas.
+    pub(super) fn lacks_only_hand_over(&self) -> bool {
+        self.stage == Stage::Copied && self.awaits_hand_over
     }
 
     /// Returns the replicas that the running copy adds, or that a new one would add.
@@ -152,13 +165,25 @@ impl Relocation {
         without(&self.target, present)
     }
 
-    /// Returns the list that adds the new replicas, and changes neither the preferred leader nor a
-    /// good copy. Kafka's automatic rebalancing therefore cannot elect a new broker.
-    pub(super) fn copy_list(&self, now: &Partition) -> Vec<BrokerId> {
+    /// Returns the list that has the new replicas after the old ones, so that neither the controller
+    /// nor its rebalancing elects a new broker. Of the replicas that leave, it omits those that are
+    /// out of sync, and those that are cordoned, because Kafka would reject the list.
+    ///
+    /// Returns `None` if no old replica could lead.
+    pub(super) fn copy_list(&self, view: &View, now: &Partition) -> Option<Vec<BrokerId>> {
+        let may_lead = |id: &BrokerId| now.reported_isr.contains(id) && !view.is_cordoned(*id);
         let mut list = now.replicas.clone();
-        list.retain(|id| now.reported_isr.contains(id) || self.target.contains(id));
-        list.extend(without(&self.target, &now.replicas));
-        list
+        list.retain(|id| self.original.contains(id) && (may_lead(id) || self.target.contains(id)));
+        let has_survivor = list.iter().any(may_lead);
+        list.extend(without(&self.target, &list));
+        (has_survivor && view.first_cordoned(&list).is_none()).then_some(list)
+    }
+
+    /// Returns the replica that leads in place of a cordoned one until the hand-over.
+    pub(super) fn stand_in(&self, view: &View, now: &Partition) -> Option<BrokerId> {
+        view.first_cordoned(&now.replicas)?;
+        let mut list = self.copy_list(view, now)?.into_iter();
+        list.find(|id| now.reported_isr.contains(id))
     }
 
     /// Whether leadership must move before the target is requested. Otherwise the controller would
@@ -168,11 +193,11 @@ impl Relocation {
         let (Some(leader), first) = (now.leader, self.target[0]) else {
             return false;
         };
-        let promotes_new = leader != first && !self.is_undo && !self.original.contains(&first);
+        let is_new = self.awaits_hand_over || !self.is_undo && !self.original.contains(&first);
         // An old replica that has failed since the copy may return.
-        let removes_copy =
-            self.stage == Stage::Copied || self.copy_list(now).len() > self.target.len();
-        !self.target.contains(&leader) || promotes_new && removes_copy
+        let removes_copy = self.stage == Stage::Copied
+            || now.reported_isr.iter().any(|id| !self.target.contains(id));
+        !self.target.contains(&leader) || leader != first && is_new && removes_copy
     }
 
     pub(super) fn assignment(&self, view: &View) -> Assignment {
@@ -186,6 +211,7 @@ impl Relocation {
     pub(super) fn state(&self, view: &View) -> ReassignmentState {
         match (&self.stage, &self.obstacle) {
             (Stage::Failed(cause), _) => ReassignmentState::Failed(cause.clone()),
+            (Stage::Deleted, _) => ReassignmentState::Deleted,
             (Stage::Finished, _) => self.assignment(view).state(view),
             (Stage::Overruled, _) => {
                 let replicas = self.partition(view).map_or(&[][..], |it| &it.replicas);

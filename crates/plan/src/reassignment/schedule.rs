@@ -8,8 +8,9 @@
 //! 2. **Hand over:** move the leadership to the first target replica (`hand_over`).
 //! 3. **Remove:** request the target.
 //!
-//! A broker that leads nothing else also needs a hand-over if it replaces a lost preferred leader,
-//! or if only the order changes. Such a partition has no replica left to remove.
+//! The copy already removes a replica that is lost or cordoned: `3,1,2` becomes `1,2,4`, and a
+//! surviving replica leads until the hand-over. A broker that leads nothing else also needs a
+//! hand-over if only the order changes.
 //!
 //! Each partition's stage follows from the latest view and from its two replica lists. The journal
 //! has those lists from the first step to the last, so another run can continue or revert them.
@@ -48,6 +49,8 @@ pub struct ScheduleOptions {
     pub pace: bool,
     /// The most copies in which one broker takes part at once.
     pub batch_size: Option<NonZeroUsize>,
+    /// Whether a partition that does not exist counts as deleted. Otherwise it is refused.
+    pub skip_deleted: bool,
 }
 
 /// The state of a run of reassignments. This type is only for `klamm-client`.
@@ -55,6 +58,8 @@ pub struct ScheduleOptions {
 pub struct ReassignmentSchedule {
     options: ScheduleOptions,
     relocations: BTreeMap<PartitionId, Relocation>,
+    /// The partitions that were deleted before the run began.
+    deleted: BTreeSet<PartitionId>,
     /// The min ISR that each of these topics needs during its copies.
     min_isrs: BTreeMap<SmallString, usize>,
     /// Whether every new replica is also throttled as a follower.
@@ -81,7 +86,7 @@ impl ReassignmentSchedule {
     /// of the topics.
     ///
     /// An unfinished partition of `journal` continues, or reverts if its target is its original
-    /// list. It accepts no other target.
+    /// list. While it has its old replicas, it accepts no other target.
     pub fn new(
         view: &View,
         journal: &ReassignmentJournal,
@@ -89,17 +94,27 @@ impl ReassignmentSchedule {
         options: ScheduleOptions,
     ) -> Result<(ReassignmentPlan, Self), Obstacles> {
         let (mut new, mut relocations) = (targets.clone(), BTreeMap::new());
+        let is_deleted = |id: &&PartitionId| {
+            options.skip_deleted && view.cluster.partition(&id.0, id.1).is_none() && !view.hides(id)
+        };
+        let deleted = BTreeSet::from_iter(targets.keys().filter(is_deleted).cloned());
+        new.retain(|id, _| !deleted.contains(id));
         let mut conflicts = BTreeSet::new();
         for mut relocation in journal.relocations(view).filter(Relocation::is_underway) {
             let Some(target) = new.remove(&relocation.id) else {
                 continue;
             };
-            if is_same_set(&target, &relocation.original) {
+            if is_same_set(&target, &relocation.target) {
+                relocation.continue_to(view, target);
+            } else if relocation.lacks_only_hand_over() {
+                new.insert(relocation.id, target);
+                continue;
+            } else if is_same_set(&target, &relocation.original) {
                 relocation.reverse();
-            } else if !is_same_set(&target, &relocation.target) {
+                relocation.target = target;
+            } else {
                 conflicts.insert(relocation.id.clone());
             }
-            relocation.target = target;
             relocations.insert(relocation.id.clone(), relocation);
         }
         let mut plan = ReassignmentPlan::new(view, &new);
@@ -129,6 +144,7 @@ impl ReassignmentSchedule {
         let is_follower_list = |it: &_| matches!(it, TemporaryConfig::FollowerReplicas(_));
         let is_in_use = |it| is_follower_list(it) && journal.obstacle(view, it).is_some();
         let schedule = Self {
+            deleted,
             min_isrs,
             throttles_followers: !options.pace || journal.configs().any(is_in_use),
             ..Self::of(relocations, options)
@@ -207,22 +223,17 @@ impl ReassignmentSchedule {
             }
             if !relocation.is_undo && matches!(relocation.stage, Stage::Waiting | Stage::Misordered)
             {
-                let cause = match relocation.is_requested {
-                    true => {
-                        "the run stopped after the copy, so the new replicas are last in the list"
-                    }
-                    false => "the run stopped before it started",
-                };
+                let cause = "the run stopped before it started";
                 relocation.stage = Stage::Failed(cause.to_owned());
             }
         }
     }
 
     /// Records that the controller has accepted a partition's list.
-    pub fn accept(&mut self, id: &PartitionId) {
+    pub fn accept(&mut self, id: &PartitionId, list: &[BrokerId]) {
         if let Some(relocation) = self.relocations.get_mut(id) {
             relocation.is_requested = true;
-            relocation.lacks_order &= relocation.stage != Stage::Misordered;
+            relocation.record_request(list);
         }
     }
 
@@ -242,15 +253,16 @@ impl ReassignmentSchedule {
         BTreeSet::from_iter(self.in_stage(&Stage::Cancelling).map(|it| it.id.clone()))
     }
 
-    /// Adds the partitions that are being copied to `journal`, and removes the finished ones.
+    /// Adds the partitions that are underway to `journal`, and removes the finished ones.
     pub fn update_journal(&self, view: &View, journal: &mut ReassignmentJournal) {
-        if !self.is_backing_out {
-            for relocation in self.in_stage(&Stage::Copying) {
+        for relocation in self.relocations.values() {
+            let is_pending =
+                relocation.stage == Stage::Copying || relocation.lacks_only_hand_over();
+            if is_pending && !self.is_backing_out {
                 journal.add_relocation(&view.cluster, relocation);
+            } else if relocation.stage == Stage::Finished {
+                journal.remove_relocation(&relocation.id);
             }
-        }
-        for relocation in self.in_stage(&Stage::Finished) {
-            journal.remove_relocation(&relocation.id);
         }
     }
 
@@ -274,8 +286,8 @@ fn revert(relocation: &mut Relocation, view: &View) {
     relocation.reverse();
     if let Some(id) = removed.first() {
         relocation.stage = Stage::Failed(format!(
-            "original replica {id} was out of sync and has been removed, so the partition keeps \
-             its new replicas"
+            "original replica {id} was out of sync or cordoned, and has been removed, so the \
+             partition keeps its new replicas"
         ));
     }
 }

@@ -13,6 +13,7 @@ mod maintenance;
 mod merge;
 mod placement;
 mod reassignment;
+mod reassignment_goal;
 mod reassignment_journal;
 mod reassignment_schedule;
 mod recovery;

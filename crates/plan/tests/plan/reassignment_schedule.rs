@@ -1,5 +1,7 @@
 //! The steps of a run of reassignments.
 
+mod changes;
+
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -105,7 +107,7 @@ impl Run {
             now.replicas = [list.clone(), running.removing.clone()].concat();
             now.reassigning = true;
             self.view.reassignments.insert(id.clone(), running);
-            self.schedule.accept(id);
+            self.schedule.accept(id, list);
         }
         requests.into_values().collect()
     }
@@ -180,7 +182,7 @@ fn first_request_is_the_target_unless_a_hand_over_follows() {
     );
     assert_eq!(
         first(&[4, 2, 3], |it| it.dirs(1)[0].is_cordoned = true),
-        list(&[4, 2, 3])
+        list(&[2, 3, 4])
     );
     assert_eq!(first(&[4, 1, 2], |_| {}), list(&[1, 2, 3, 4]));
     assert_eq!(first(&[1, 2], |_| {}), list(&[1, 2]));
@@ -205,7 +207,11 @@ fn successor_of_a_lost_broker_gets_a_hand_over() {
             run = run.to(&[4, 1, 2]);
         }
         assert_eq!((run.start(), run.next_leaders()), (vec![], list(&[4])));
+        run.schedule.record_hand_over(ids(&[4]), run.now);
         run.set_replicas(0, &[4, 1, 2]);
+        assert_eq!(run.removals(), [list(&[4, 1, 2])]);
+        run.schedule.accept(&id(0), &list(&[4, 1, 2]));
+        run.observe(1);
         assert_eq!(run.state(0), ReassignmentState::Completed);
     }
 }
@@ -303,14 +309,6 @@ fn abort_starts_no_copy_for_a_partition_that_has_just_finished() {
     run.complete_copies();
     assert!(run.start().is_empty());
     assert_eq!(run.schedule.open_count(), 0);
-}
-
-#[test]
-fn cordon_during_a_run_leaves_the_hand_over_unverified() {
-    let mut run = copied();
-    assert!(run.schedule.unverified_hand_overs(&run.view).is_empty());
-    run.dirs(1)[0].is_cordoned = true;
-    assert_eq!(run.schedule.unverified_hand_overs(&run.view).len(), 1);
 }
 
 #[test]

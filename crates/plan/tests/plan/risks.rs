@@ -23,13 +23,14 @@ fn risk_report_flags_unsafe_replica_placement_and_min_isr() {
         "all replicas of __consumer_offsets-1 are in rack even",
         "topic __consumer_offsets needs all 2 replicas for its min ISR, so every restart blocks \
          writes with acks=all",
+        "topic __consumer_offsets has partitions with 1 and with 2 replicas",
     ];
     assert_eq!(risks(&view), expected);
 
     // With only one rack, no placement is better.
     view.cluster.brokers.insert(BrokerId(1), None);
     view.cluster.brokers.insert(BrokerId(3), None);
-    assert_eq!(risks(&view), [expected[0], expected[2]]);
+    assert_eq!(risks(&view), [expected[0], expected[2], expected[3]]);
 }
 
 #[test]
@@ -69,7 +70,8 @@ fn every_topic_that_blocks_a_stop_is_a_risk() {
             blocking.extend(topics);
         }
         let risks = view.risks().into_iter();
-        let risks = Vec::from_iter(risks.filter(|it| it.kind != FindingKind::SingleRack));
+        let harmless = [FindingKind::SingleRack, FindingKind::UnevenReplication];
+        let risks = Vec::from_iter(risks.filter(|it| !harmless.contains(&it.kind)));
         for name in view.cluster.topics.keys() {
             let is_listed = risks
                 .iter()

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::corrections;
 use super::steps::Steps;
+use crate::engines::remedy::goals::level_factors;
 use crate::engines::remedy::{Remedy, add_replicas, fill_empty_brokers};
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
@@ -65,6 +66,9 @@ impl Risks {
                 steps.push(remedy);
             }
             steps.extend(fill_empty_brokers(unfiltered));
+            if unfiltered.reassignments.is_empty() {
+                steps.extend(level_factors(view, &Default::default(), |_| true));
+            }
             steps.extend(maintenance_steps(&maintenance));
         }
         Self {

@@ -1,5 +1,6 @@
 //! `klamm reassignments --execute`: confirms a reassignment file, and runs it to its end.
 
+mod goal;
 mod preview;
 mod problems;
 mod rollback;
@@ -7,6 +8,7 @@ mod status;
 mod summary;
 mod unrecorded;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
@@ -21,8 +23,8 @@ use self::status::Status;
 use self::summary::Summary;
 use super::file::{File, Targets};
 use super::volume::Volume;
-use super::{ReassignmentsArgs, journal};
-use crate::connect::{block_on, broker_target, read_problem};
+use super::{MAX_NAMED, ReassignmentsArgs, journal, read_cluster_id};
+use crate::connect::{block_on, broker_target};
 use crate::engines::leadership::{Trials, conclude, note_untested};
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -30,7 +32,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::table::{command_lines, plural};
+use crate::ui::table::{abridged, command_lines, plural};
 use crate::ui::{command, unverified};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -79,10 +81,48 @@ fn options(args: &ReassignmentsArgs) -> ReassignOptions {
     options
 }
 
+/// Returns the arguments of klamm that execute `file` on the terms of this run, in any directory.
+fn arguments(file: &str, args: &ReassignmentsArgs) -> Vec<String> {
+    let execution = &args.execution;
+    let mut words = Vec::from(["reassignments", "--execute", file].map(str::to_owned));
+    let switches = [
+        ("--no-pace", execution.no_pace),
+        ("--strict", args.strict.strict),
+        ("--yes", args.yes),
+    ];
+    words.extend(
+        switches
+            .iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(flag, _)| (*flag).to_owned()),
+    );
+    let journal = args.journal.iter().flat_map(std::path::absolute);
+    for (flag, values) in [
+        (
+            "--journal",
+            &Vec::from_iter(journal.map(|it| it.display().to_string())),
+        ),
+        (
+            "--batch-size",
+            &Vec::from_iter(execution.batch_size.map(|it| it.to_string())),
+        ),
+        ("--expect", &execution.expect),
+        ("--exclude-listener", &execution.exclude_listener),
+    ] {
+        words.extend(values.iter().flat_map(|it| [flag.to_owned(), it.clone()]));
+    }
+    words
+}
+
+/// Builds a klamm command from unquoted [`arguments`].
+pub(super) fn command_line(arguments: &[String]) -> String {
+    command::klamm(&Vec::from_iter(arguments.iter().map(|it| quoted(it))).join(" "))
+}
+
 pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
+    let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
     let targets = file.targets(path)?;
-    let target = broker_target(&args.connection, out)?;
     block_on(async {
         let mut interrupt = Interrupt::new();
         let interrupted = |by| Problem::interrupted(by, NOT_STARTED);
@@ -91,9 +131,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             .await
             .map_err(interrupted)??;
         let confirmed = interrupt.race(async {
-            let described = admin.describe_cluster(Default::default()).await;
-            let described = described.map_err(|error| read_problem(error.into()))?;
-            let cluster_id = described.cluster_id.unwrap_or_default();
+            let cluster_id = read_cluster_id(&admin).await?;
             file.require_cluster(path, &cluster_id)?;
             let journal = journal::path(args, &cluster_id)?;
             let reassigner = confirm(&admin, (path, &file), &targets, &journal, args, out).await?;
@@ -111,10 +149,9 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             let steps = rollback::prerequisites(&reassigner, &targets);
             show_rollback(path, steps, args, out);
         }
-        let (wait, known) = (
-            args.wait.unwrap_or(DEFAULT_WAIT),
-            reassigner.unverified().len(),
-        );
+        let wait = args.wait.unwrap_or(DEFAULT_WAIT);
+        let known = [reassigner.unverified(), reassigner.inconclusive()].concat();
+        let prepared = reassigner.report();
         let trials = Trials::new(out);
         let run = async {
             let mut status = Status::new(out, &trials);
@@ -124,15 +161,17 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let executed = trials.race(&mut interrupt, Box::pin(run)).await;
         let executed =
             executed.map_err(|by| Problem::interrupted(by, UNFINISHED).next(CONTINUE))?;
-        let doubts = &reassigner.unverified()[known..];
-        unverified::warn(doubts, out);
+        let mut doubts = [reassigner.unverified(), reassigner.inconclusive()].concat();
+        doubts.retain(|it| known.iter().all(|old| old.subject != it.subject));
+        unverified::warn(&doubts, out);
         note_untested(reassigner.admissions(), out);
-        summary.add_evidence(rollback.as_deref(), reassigner.admissions(), doubts);
+        summary.add_evidence(rollback.as_deref(), reassigner.admissions(), &doubts);
         let stop = match executed {
             Err(error) if !error.causes_back_out() => return Err(problems::of_execution(error)),
             executed => executed.err().map(problems::of_execution),
         };
         let report = reassigner.report();
+        warn_of_deleted(&report, &prepared, out);
         let omission = if targets.is_empty() && !reassigner.view().reassignments.is_empty() {
             // --generate omits the partitions that are already on their way.
             let what = "the file has no partitions, but reassignments are still running";
@@ -156,6 +195,12 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             Some(problem) => Err(problem),
             None => require_restored(&report, args.strict.strict),
         });
+        let goal = file.goal();
+        let result =
+            result.and_then(|()| goal::require_empty(&goal, &report, reassigner.throttle(), args));
+        if result.is_ok() {
+            goal::show_last_steps(&goal, reassigner.view(), &report, out);
+        }
         conclude(result.map(|()| Exit::Done), shown, out)
     })
 }
@@ -169,10 +214,17 @@ async fn confirm<'a>(
     args: &ReassignmentsArgs,
     out: &Output,
 ) -> Result<Reassigner<'a>, Problem> {
+    let mut options = options(args);
+    options.goal = file.goal();
+    options.skip_deleted = file.is_generated() || rollback::exists(targets, journal);
+    // A pipe cannot be read again.
+    if let Some(path) = path.canonicalize().ok().filter(|it| it.is_file()) {
+        options.command = arguments(&path.to_string_lossy(), args);
+    }
     let prepare = async |mut reassigner: Reassigner<'a>| {
         args.strict.enforce(&reassigner.view().unverified, out)?;
         file.require_no_directory_move(path, reassigner.view())?;
-        if let Err(error) = reassigner.prepare_with(targets, options(args)).await {
+        if let Err(error) = reassigner.prepare_with(targets, options.clone()).await {
             // A file that has become invalid must not keep an earlier run's configs in place.
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;
@@ -203,6 +255,7 @@ async fn confirm<'a>(
         out.talk(render(out.talk_look()).trim_end());
     }
     preview::warn(&reassigner, out);
+    warn_of_deleted(&reassigner.report(), &ReassignReport::default(), out);
     if args.dry_run || args.yes || reassigner.plan().pending.is_empty() {
         return Ok(reassigner);
     }
@@ -222,15 +275,25 @@ async fn confirm<'a>(
     Ok(reassigner)
 }
 
+/// Names the topics that `report` skips, and that the `earlier` one does not.
+fn warn_of_deleted(report: &ReassignReport, earlier: &ReassignReport, out: &Output) {
+    let [now, before] =
+        [report, earlier].map(|it| BTreeSet::from_iter(it.deleted().map(|(name, _)| name)));
+    if !now.is_subset(&before) {
+        out.warn(&format!(
+            "skipped topics that have been deleted: {}",
+            abridged(&now - &before, MAX_NAMED)
+        ));
+    }
+}
+
 /// Prints the command that undoes the run, after the other `steps` that it needs.
 fn show_rollback(path: &Path, mut steps: Vec<String>, args: &ReassignmentsArgs, out: &Output) {
-    let mut line = format!(
-        "reassignments --execute {}",
-        quoted(&path.to_string_lossy())
+    let line = format!(
+        "reassignments --execute {}{}",
+        quoted(&path.to_string_lossy()),
+        args.kept_flags()
     );
-    if let Some(journal) = &args.journal {
-        line += &format!(" --journal {}", quoted(&journal.to_string_lossy()));
-    }
     let commands = command_lines(&[command::klamm(&line)]);
     steps.push("run".to_owned());
     let action = steps.join(", then ");
@@ -241,7 +304,7 @@ fn show_rollback(path: &Path, mut steps: Vec<String>, args: &ReassignmentsArgs, 
 }
 
 fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem> {
-    if report.is_complete() && (!strict || report.unrestored.is_empty()) {
+    if !report.unrestored.keys().any(|it| strict || it.is_min_isr()) {
         return Ok(());
     }
     Err(journal::unrestored_problem())

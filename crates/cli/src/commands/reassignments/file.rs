@@ -1,11 +1,15 @@
 //! Apache Kafka's reassignment file.
 
+mod goal;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use klamm_plan::{Assignment, BrokerId, BrokerState, PartitionId, View};
+use klamm_plan::{Assignment, BrokerId, BrokerState, PartitionId, ReassignmentGoal, View};
 use serde::{Deserialize, Serialize};
 
+use self::goal::Goal;
+use super::kafka_tool;
 use crate::ui::errors::Problem;
 use crate::ui::input;
 
@@ -30,6 +34,8 @@ pub(super) struct File {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) min_isr_overrides: Vec<Override>,
     cluster_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    goal: Option<Goal>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -69,11 +75,31 @@ impl File {
             cluster_id: Some(cluster_id.to_owned()),
             partitions: entries.collect(),
             min_isr_overrides,
+            goal: None,
         }
+    }
+
+    pub(super) fn with_goal(self, goal: ReassignmentGoal) -> Self {
+        let goal = Some(goal.into());
+        Self { goal, ..self }
+    }
+
+    pub(super) fn goal(&self) -> ReassignmentGoal {
+        self.goal.clone().unwrap_or_default().into()
+    }
+
+    /// Whether klamm has written the file, so that each of its topics has existed.
+    pub(super) fn is_generated(&self) -> bool {
+        self.cluster_id.is_some()
     }
 
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {
         let text = input::file(path, MAX_BYTES).and_then(input::json_text);
+        if let Ok(text) = &text
+            && let Some(problem) = kafka_tool::saved_output(path, text)
+        {
+            return Err(problem);
+        }
         let cause = match text.and_then(|text| Ok(serde_json::from_str::<Self>(&text)?)) {
             Ok(file) => match file.version {
                 None | Some(VERSION) => return Ok(file),
@@ -119,7 +145,12 @@ impl File {
     ) -> Result<(), Problem> {
         for entry in &self.partitions {
             let dirs = entry.log_dirs.as_deref().unwrap_or_default();
-            if dirs.iter().all(|dir| dir == ANY_DIRECTORY) {
+            // The plan skips or rejects a partition that does not exist.
+            let exists = view
+                .cluster
+                .partition(&entry.topic, entry.partition)
+                .is_some();
+            if !exists || dirs.iter().all(|dir| dir == ANY_DIRECTORY) {
                 continue;
             }
             if dirs.len() != entry.replicas.len() {

@@ -6,16 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
 use klamm_client::leadership::read_view;
-use klamm_plan::{
-    Assignment, BrokerId, PartitionId, PlacementObstacle, PlacementOptions, View, fill_brokers,
-    place_replicas,
-};
+use klamm_plan::{Assignment, BrokerId, PartitionId, PlacementObstacle, ReassignmentGoal, View};
 
 use super::file::{self, File};
 use super::volume::Volume;
 use super::{MAX_NAMED, ReassignmentsArgs, journal};
 use crate::connect::{Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
+use crate::engines::remedy::goals::level_factors;
 use crate::ui::command;
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::escape::{json_line, quoted};
@@ -38,9 +36,10 @@ const MAX_CHANGES: usize = 10_000;
 #[command(next_help_heading = "Generating")]
 #[command(group = ArgGroup::new("goal").multiple(true))]
 #[command(group = ArgGroup::new("generating")
-    .args(["generate", "replication_factor", "remove_broker", "add_broker", "exclude_topic"])
+    .args(["generate", "replication_factor", "allow_lower"])
+    .args(["remove_broker", "add_broker", "exclude_topic"])
     .multiple(true)
-    .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute", "journal"]))]
+    .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute"]))]
 pub(super) struct GenerateArgs {
     /// Print a reassignment file, without changing the cluster.
     ///
@@ -53,6 +52,13 @@ pub(super) struct GenerateArgs {
     #[arg(long, value_name = "N", value_parser = between(1, i16::MAX as usize))]
     #[arg(group = "goal", requires = "generate")]
     replication_factor: Option<usize>,
+
+    /// Also remove replicas from the partitions that have more than --replication-factor.
+    ///
+    /// Keeps the leader, the in-sync replicas and the racks, in that order of priority. A factor
+    /// below min.insync.replicas is refused.
+    #[arg(long, requires = "replication_factor", conflicts_with = "add_broker")]
+    allow_lower: bool,
 
     /// Replace the replicas of this broker; may be repeated.
     #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
@@ -103,15 +109,19 @@ async fn generate(
     let admin = target.connect().await?;
     let view = reading(&admin, out, read_view(&admin, Default::default())).await;
     let mut view = view.map_err(read_problem)?;
-    let assignments = place(args, &view, out)?;
+    journal::mention(args, &view.cluster.id, out);
+    let goal = goal(args);
+    min_isr::read_for_lowering(&admin, &mut view, &goal)
+        .await
+        .map_err(read_problem)?;
+    let assignments = place(args, &goal, &view, out)?;
     let overrides = min_isr::overrides(&admin, &mut view, &assignments).await?;
     args.strict.enforce(&view.unverified, out)?;
-    journal::mention(args, &view.cluster.id, out);
-    let file = File::new(&view.cluster.id, &assignments, overrides);
+    let file = File::new(&view.cluster.id, &assignments, overrides).with_goal(goal);
     if assignments.is_empty() {
         let cause = if args.placement.add_broker.is_empty() {
-            "the selected partitions already have the requested replicas, or are being reassigned \
-             to them"
+            "the selected partitions already meet the goal, or are being reassigned to replicas \
+             that do"
         } else {
             "the brokers already have their share, as far as their racks and disks allow"
         };
@@ -135,12 +145,30 @@ async fn generate(
         "{}\n{} to reassign; the cluster is unchanged. {}",
         volume.table(out.talk_look()),
         plural(assignments.len(), "partition"),
-        next_step(args.throttle_or_default())
+        next_step(args)
     );
     Ok((file, text))
 }
 
-fn next_step(throttle: i64) -> String {
+fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
+    let (mut goal, flags) = (ReassignmentGoal::default(), &args.placement);
+    goal.remove_brokers.extend(&flags.remove_broker);
+    goal.add_brokers.extend(&flags.add_broker);
+    (goal.replication_factor, goal.allow_lower) = (flags.replication_factor, flags.allow_lower);
+    goal.topics = args.topic.iter().map(ToString::to_string).collect();
+    goal.excluded_topics = flags
+        .exclude_topic
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    if let Some(PartitionSet::Numbers(numbers)) = &args.partition {
+        goal.partitions.extend(numbers);
+    }
+    goal
+}
+
+fn next_step(args: &ReassignmentsArgs) -> String {
+    let (throttle, flags) = (args.throttle_or_default(), args.kept_flags());
     let file = output_file();
     let advice = match file {
         Some(_) => "Next step:".to_owned(),
@@ -148,7 +176,7 @@ fn next_step(throttle: i64) -> String {
     };
     let file = quoted(file.as_deref().unwrap_or(DEFAULT_FILE));
     let execute = command::klamm(&format!(
-        "reassignments --execute {file} --throttle {throttle}"
+        "reassignments --execute {file} --throttle {throttle}{flags}"
     ));
     format!("{advice}\n{}", command_lines(&[execute]))
 }
@@ -174,28 +202,22 @@ fn warn_if_too_low(view: &View, assignments: &[Assignment], factor: usize, out: 
     }
 }
 
-fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assignment>, Problem> {
-    let mut options = PlacementOptions::default();
-    options.replication_factor = args.placement.replication_factor.unwrap_or_default();
-    options.remove.extend(&args.placement.remove_broker);
-    let new = BTreeSet::from_iter(args.placement.add_broker.iter().copied());
-    view.require_nodes(&(&options.remove | &new))
+fn place(
+    args: &ReassignmentsArgs,
+    goal: &ReassignmentGoal,
+    view: &View,
+    out: &Output,
+) -> Result<Vec<Assignment>, Problem> {
+    view.require_nodes(&(&goal.remove_brokers | &goal.add_brokers))
         .map_err(plan_problem)?;
     validate_selection(args, view)?;
-    let excluded = &args.placement.exclude_topic;
-    warn_if_unmatched(view, excluded, out);
-    let is_selected = |name: &str, index| {
-        args.selects(name, index) && !excluded.iter().any(|it| it.matches(name))
-    };
-    let refuse = |obstacles| {
-        let alternative = "--exclude-topic leaves a topic out instead";
-        refusal(NO_FILE, &obstacles, alternative)
-    };
-    if new.is_empty() {
-        warn_of_unused_brokers(view, &options.remove, out);
-        return place_replicas(view, &options, is_selected).map_err(refuse);
+    warn_if_unmatched(view, &args.placement.exclude_topic, out);
+    if goal.add_brokers.is_empty() {
+        warn_of_unused_brokers(view, &goal.remove_brokers, out);
     }
-    let filling = fill_brokers(view, &new, is_selected).map_err(refuse)?;
+    note_higher_factors(view, goal, out);
+    let placed = goal.place(view, &journal::read(args, view, out));
+    let filling = placed.map_err(|obstacles| impossible(view, goal, &obstacles))?;
     for id in filling.short_of_space {
         out.warn(&format!(
             "broker {id} may get less than its share, because further replicas would fill one of \
@@ -203,6 +225,41 @@ fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assi
         ));
     }
     Ok(filling.assignments)
+}
+
+fn impossible(
+    view: &View,
+    goal: &ReassignmentGoal,
+    obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>,
+) -> Problem {
+    let extra = obstacles.get(&PlacementObstacle::ExtraReplicas);
+    let topics = BTreeSet::from_iter(extra.into_iter().flatten().map(|(name, _)| name.as_str()));
+    let Some(mut remedy) = level_factors(view, goal, |name| topics.contains(name)) else {
+        return refusal(
+            NO_FILE,
+            obstacles,
+            "--exclude-topic leaves a topic out instead",
+        );
+    };
+    remedy
+        .commands
+        .push("# after that file, repeat the command that has failed".to_owned());
+    refusal(NO_FILE, obstacles, &remedy.advice).commands(remedy.commands)
+}
+
+fn note_higher_factors(view: &View, goal: &ReassignmentGoal, out: &Output) {
+    let Some(factor) = goal.replication_factor.filter(|_| !goal.allow_lower) else {
+        return;
+    };
+    let partitions = view.cluster.partitions().filter(|(.., it)| !it.reassigning);
+    let higher = partitions
+        .filter(|(name, _, it)| it.replicas.len() > factor && goal.selects(name, it.index));
+    if let count @ 1.. = higher.count() {
+        out.note(&format!(
+            "without --allow-lower, the factor of {} stays above {factor}",
+            plural(count, "partition")
+        ));
+    }
 }
 
 fn warn_of_unused_brokers(view: &View, removed: &BTreeSet<BrokerId>, out: &Output) {
@@ -226,7 +283,7 @@ fn warn_of_unused_brokers(view: &View, removed: &BTreeSet<BrokerId>, out: &Outpu
 }
 
 /// Fails if a selected topic or partition does not exist, or if a topic that is selected by name
-/// could only reach the replication factor by losing replicas.
+/// could only reach the replication factor with `--allow-lower`.
 fn validate_selection(args: &ReassignmentsArgs, view: &View) -> Result<(), Problem> {
     for arg in &args.topic {
         if !view.topic_names().any(|name| arg.matches(name)) {
@@ -251,10 +308,11 @@ fn validate_selection(args: &ReassignmentsArgs, view: &View) -> Result<(), Probl
         if let (TopicArg::Name(_), Some(factor)) = (arg, args.placement.replication_factor)
             && let Some(current) = selected.map(|it| it.replicas.len()).min()
             && current > factor
+            && !args.placement.allow_lower
         {
             return Err(Problem::failure(NO_FILE)
-                .because(format!("topic {name} has {current} replicas, and klamm never lowers a replication factor"))
-                .next("leave the topic out, or choose a higher factor"));
+                .because(format!("topic {name} has {current} replicas"))
+                .next("add --allow-lower to remove replicas, or choose a higher factor"));
         }
     }
     Ok(())
@@ -272,7 +330,11 @@ pub(super) fn refusal(
             .map(|(name, index)| format!("{name}-{index}"));
         format!("{obstacle}: {}", abridged(names, MAX_NAMED))
     });
-    let steps = obstacles.keys().map(|obstacle| match obstacle {
+    // The caller knows the commands for extra replicas.
+    let others = obstacles
+        .keys()
+        .filter(|it| **it != PlacementObstacle::ExtraReplicas);
+    let steps = others.map(|obstacle| match obstacle {
         PlacementObstacle::NoLeader => "bring the leaders back as 'klamm check' advises".to_owned(),
         PlacementObstacle::Reassigning => {
             "run 'klamm reassignments', and wait for those reassignments or cancel them".to_owned()
@@ -296,7 +358,7 @@ pub(super) fn refusal(
             "repair the cluster as 'klamm check' advises".to_owned()
         }
         PlacementObstacle::TooFewReplicas => {
-            "correct the file, or first lower the topic's min.insync.replicas".to_owned()
+            "keep more replicas, or first lower the topic's min.insync.replicas".to_owned()
         }
         _ => "correct the file".to_owned(),
     });

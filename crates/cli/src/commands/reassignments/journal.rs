@@ -8,9 +8,10 @@ use klamm_client::leadership::{
     LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
     ReassignmentJournalFile,
 };
-use klamm_plan::{PartitionId, PlanError, Reassignment, View};
+use klamm_plan::{PartitionId, PlanError, Reassignment, ReassignmentJournal, View};
 
 use super::cancel::{self, CancelStatus};
+use super::execute::command_line;
 use super::progress::Progress;
 use super::report::Report;
 use super::{ReassignmentsArgs, by_cause};
@@ -19,7 +20,7 @@ use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::progress::reading;
 use crate::ui::state::{default_journal, journal_problem};
-use crate::ui::table::plural;
+use crate::ui::table::{command_lines, plural};
 
 const COMMAND: &str = "reassignments";
 
@@ -47,15 +48,42 @@ pub(super) async fn open<'a>(
     })
 }
 
-/// Says so if an `--execute` has not finished.
+/// Says so if an `--execute` has not finished, and prints the command that continues it.
 pub(super) fn mention(args: &ReassignmentsArgs, cluster_id: &str, out: &Output) {
-    if let Some(path) = existing(args, cluster_id) {
-        out.note(&format!(
-            "--execute has yet to restore the configs, or to finish the partitions, in {}; unless \
-             it is still running, repeat it",
-            path.display()
-        ));
+    let Some(path) = existing(args, cluster_id) else {
+        return;
+    };
+    let command = ReassignmentJournalFile::read(&path)
+        .unwrap_or_default()
+        .command;
+    let text = format!(
+        "a reassignment is unfinished: --execute has yet to restore the configs, or to finish the \
+         partitions, in {}. Unless it is still running, repeat it",
+        path.display()
+    );
+    if command.is_empty() {
+        return out.warn(&text);
     }
+    out.warn(&format!("{text}:"));
+    out.draw(&command_lines(&[command_line(&command)]));
+}
+
+/// Whether an `--execute` is running.
+pub(super) fn is_in_use(args: &ReassignmentsArgs, cluster_id: &str) -> bool {
+    let opened = existing(args, cluster_id).map(ReassignmentJournalFile::open);
+    matches!(opened, Some(Err(PlanFileError::Locked)))
+}
+
+/// Reads the journal without locking it. It is empty if there is no file.
+pub(super) fn read(args: &ReassignmentsArgs, view: &View, out: &Output) -> ReassignmentJournal {
+    if let Some(path) = existing(args, &view.cluster.id) {
+        match ReassignmentJournalFile::read(&path) {
+            Ok(journal) if journal.require_cluster(&view.cluster).is_ok() => return journal,
+            Ok(_) => out.warn(&format!("{} belongs to another cluster", path.display())),
+            Err(error) => out.warn(&format!("failed to read {}: {error}", path.display())),
+        }
+    }
+    ReassignmentJournal::default()
 }
 
 /// Returns the running reassignments, and the journal's partitions that have finished only their
@@ -66,15 +94,7 @@ pub(super) fn unfinished(
     out: &Output,
 ) -> BTreeMap<PartitionId, Reassignment> {
     let mut unfinished = view.reassignments.clone();
-    if let Some(path) = existing(args, &view.cluster.id) {
-        match ReassignmentJournalFile::read(&path) {
-            Ok(journal) if journal.require_cluster(&view.cluster).is_ok() => {
-                unfinished.extend(journal.copied(view))
-            }
-            Ok(_) => out.warn(&format!("{} belongs to another cluster", path.display())),
-            Err(error) => out.warn(&format!("failed to read {}: {error}", path.display())),
-        }
-    }
+    unfinished.extend(read(args, view, out).copied(view));
     unfinished
 }
 
@@ -95,10 +115,7 @@ pub(super) async fn back_out<'a>(
         }
         return Ok(None);
     };
-    if matches!(
-        ReassignmentJournalFile::open(&path),
-        Err(PlanFileError::Locked)
-    ) {
+    if is_in_use(args, &report.cluster_id) {
         if report.rows.is_empty() || report.has_pending() {
             return Err(Problem::failure("the running --execute was not stopped")
                 .because("it can start further partitions, and finishes those that it has copied")

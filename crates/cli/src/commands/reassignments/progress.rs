@@ -20,6 +20,9 @@ pub(super) struct Progress {
     pub(super) leader_bytes: Option<u64>,
     /// Why the reassignment cannot finish.
     pub(super) stuck: Option<String>,
+    /// Whether only the journal lists it, because its copy has finished.
+    #[serde(skip)]
+    pub(super) is_copied: bool,
     /// The result of cancelling it, if that was requested.
     #[serde(flatten)]
     pub(super) status: Option<CancelStatus>,
@@ -51,15 +54,21 @@ impl Progress {
             bytes: size(broker),
             in_sync: partition.map(|p| p.reported_isr.contains(&broker)),
         });
+        // The copy may already have removed an original replica.
+        let gone = (reassignment.removing.iter())
+            .filter(|id| partition.is_some_and(|it| !it.replicas.contains(id)));
+        let original = without(&reassignment.adding)
+            .map(|kept: Vec<_>| gone.map(|id| id.0).chain(kept).collect());
         Self {
             topic: id.0.to_string(),
             partition: id.1,
-            original: without(&reassignment.adding),
+            original,
             target: without(&reassignment.removing),
             adding: adding.collect(),
             removing: reassignment.removing.iter().map(|id| id.0).collect(),
             leader_bytes: partition.and_then(|p| size(p.leader?)),
             stuck: reassignment.obstacle(view, id),
+            is_copied: !view.reassignments.contains_key(id),
             status: None,
         }
     }

@@ -66,6 +66,7 @@ impl Report {
     fn state(&self, row: &Progress) -> Cell {
         match (&row.status, &row.stuck) {
             (None, None) if row.original.is_none() => "hidden from this user".to_owned().into(),
+            (None, None) if row.is_copied => "waits for --execute".to_owned().into(),
             (None, None) => "running".to_owned().into(),
             (None, Some(cause)) => Cell::new(format!("stuck: {cause}"), Style::Bad),
             (Some(CancelStatus::Pending), _) if self.dry_run => {

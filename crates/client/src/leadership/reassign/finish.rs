@@ -41,7 +41,7 @@ impl Reassigner<'_> {
         }
         // A broker that has hung is still in the ISRs, and must not keep the only copy.
         self.read(true).await?;
-        self.check_hand_overs()?;
+        self.check_cordons().await?;
         let removals = self.schedule.removals(&self.view);
         match self.schedule.hand_over(&self.view) {
             Some(it) if removals.is_empty() || !it.returning.is_empty() => {

@@ -9,7 +9,7 @@ use klamm_plan::{
 use klamm_protocol::SmallString;
 use tokio::time::Instant;
 
-use super::{Incompatibility, ReassignError, ReassignOptions, Reassigner, configs};
+use super::{Incompatibility, ReassignError, ReassignOptions, Reassigner, configs, differences};
 use crate::leadership::admission::{Accepted, Role, compare};
 use crate::leadership::{LeadershipError, read_min_isr, require_alter, topic_partition};
 use crate::{Admin, BrokerId};
@@ -77,6 +77,9 @@ impl Reassigner<'_> {
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
         self.compare_brokers(&plan, schedule.incoming(&self.view))
             .await?;
+        self.cordoned = cordoned_brokers(&self.view);
+        let new = &schedule.new_brokers(&self.view) | &self.options.goal.add_brokers;
+        self.differences = differences::read(self.admin, &self.view, &new).await;
         (self.plan, self.schedule, self.scheduled_at) = (plan, schedule, scheduled_at);
         Ok(())
     }
@@ -115,13 +118,20 @@ impl Reassigner<'_> {
         }
     }
 
-    /// Records the hand-overs that a new cordon rules out. A strict run stops at them.
-    pub(super) fn check_hand_overs(&mut self) -> Result<(), LeadershipError> {
+    /// Compares the replicas that a new cordon makes leaders, and records the hand-overs that it
+    /// rules out. A strict run stops at those.
+    pub(super) async fn check_cordons(&mut self) -> Result<(), ReassignError> {
+        let cordoned = cordoned_brokers(&self.view);
+        if !cordoned.is_subset(&self.cordoned) {
+            let incoming = self.schedule.incoming(&self.view);
+            self.compare_brokers(&self.plan.clone(), incoming).await?;
+            self.cordoned.extend(cordoned);
+        }
         let items = self.schedule.unverified_hand_overs(&self.view);
         if self.options.strict
             && let Some(item) = items.first()
         {
-            return Err(LeadershipError::Unverified(item.clone()));
+            return Err(LeadershipError::Unverified(item.clone()).into());
         }
         self.add_unverified(items);
         Ok(())
@@ -148,9 +158,18 @@ impl Reassigner<'_> {
         let mut options = ScheduleOptions::default();
         options.throttle = self.throttle();
         options.pace = self.options.pace;
+        options.skip_deleted = self.options.skip_deleted;
         options.batch_size = self.options.batch_size;
         options
     }
+}
+
+fn cordoned_brokers(view: &View) -> BTreeSet<BrokerId> {
+    view.brokers
+        .keys()
+        .copied()
+        .filter(|&id| view.is_cordoned(id))
+        .collect()
 }
 
 /// Adds the min ISRs of `topics` to `view`.

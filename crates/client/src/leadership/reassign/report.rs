@@ -7,6 +7,7 @@ use klamm_plan::{
 };
 
 use super::Reassigner;
+use crate::BrokerId;
 
 /// The state of started reassignments, and of the configs that they needed.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +23,7 @@ pub struct ReassignReport {
     pub copied_bytes: u64,
     /// Whether copies are running, but none has gained on the writes for a minute.
     pub is_stalled: bool,
-    /// The journal's partitions that have finished their copies, but still have their old replicas.
+    /// The journal's partitions that have finished their copies, but not their later steps.
     pub underway: BTreeSet<PartitionId>,
     /// The configs that this run has restored.
     pub restored: ConfigUpdates,
@@ -30,6 +31,9 @@ pub struct ReassignReport {
     pub unrestored: BTreeMap<TemporaryConfig, String>,
     /// The min ISRs that a run with another journal may have lowered.
     pub unrecorded: Vec<UnrecordedMinIsr>,
+    /// The replicas that the [goal](super::ReassignOptions::goal) removes, and that each broker still
+    /// has. Those of partitions that were created meanwhile need new targets.
+    pub remaining_replicas: BTreeMap<BrokerId, BTreeSet<PartitionId>>,
 }
 
 impl ReassignReport {
@@ -41,10 +45,21 @@ impl ReassignReport {
             .count()
     }
 
-    /// Whether every reassignment has completed, and every min ISR is restored. A throttle can
-    /// [remain](Self::unrestored) on a broker that is down, or for another reassignment.
+    /// Iterates over the partitions that were skipped, because their topics have been deleted.
+    pub fn deleted(&self) -> impl Iterator<Item = &PartitionId> {
+        let deleted = self
+            .partitions
+            .iter()
+            .filter(|(_, it)| **it == ReassignmentState::Deleted);
+        deleted.map(|(id, _)| id)
+    }
+
+    /// Whether every existing partition has completed, the goal is met, and every min ISR is
+    /// restored. A throttle can [remain](Self::unrestored) on a broker that is down, or for another
+    /// reassignment.
     pub fn is_complete(&self) -> bool {
-        self.completed() == self.partitions.len()
+        self.completed() + self.deleted().count() == self.partitions.len()
+            && self.remaining_replicas.is_empty()
             && !self.unrestored.keys().any(TemporaryConfig::is_min_isr)
             && !self.unrecorded.iter().any(|it| it.looks_lowered)
     }
@@ -65,6 +80,7 @@ impl Reassigner<'_> {
             restored: self.restored.clone(),
             unrestored: BTreeMap::new(),
             unrecorded: self.unrecorded.clone(),
+            remaining_replicas: self.options.goal.remaining_replicas(&self.view),
         };
         for config in journal.configs() {
             let obstacle = journal.obstacle(&self.view, config);

@@ -28,11 +28,12 @@ impl Reassigner<'_> {
                 Ok(results) => {
                     for (id, result) in results {
                         let id = (id.topic, id.partition.0);
+                        let Some(list) = lists.get(&id) else { continue };
                         match result {
                             Ok(()) => {
-                                self.schedule.accept(&id);
+                                self.schedule.accept(&id, list);
                                 let before = self.view.cluster.partition(&id.0, id.1);
-                                if before.map(|it| &it.replicas) != lists.get(&id) {
+                                if before.map(|it| &it.replicas) != Some(list) {
                                     last_changed = Some(id);
                                 }
                             }

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, ReassignmentSchedule};
+use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState};
 use tokio::time::{Instant, sleep};
 
 use super::{Cancellation, ReassignError, ReassignEvent, ReassignReport, Reassigner};
 use crate::ClientError;
 use crate::leadership::read::view::evidence_timeout;
-use crate::leadership::{LeadershipError, Poller, ViewOptions, read_view, topic_partition};
+use crate::leadership::{
+    LeadershipError, Poller, ViewOptions, postcondition, read_view, topic_partition,
+};
 use crate::retry::Deadline;
 
 /// The pause between two rounds while copies keep finishing, or while none is running.
@@ -58,14 +60,18 @@ impl Reassigner<'_> {
     /// copy can outlast an outage of the cluster, so failed requests are retried.
     ///
     /// If a broker is refused as a leader, or another tool keeps resetting a config, the unfinished
-    /// partitions return to their original replicas before the call fails.
+    /// partitions return to their original replicas before the call fails. It also fails if a
+    /// reassigned partition cannot commit, or has a dead coordinator.
     pub async fn run(
         &mut self,
         timeout: Duration,
         mut notify: impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
         match self.run_rounds(timeout, &mut notify).await {
-            Ok(()) => self.restore_configs().await,
+            Ok(()) => {
+                self.restore_configs().await?;
+                Box::pin(self.verify()).await
+            }
             Err(error) if error.causes_back_out() => {
                 notify(ReassignEvent::BackingOut);
                 // Copies may have finished during a trial.
@@ -91,9 +97,34 @@ impl Reassigner<'_> {
         is_selected: impl Fn(&PartitionId) -> bool,
     ) -> Result<(), ReassignError> {
         let (journal, options) = (self.file.journal(), self.schedule_options());
-        self.schedule = ReassignmentSchedule::reverting(&self.view, journal, is_selected, options);
+        self.schedule = ReassignmentSchedule::reverting(&self.view, journal, &is_selected, options);
+        let mut journal = journal.clone();
+        journal.forget_hand_overs(is_selected);
+        self.save(journal)?;
         self.scheduled_at = Instant::now();
         self.revert(&mut |_| {}).await
+    }
+
+    /// Checks the postcondition of a run that has taken all its steps.
+    async fn verify(&mut self) -> Result<(), ReassignError> {
+        let mut completed = self.schedule.states(&self.view);
+        completed.retain(|_, state| *state == ReassignmentState::Completed);
+        if completed.is_empty() || self.schedule.open_count() > 0 {
+            return Ok(());
+        }
+        let known = BTreeSet::from_iter(self.view.unverified.iter().map(|it| it.subject.clone()));
+        self.read(true).await?;
+        let verified = postcondition::verify(self.admin, &self.view, |name, partition| {
+            completed.contains_key(&(name.clone(), partition.index))
+        });
+        self.inconclusive.extend(verified.await?);
+        let doubts = self
+            .view
+            .unverified
+            .iter()
+            .filter(|it| !known.contains(&it.subject));
+        self.inconclusive.extend(doubts.cloned());
+        Ok(())
     }
 
     async fn revert(
@@ -161,7 +192,7 @@ impl Reassigner<'_> {
             }
             return Ok(true);
         }
-        self.check_hand_overs()?;
+        self.check_cordons().await?;
         self.start_copies(notify).await?;
         notify(ReassignEvent::Progress(self.report()));
         self.finish_copies(notify).await

@@ -48,6 +48,7 @@ impl Reassigner<'_> {
         let current = configs::read(self.admin, &self.view, &names).await?;
         let mut journal = self.file.journal().clone();
         journal.throttle = Some(self.throttle());
+        journal.command.clone_from(&self.options.command);
         self.schedule.update_journal(&self.view, &mut journal);
         let updates = journal.record(&self.view.cluster, &needed, &current);
         let in_use = self.schedule.configs_in_use(&self.view);
@@ -74,6 +75,7 @@ impl Reassigner<'_> {
         self.applied = ConfigValues::new();
         self.read(false).await?;
         let mut journal = self.file.journal().clone();
+        self.schedule.update_journal(&self.view, &mut journal);
         journal.forget_settled(&self.view);
         self.restore(&self.restorable(), journal).await
     }
@@ -103,7 +105,7 @@ impl Reassigner<'_> {
         self.save(journal)
     }
 
-    fn save(&mut self, journal: ReassignmentJournal) -> Result<(), ReassignError> {
+    pub(super) fn save(&mut self, journal: ReassignmentJournal) -> Result<(), ReassignError> {
         if journal != *self.file.journal() {
             self.file.save(journal).map_err(LeadershipError::Journal)?;
         }

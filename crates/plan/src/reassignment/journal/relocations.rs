@@ -18,6 +18,8 @@ pub(super) struct PartitionEntry {
     topic_id: Option<String>,
     original: Vec<i32>,
     target: Vec<i32>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    awaits_hand_over: bool,
 }
 
 impl PartitionEntry {
@@ -35,8 +37,8 @@ impl PartitionEntry {
 }
 
 impl ReassignmentJournal {
-    /// Returns the partitions that have their old and their new replicas, although Kafka lists no
-    /// reassignment for them.
+    /// Returns the partitions that await their hand-over or the removal of their old replicas. Kafka
+    /// lists no reassignment for them.
     pub fn copied(&self, view: &View) -> BTreeMap<PartitionId, Reassignment> {
         let underway = self.relocations(view).filter(Relocation::is_underway);
         let unlisted = underway.filter(|it| !view.reassignments.contains_key(&it.id));
@@ -56,6 +58,14 @@ impl ReassignmentJournal {
         self.partitions = kept.collect();
     }
 
+    /// Gives up the hand-overs of the selected partitions whose old replicas are already removed.
+    #[doc(hidden)]
+    pub fn forget_hand_overs(&mut self, is_selected: impl Fn(&PartitionId) -> bool) {
+        for (id, entry) in &mut self.partitions {
+            entry.awaits_hand_over &= !is_selected(id);
+        }
+    }
+
     /// Iterates over the recorded partitions, unless their topics have been deleted or recreated.
     pub(in crate::reassignment) fn relocations(
         &self,
@@ -72,6 +82,7 @@ impl ReassignmentJournal {
             }
             let mut relocation =
                 Relocation::new(view, id, &ids(&entry.original), &ids(&entry.target));
+            relocation.awaits_hand_over = entry.awaits_hand_over;
             relocation.update(view);
             Some(relocation)
         })
@@ -89,6 +100,7 @@ impl ReassignmentJournal {
             topic_id: relocation.topic_id.map(|it| it.to_string()),
             original: numbers(&relocation.original),
             target: numbers(&relocation.target),
+            awaits_hand_over: relocation.awaits_hand_over,
         };
         self.cluster_id.clone_from(&cluster.id);
         self.partitions.insert(relocation.id.clone(), entry);

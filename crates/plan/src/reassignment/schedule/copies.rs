@@ -9,6 +9,7 @@ use klamm_protocol::{BrokerId, SmallString};
 use super::{Lists, ReassignmentSchedule};
 use crate::TemporaryConfig::{FollowerRate, FollowerReplicas};
 use crate::reassignment::execution::{is_writable, require_successors, validate};
+use crate::reassignment::meter::is_internal;
 use crate::reassignment::relocation::{Relocation, Stage};
 use crate::reassignment::window::Demand;
 use crate::{
@@ -53,9 +54,15 @@ impl ReassignmentSchedule {
         let mut unwritable = self.min_isrs.clone();
         unwritable.retain(|name, _| !may_lower_min_isr(view, journal, name));
         let (mut is_queued, mut short_of_space) = (false, Vec::new());
-        for relocation in self.relocations.values_mut() {
-            let (Stage::Waiting, Some(now)) = (&relocation.stage, relocation.partition(view))
-            else {
+        let mut waiting = Vec::from_iter(self.relocations.values_mut());
+        waiting.retain(|it| it.stage == Stage::Waiting);
+        // The partitions that allow a trial go first, and the coordinators last.
+        waiting.sort_by_cached_key(|it| {
+            let allows_trial = untested.contains(&it.id) && self.meter.is_written(&it.id);
+            (is_internal(&it.id), !allows_trial)
+        });
+        for relocation in waiting {
+            let Some(now) = relocation.partition(view) else {
                 continue;
             };
             let demand = self.meter.demand(view, relocation);
@@ -83,7 +90,8 @@ impl ReassignmentSchedule {
                     true => first_list(view, relocation, now, is_untested),
                     false => relocation.target.clone(),
                 };
-                relocation.begin_copy(&list);
+                relocation.stage = Stage::Copying;
+                relocation.record_request(&list);
                 requests.insert(relocation.id.clone(), list);
                 self.gained_at = self.now;
             } else {
@@ -228,14 +236,11 @@ fn first_list(
     now: &Partition,
     is_untested: bool,
 ) -> Vec<BrokerId> {
-    let list = relocation.copy_list(now);
-    let replaces_lost_leader = now.preferred_leader().is_some_and(|id| !list.contains(&id));
-    let needs_hand_over = relocation.needs_hand_over(now) || is_untested && replaces_lost_leader;
-    if needs_hand_over && view.first_cordoned(&list).is_none() {
-        list
-    } else {
-        relocation.target.clone()
-    }
+    let list = relocation.copy_list(view, now).filter(|list| {
+        let replaces_lost_leader = now.preferred_leader().is_some_and(|id| !list.contains(&id));
+        relocation.needs_hand_over(now) || is_untested && replaces_lost_leader
+    });
+    list.unwrap_or_else(|| relocation.target.clone())
 }
 
 /// A new min ISR clears the eligible leader replicas, which a partition under its min ISR needs.

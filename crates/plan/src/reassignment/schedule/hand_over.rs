@@ -7,6 +7,7 @@ use klamm_protocol::BrokerId;
 
 use super::ReassignmentSchedule;
 use crate::reassignment::fault;
+use crate::reassignment::meter::is_internal;
 use crate::reassignment::relocation::{Relocation, Stage};
 use crate::{Move, Operation, Partition, PartitionId, Plan, View};
 
@@ -30,7 +31,7 @@ pub struct HandOver {
 pub struct Removal {
     /// The partition.
     pub partition: PartitionId,
-    /// Its target replicas.
+    /// The replicas that remain.
     pub replicas: Vec<BrokerId>,
     /// Whether applications may be waiting for the partition.
     pub is_written: bool,
@@ -42,7 +43,8 @@ enum Action {
     /// failover, or a run that was killed during a trial, can leave such a leader.
     HandBack(BrokerId),
     HandOver(BrokerId),
-    Remove,
+    /// Requests this list.
+    Remove(Vec<BrokerId>),
     Wait(String),
 }
 
@@ -54,11 +56,12 @@ impl ReassignmentSchedule {
             match action {
                 Action::HandBack(leader) => back.insert(&relocation.id, leader),
                 Action::HandOver(leader) => forward.insert(&relocation.id, leader),
-                Action::Remove | Action::Wait(_) => None,
+                Action::Remove(_) | Action::Wait(_) => None,
             };
         }
         let returning = BTreeSet::from_iter(back.values().copied());
         if back.is_empty() {
+            self.hold_coordinators(&mut forward);
             self.retain_due(view, &mut forward);
         }
         let leaders = if back.is_empty() { forward } else { back };
@@ -82,11 +85,14 @@ impl ReassignmentSchedule {
     /// Returns the partitions whose old replicas can be removed.
     pub fn removals(&self, view: &View) -> Vec<Removal> {
         let actions = self.actions(view).into_iter();
-        let ready = actions.filter(|(_, action)| matches!(action, Action::Remove));
-        Vec::from_iter(ready.map(|(relocation, _)| Removal {
-            partition: relocation.id.clone(),
-            replicas: relocation.target.clone(),
-            is_written: self.meter.is_written(&relocation.id),
+        Vec::from_iter(actions.filter_map(|(relocation, action)| match action {
+            Action::Remove(replicas) => Some(Removal {
+                partition: relocation.id.clone(),
+                replicas,
+                // A change of the order starts no leader epoch.
+                is_written: !relocation.awaits_hand_over && self.meter.is_written(&relocation.id),
+            }),
+            _ => None,
         }))
     }
 
@@ -102,6 +108,22 @@ impl ReassignmentSchedule {
                 .entry(id)
                 .and_modify(|it| it.obstacle = Some(cause));
         }
+    }
+
+    /// Leaves the coordinators for each broker's last hand-over. By then, it has had its trial if any
+    /// of its partitions is written, and a refusal has affected no group or transaction.
+    fn hold_coordinators(&self, leaders: &mut BTreeMap<&PartitionId, BrokerId>) {
+        let may_start = !self.is_overruled();
+        let earlier = self.relocations.values().filter(|it| match it.stage {
+            // One that lacks disk space may be waiting for the coordinators' old replicas to go.
+            Stage::Waiting => may_start && it.obstacle.is_none(),
+            Stage::Copying => true,
+            Stage::Copied => !is_internal(&it.id),
+            Stage::Misordered => may_start && !is_internal(&it.id),
+            _ => false,
+        });
+        let unfinished = BTreeSet::from_iter(earlier.map(|it| it.target[0]));
+        leaders.retain(|id, leader| !is_internal(id) || !unfinished.contains(leader));
     }
 
     /// Keeps the new `leaders` that should not wait for more copies to finish.
@@ -194,10 +216,9 @@ impl ReassignmentSchedule {
             true => &relocation.target,
             false => &relocation.original,
         };
-        if let Some(leader) = now.leader.filter(|id| !old.contains(id))
-            && can_elect
-            && (relocation.is_undo || !trusted.contains(&leader))
-        {
+        let unadmitted = (now.leader)
+            .filter(|id| !old.contains(id) && (relocation.is_undo || !trusted.contains(id)));
+        if can_elect && let Some(leader) = unadmitted {
             // The present order has any drained broker last.
             let mut running = now.replicas.clone();
             running.retain(|id| old.contains(id) && view.cluster.is_online(now, *id));
@@ -215,33 +236,42 @@ impl ReassignmentSchedule {
             }
         }
         if let Some(cause) = relocation.target.iter().find_map(obstacle) {
-            Action::Wait(cause)
-        } else if can_elect && relocation.needs_hand_over(now) {
-            hand_over()
-        } else {
-            Action::Remove
+            return Action::Wait(cause);
         }
+        let needs_hand_over = relocation.needs_hand_over(now);
+        if can_elect && needs_hand_over {
+            return hand_over();
+        }
+        // A stalled follower stays in the ISR for a while, but is no replacement for an old replica.
+        let stall = view.stalled_links.iter().find(|link| match link.follower {
+            Some(id) => link.is_in_sync && relocation.target.contains(&id),
+            None => link.partitions.contains(&relocation.id),
+        });
+        if let Some(link) = stall {
+            return Action::Wait(link.to_string());
+        }
+        // A broker that was cordoned since the copy began must leave before any hand-over.
+        let keeps_survivor =
+            self.options.pace && !relocation.is_undo && (needs_hand_over || unadmitted.is_some());
+        let list = relocation.copy_list(view, now).filter(|_| keeps_survivor);
+        Action::Remove(list.unwrap_or_else(|| relocation.target.clone()))
     }
 
-    /// Returns the brokers that this run has admitted, or that lead a partition which has a
-    /// follower and is not underway.
-    fn trusted_leaders(&self, view: &View) -> BTreeSet<BrokerId> {
+    /// Returns the brokers that this run has admitted, or that a partition proves which is not
+    /// underway.
+    pub(super) fn trusted_leaders(&self, view: &View) -> BTreeSet<BrokerId> {
         &self.admitted | &self.leaders_except(view, Relocation::is_underway)
     }
 
-    /// Returns the leaders of the partitions that have a follower, apart from the excluded ones.
+    /// Returns the proven leaders, without the evidence of the excluded partitions.
     fn leaders_except(
         &self,
         view: &View,
         is_excluded: fn(&Relocation) -> bool,
     ) -> BTreeSet<BrokerId> {
-        let mut leaders = BTreeSet::new();
-        for (name, _, partition) in view.cluster.partitions() {
+        view.proven_leaders(|name, partition| {
             let relocation = self.relocations.get(&(name.clone(), partition.index));
-            if partition.reported_isr.len() > 1 && !relocation.is_some_and(is_excluded) {
-                leaders.extend(partition.leader);
-            }
-        }
-        leaders
+            !relocation.is_some_and(is_excluded)
+        })
     }
 }

@@ -41,7 +41,7 @@ impl ReassignmentSchedule {
 
     /// Returns the state of each partition.
     pub fn states(&self, view: &View) -> BTreeMap<PartitionId, ReassignmentState> {
-        use ReassignmentState::{Completed, Failed, Stuck, Waiting};
+        use ReassignmentState::{Completed, Deleted, Failed, Stuck, Waiting};
 
         let is_overruled = self.is_overruled();
         let state = |relocation: &Relocation| match relocation.state(view) {
@@ -55,7 +55,11 @@ impl ReassignmentSchedule {
             state => state,
         };
         let relocations = self.relocations.values();
-        relocations.map(|it| (it.id.clone(), state(it))).collect()
+        let deleted = self.deleted.iter().map(|id| (id.clone(), Deleted));
+        relocations
+            .map(|it| (it.id.clone(), state(it)))
+            .chain(deleted)
+            .collect()
     }
 
     /// Returns the [hazards](crate::Assignment::hazard) of the running copies.

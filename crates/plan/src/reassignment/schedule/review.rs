@@ -20,10 +20,13 @@ impl ReassignmentSchedule {
     }
 
     /// Returns the unfinished partitions of which each broker gets a new replica, or becomes the
-    /// leader or the preferred leader.
+    /// leader or the preferred leader, if only until the hand-over.
     pub fn incoming(&self, view: &View) -> BTreeMap<BrokerId, Vec<PartitionId>> {
         let mut incoming: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for relocation in self.unfinished().filter(|it| !it.is_undo) {
+        for relocation in self
+            .unfinished()
+            .filter(|it| !it.is_undo && !self.is_backing_out)
+        {
             let Relocation {
                 original, target, ..
             } = relocation;
@@ -33,12 +36,22 @@ impl ReassignmentSchedule {
                 || now.is_some_and(|it| relocation.needs_hand_over(it))
             {
                 brokers.extend(target.first());
+                let stand_in = now.and_then(|it| relocation.stand_in(view, it));
+                brokers.extend(stand_in.filter(|_| self.options.pace));
             }
             for id in brokers {
                 incoming.entry(id).or_default().push(relocation.id.clone());
             }
         }
         incoming
+    }
+
+    /// Returns the brokers that get a replica, and are not known to work as leaders.
+    pub fn new_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
+        let added = self
+            .unfinished()
+            .flat_map(|it| without(&it.target, &it.original));
+        &BTreeSet::from_iter(added) - &self.trusted_leaders(view)
     }
 
     /// Lists the brokers that are to receive a copy, and whose space is unknown.
@@ -53,7 +66,8 @@ impl ReassignmentSchedule {
         }))
     }
 
-    /// Lists the cordoned brokers that rule out a hand-over.
+    /// Lists the cordoned brokers that rule out a hand-over, because no other replica could lead
+    /// until then.
     pub fn unverified_hand_overs(&self, view: &View) -> Vec<Unverified> {
         let mut cordoned = BTreeSet::new();
         for relocation in self.unfinished().filter(|it| !it.is_undo) {
@@ -61,20 +75,23 @@ impl ReassignmentSchedule {
                 && self.options.pace
                 && !self.is_backing_out
                 && relocation.needs_hand_over(now)
+                && relocation.copy_list(view, now).is_none()
             {
-                cordoned.extend(view.first_cordoned(&relocation.copy_list(now)));
+                cordoned.extend(view.first_cordoned(&now.reported_isr));
             }
         }
         Vec::from_iter(cordoned.into_iter().map(|id| {
             let subject = format!("that the new leaders of broker {id}'s partitions work");
-            let reason = "Kafka rejects every replica list with a cordoned broker, so the \
-                          controller elects them without pacing or a trial";
+            let reason = "Kafka rejects every replica list with a cordoned broker, and some have \
+                          no other in-sync replica, so the controller elects their leaders without \
+                          a trial; uncordon the broker to avoid that";
             Unverified::new(Some(id), subject, reason)
         }))
     }
 
     fn unfinished(&self) -> impl Iterator<Item = &Relocation> {
-        (self.relocations.values()).filter(|it| it.stage != Stage::Finished)
+        (self.relocations.values())
+            .filter(|it| !matches!(it.stage, Stage::Finished | Stage::Deleted))
     }
 }
 

@@ -36,6 +36,11 @@ pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) ->
         ));
         line(format!("journal: {}", journal.display()));
     }
+    for (id, changes) in reassigner.differences() {
+        text += &format!("settings that differ on broker {id} (other brokers -> broker {id}):\n");
+        let lines = changes.iter().map(ToString::to_string);
+        text.extend(lines.map(|it| wrapped(&printable(&it), "  ", look.width)));
+    }
     text
 }
 

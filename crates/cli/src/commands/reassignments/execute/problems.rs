@@ -98,7 +98,7 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
     let partitions = report.partitions.iter();
     let causes = by_cause(partitions.filter_map(|((name, index), state)| {
         let cause = match state {
-            ReassignmentState::Completed => return None,
+            ReassignmentState::Completed | ReassignmentState::Deleted => return None,
             ReassignmentState::Stuck(cause) | ReassignmentState::Failed(cause) => cause,
             ReassignmentState::Waiting => &waiting,
             _ => &running,

@@ -30,7 +30,7 @@ pub(super) fn keep(
         return Ok(None);
     }
     let (checksum, originals) = (checksum(targets), prepared.originals());
-    let path = |number| journal.with_extension(format!("rollback-{checksum:08x}-{number}.json"));
+    let path = |number| numbered(journal, checksum, number);
     let count = (1..).take_while(|&it| path(it).exists()).count();
     // The same targets may be executed again from other replicas.
     let latest = (count > 0).then(|| path(count));
@@ -53,10 +53,15 @@ pub(super) fn keep(
     }
 }
 
+/// Whether a run of `targets` has begun before.
+pub(super) fn exists(targets: &Targets, journal: &Path) -> bool {
+    numbered(journal, checksum(targets), 1).exists()
+}
+
 /// Lists what the operator must do before `--execute` accepts the rollback file.
 pub(super) fn prerequisites(prepared: &Reassigner<'_>, targets: &Targets) -> Vec<String> {
     let cluster = &prepared.view().cluster;
-    let (mut down, mut topics) = (BTreeSet::new(), BTreeSet::new());
+    let (mut brokers, mut topics) = (BTreeSet::new(), BTreeSet::new());
     for original in prepared.originals() {
         if let Some(target) = targets.get(&original.partition)
             && let Some((name, topic)) = cluster.topics.get_key_value(&original.partition.0)
@@ -64,10 +69,16 @@ pub(super) fn prerequisites(prepared: &Reassigner<'_>, targets: &Targets) -> Vec
         {
             topics.insert(name);
         }
-        down.extend(original.replicas);
+        brokers.extend(original.replicas);
     }
-    down.retain(|id| !cluster.brokers.contains_key(id));
-    let mut steps = Vec::from_iter(down.iter().map(|id| format!("start broker {id}")));
+    let cordoned = brokers
+        .iter()
+        .filter(|&&id| prepared.view().is_cordoned(id));
+    let down = brokers
+        .iter()
+        .filter(|id| !cluster.brokers.contains_key(id));
+    let mut steps = Vec::from_iter(cordoned.map(|id| format!("uncordon broker {id}")));
+    steps.extend(down.map(|id| format!("start broker {id}")));
     if !topics.is_empty() {
         let topics = abridged(topics, MAX_NAMED);
         steps.push(format!(
@@ -90,6 +101,10 @@ fn covers(path: &Path, originals: &[Assignment], targets: &Targets) -> bool {
         };
         is_in(&stored) || stored.contains_key(&it.partition) && is_in(targets)
     })
+}
+
+fn numbered(journal: &Path, checksum: u32, number: usize) -> PathBuf {
+    journal.with_extension(format!("rollback-{checksum:08x}-{number}.json"))
 }
 
 fn checksum(targets: &Targets) -> u32 {

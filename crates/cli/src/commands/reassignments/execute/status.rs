@@ -111,7 +111,10 @@ impl<'a> Status<'a> {
             self.samples.pop_front();
         }
         self.samples.push_back(now);
-        let total = plural(report.partitions.len(), "partition");
+        let total = plural(
+            report.partitions.len() - report.deleted().count(),
+            "partition",
+        );
         let partitions = format!("{} of {total} reassigned", report.completed());
         let bytes = describe(self.samples[0], now);
         if self.out.can_redraw() {

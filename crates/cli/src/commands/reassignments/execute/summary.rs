@@ -1,6 +1,6 @@
 //! The result of `--execute`. `docs/reference/klamm-reassignments.md` specifies the formats.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use klamm_client::leadership::{Admission, ReassignReport, Reassigner};
@@ -28,6 +28,9 @@ pub(super) struct Summary {
     unverified: Vec<String>,
     admissions: Vec<AdmissionRow>,
     rollback_file: Option<String>,
+    deleted_topics: BTreeSet<String>,
+    /// The number of selected replicas that each broker to remove still has.
+    remaining_replicas: BTreeMap<i32, usize>,
     #[serde(skip)]
     last_line: String,
 }
@@ -67,6 +70,7 @@ impl Summary {
         Self {
             cluster_id: view.cluster.id.clone(),
             dry_run: true,
+            deleted_topics: deleted_topics(&reassigner.report()),
             partitions: pending.chain(started).collect(),
             lowered_min_isr: min_isrs.map(|(name, &it)| (name.to_string(), it)).collect(),
             unverified: unverified.map(ToString::to_string).collect(),
@@ -95,17 +99,24 @@ impl Summary {
                 ReassignmentState::Completed => ("completed", None),
                 ReassignmentState::Stuck(cause) => ("stuck", Some(cause)),
                 ReassignmentState::Failed(cause) => ("failed", Some(cause)),
+                ReassignmentState::Deleted => ("deleted", None),
                 ReassignmentState::Waiting => ("pending", None),
                 _ => ("running", None),
             };
         }
         self.dry_run = false;
         self.complete = complete;
+        self.deleted_topics = deleted_topics(report);
+        let remaining = report.remaining_replicas.iter();
+        self.remaining_replicas = remaining.map(|(id, it)| (id.0, it.len())).collect();
         self.restored = Vec::from_iter(report.restored.keys().map(|it| Config::new(it, None)));
         let unrestored = report.unrestored.iter();
         self.unrestored =
             Vec::from_iter(unrestored.map(|(it, cause)| Config::new(it, Some(cause))));
-        let total = plural(self.partitions.len(), "partition");
+        let total = plural(
+            report.partitions.len() - report.deleted().count(),
+            "partition",
+        );
         self.last_line = format!(
             "{} of {total} reassigned; {}",
             report.completed(),
@@ -122,6 +133,10 @@ impl Summary {
         out.talk(&self.last_line);
         show(&text, out)
     }
+}
+
+fn deleted_topics(report: &ReassignReport) -> BTreeSet<String> {
+    report.deleted().map(|(name, _)| name.to_string()).collect()
 }
 
 impl Row {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::leadership::{LeadershipError, read_min_isr};
 use klamm_client::{Admin, ConfigResource, ConfigSource, DescribeConfigsOptions};
-use klamm_plan::{Assignment, Cluster, Partition, Unverified, View};
+use klamm_plan::{Assignment, Cluster, Partition, ReassignmentGoal, Unverified, View};
 use klamm_protocol::SmallString;
 
 use super::NO_FILE;
@@ -43,16 +43,43 @@ pub(super) async fn overrides(
     Ok(overrides)
 }
 
+/// Reads the min ISRs of the topics whose replication factor `goal` lowers into `view`.
+pub(super) async fn read_for_lowering(
+    admin: &Admin,
+    view: &mut View,
+    goal: &ReassignmentGoal,
+) -> Result<(), LeadershipError> {
+    let Some(factor) = goal.replication_factor.filter(|_| goal.allow_lower) else {
+        return Ok(());
+    };
+    let partitions = view.cluster.partitions();
+    let lowered = partitions
+        .filter(|(name, _, it)| it.replicas.len() > factor && goal.selects(name, it.index));
+    let cluster = with_min_isrs(admin, view, &lowered.map(|(name, ..)| name).collect()).await?;
+    view.cluster.topics.extend(cluster.topics);
+    Ok(())
+}
+
+/// Returns the part of the cluster with the named topics.
+async fn with_min_isrs(
+    admin: &Admin,
+    view: &View,
+    names: &BTreeSet<&SmallString>,
+) -> Result<Cluster, LeadershipError> {
+    let mut cluster = view.cluster.clone();
+    cluster.topics.retain(|name, _| names.contains(name));
+    cluster.brokers.retain(|&id, _| view.is_usable(id));
+    read_min_isr(admin, &mut cluster).await?;
+    Ok(cluster)
+}
+
 async fn read(
     admin: &Admin,
     view: &mut View,
     assignments: &[Assignment],
 ) -> Result<Vec<Override>, LeadershipError> {
     let names = BTreeSet::from_iter(assignments.iter().map(|it| &it.partition.0));
-    let mut cluster = view.cluster.clone();
-    cluster.topics.retain(|name, _| names.contains(name));
-    cluster.brokers.retain(|&id, _| view.is_usable(id));
-    read_min_isr(admin, &mut cluster).await?;
+    let cluster = with_min_isrs(admin, view, &names).await?;
 
     let capped = capped_min_isrs(&cluster, assignments);
     let resources = Vec::from_iter(capped.keys().cloned().map(ConfigResource::topic));

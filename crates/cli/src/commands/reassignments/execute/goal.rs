@@ -1,0 +1,111 @@
+//! Says what remains to be done for the goal of a file whose partitions are all reassigned.
+
+use std::collections::BTreeSet;
+
+use klamm_client::leadership::ReassignReport;
+use klamm_plan::{BrokerId, Controllers, ReassignmentGoal, View};
+
+use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
+use crate::engines::remedy::goals::{generate_args, level_factors};
+use crate::ui::command;
+use crate::ui::errors::Problem;
+use crate::ui::output::Output;
+use crate::ui::table::{abridged, command_lines, plural};
+
+const NEXT_FILE: &str = "remaining.json";
+
+/// Fails if a broker that the goal removes still has a selected replica.
+pub(super) fn require_empty(
+    goal: &ReassignmentGoal,
+    report: &ReassignReport,
+    throttle: u64,
+    args: &ReassignmentsArgs,
+) -> Result<(), Problem> {
+    let remaining = &report.remaining_replicas;
+    let ids = abridged(remaining.keys(), MAX_NAMED);
+    let what = match remaining.len() {
+        0 => return Ok(()),
+        1 => format!("broker {ids} still has replicas"),
+        _ => format!("brokers {ids} still have replicas"),
+    };
+    let partitions = BTreeSet::from_iter(remaining.values().flatten());
+    let names = partitions
+        .iter()
+        .map(|(name, index)| format!("{name}-{index}"));
+    let generate = command::klamm(&(generate_args(goal) + &args.kept_flags()));
+    let mut execute = super::arguments(NEXT_FILE, args);
+    execute.extend(["--throttle".to_owned(), throttle.to_string()]);
+    Err(Problem::failure(what)
+        .because(format!(
+            "the file does not move these partitions, which may be newer than it: {}",
+            abridged(names, MAX_NAMED)
+        ))
+        .next("keep the broker running, and move them too:")
+        .commands(vec![
+            format!("{generate} > {NEXT_FILE}"),
+            super::command_line(&execute),
+        ]))
+}
+
+/// Prints the steps that follow a successful run.
+pub(super) fn show_last_steps(
+    goal: &ReassignmentGoal,
+    view: &View,
+    report: &ReassignReport,
+    out: &Output,
+) {
+    if *goal != ReassignmentGoal::default() && goal.partitions.is_empty() {
+        warn_of_uneven_topics(view, report, out);
+    }
+    let mut everywhere = ReassignmentGoal::default();
+    everywhere.remove_brokers.clone_from(&goal.remove_brokers);
+    let hosted = everywhere.remaining_replicas(view);
+    for &id in &goal.remove_brokers {
+        match hosted.get(&id) {
+            Some(partitions) => out.note(&format!(
+                "broker {id} is not empty: it keeps {} outside the file's selection",
+                plural(partitions.len(), "replica")
+            )),
+            None => out.talk(&format!(
+                "broker {id} has no replicas. To retire it:\n{}",
+                command_lines(&retirement(view, id)).trim_end()
+            )),
+        }
+    }
+}
+
+/// Kafka gives a new partition as many replicas as the topic's first one has at that moment.
+fn warn_of_uneven_topics(view: &View, report: &ReassignReport, out: &Output) {
+    let moved = BTreeSet::from_iter(report.partitions.keys().map(|(name, _)| name.as_str()));
+    let uneven = &BTreeSet::from_iter(view.uneven_topics().map(|(name, _)| name.as_str())) & &moved;
+    if let Some(remedy) = level_factors(view, &Default::default(), |name| uneven.contains(name)) {
+        out.warn(&format!(
+            "the partitions of {} have different numbers of replicas, as when a topic is expanded \
+             during a move. To repair that, generate a file, and execute it:",
+            abridged(&uneven, MAX_NAMED)
+        ));
+        out.draw(&command_lines(&remedy.commands));
+    }
+}
+
+fn retirement(view: &View, id: BrokerId) -> Vec<String> {
+    let mut steps = Vec::new();
+    if matches!(&view.controllers, Controllers::Quorum(it) if it.voters.contains(&id)) {
+        steps.push(format!(
+            "# node {id} is also a controller; first replace it in the quorum"
+        ));
+    }
+    if view.status(id).is_some() {
+        steps.push(command::klamm(&format!("check --stop {id}")));
+        steps.push("# stop the broker; this check then fails if a new topic has used it".into());
+    }
+    steps.push(command::klamm("check"));
+    if !view.uses_zookeeper {
+        steps.push("# a broker that stays registered blocks the next upgrade".into());
+        steps.push(command::kafka(
+            "kafka-cluster.sh unregister",
+            &format!("--id {id}"),
+        ));
+    }
+    steps
+}

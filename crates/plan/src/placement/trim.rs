@@ -1,0 +1,72 @@
+//! Chooses the replicas that a lower replication factor removes.
+
+use std::collections::BTreeMap;
+
+use klamm_protocol::BrokerId;
+
+use super::Slots;
+use crate::{Partition, Topic, View};
+
+type Counts = BTreeMap<BrokerId, usize>;
+
+pub(super) struct Trimmer<'a> {
+    view: &'a View,
+    /// Each broker's replicas of the topic that is being trimmed.
+    in_topic: Counts,
+    total: Counts,
+}
+
+impl<'a> Trimmer<'a> {
+    pub(super) fn new(view: &'a View) -> Self {
+        Self {
+            view,
+            in_topic: Counts::new(),
+            total: count(view.cluster.partitions().map(|(.., it)| it)),
+        }
+    }
+
+    pub(super) fn begin_topic(&mut self, topic: &Topic) {
+        self.in_topic = count(topic.partitions.iter());
+    }
+
+    /// Shortens the `slots` of a partition to `factor`. The empty ones go first, because they would
+    /// need a copy.
+    pub(super) fn trim(&mut self, now: &Partition, slots: &mut Slots, factor: usize) {
+        while slots.len() > factor {
+            let empty = slots.iter().rposition(Option::is_none);
+            let slot = empty.unwrap_or_else(|| self.least_needed(now, slots));
+            if let Some(id) = slots.remove(slot) {
+                for counts in [&mut self.in_topic, &mut self.total] {
+                    counts.entry(id).and_modify(|count| *count -= 1);
+                }
+            }
+        }
+    }
+
+    /// Returns the index of the replica to remove from full `slots`.
+    fn least_needed(&self, now: &Partition, slots: &Slots) -> usize {
+        let (racks, replicas) = (&self.view.cluster.brokers, || slots.iter().flatten());
+        let worst = replicas().enumerate().max_by_key(|&(slot, id)| {
+            (
+                now.leader != Some(*id),
+                !now.reported_isr.contains(id),
+                !self.view.is_usable(*id) || self.view.is_cordoned(*id),
+                replicas()
+                    .filter(|it| racks.get(it) == racks.get(id))
+                    .count(),
+                slot > 0,
+                self.in_topic[id],
+                self.total[id],
+            )
+        });
+        worst.expect("the list is longer than the factor").0
+    }
+}
+
+fn count<'p>(partitions: impl Iterator<Item = &'p Partition>) -> Counts {
+    let mut counts = Counts::new();
+    for &id in partitions.flat_map(|it| &it.replicas) {
+        *counts.entry(id).or_default() += 1;
+    }
+    counts
+}

@@ -1,0 +1,179 @@
+//! What a reassignment is meant to achieve. Its file lists only the partitions that existed when it
+//! was generated, so a run is also judged by its goal.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use klamm_protocol::{BrokerId, SmallString};
+
+use super::relocation::Relocation;
+use crate::placement::fill_around;
+use crate::{
+    Filling, PartitionId, PlacementObstacle, PlacementOptions, ReassignmentJournal, View,
+    matches_glob, place_replicas,
+};
+
+type Obstacles = BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>;
+type Underway = BTreeMap<PartitionId, Relocation>;
+
+/// The goal of a reassignment, and the partitions to which it applies. The default changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReassignmentGoal {
+    /// The brokers that must keep no replica.
+    pub remove_brokers: BTreeSet<BrokerId>,
+    /// The brokers that get [their share](crate::fill_brokers). A goal that has any must neither
+    /// remove brokers nor state a factor.
+    pub add_brokers: BTreeSet<BrokerId>,
+    /// The minimum number of replicas.
+    pub replication_factor: Option<usize>,
+    /// Whether a partition with more replicas than that [loses them](PlacementOptions::allow_lower).
+    pub allow_lower: bool,
+    /// The selected topics, as names or patterns with `*` and `?`. An empty list selects all.
+    pub topics: Vec<String>,
+    /// The names or patterns of the topics to leave out.
+    pub excluded_topics: Vec<String>,
+    /// The selected partitions of each topic. An empty set selects all.
+    pub partitions: BTreeSet<i32>,
+}
+
+impl ReassignmentGoal {
+    /// Whether the goal applies to a partition.
+    pub fn selects(&self, topic: &str, index: i32) -> bool {
+        let matches = |patterns: &[String]| patterns.iter().any(|it| matches_glob(it, topic));
+        (self.topics.is_empty() || matches(&self.topics))
+            && !matches(&self.excluded_topics)
+            && (self.partitions.is_empty() || self.partitions.contains(&index))
+    }
+
+    /// Returns the replica lists that reach the goal, or else all partitions that cannot reach it,
+    /// by obstacle.
+    ///
+    /// An interrupted run leaves partitions with their old and their new replicas. Those that
+    /// `journal` records keep their targets, and are part of the result. Any other partition with
+    /// [extra replicas](PlacementObstacle::ExtraReplicas) moves only if the goal states its factor.
+    pub fn place(&self, view: &View, journal: &ReassignmentJournal) -> Result<Filling, Obstacles> {
+        let underway = journal.relocations(view).filter(Relocation::is_underway);
+        let underway = Underway::from_iter(underway.map(|it| (it.id.clone(), it)));
+        let finished = with_targets(view, &underway);
+        let (mut result, mut obstacles) = match self.place_around(&finished, &underway) {
+            Ok(result) => (result, Obstacles::new()),
+            Err(obstacles) => (Filling::default(), obstacles),
+        };
+        let moved = BTreeSet::from_iter(result.assignments.iter().map(|it| &it.partition));
+        let mut extra = self.with_extra_replicas(&finished, &moved);
+        extra.retain(|id| !underway.contains_key(id));
+        // The extra replicas may be the only reason why the brokers are too few.
+        for (obstacle, blocked) in &mut obstacles {
+            if let PlacementObstacle::TooFewBrokers(_) = obstacle {
+                blocked.retain(|id| !extra.contains(id));
+            }
+        }
+        obstacles.insert(PlacementObstacle::ExtraReplicas, extra);
+        let diverted = underway.keys().filter(|id| moved.contains(id)).cloned();
+        (obstacles.entry(PlacementObstacle::Reassigning).or_default()).extend(diverted);
+        obstacles.retain(|_, blocked| !blocked.is_empty());
+        if !obstacles.is_empty() {
+            return Err(obstacles);
+        }
+        let continued = underway
+            .values()
+            .filter(|it| self.selects(&it.id.0, it.id.1));
+        (result.assignments).extend(continued.map(|it| it.assignment(view)));
+        Ok(result)
+    }
+
+    /// Returns the selected partitions that each of the brokers to remove still hosts, including
+    /// hidden ones.
+    pub fn remaining_replicas(&self, view: &View) -> BTreeMap<BrokerId, BTreeSet<PartitionId>> {
+        let remaining = self.remove_brokers.iter().filter_map(|&id| {
+            let listed = view
+                .cluster
+                .partitions()
+                .filter(|(.., it)| it.replicas.contains(&id));
+            let mut hosted =
+                BTreeSet::from_iter(listed.map(|(name, _, it)| (name.clone(), it.index)));
+            hosted.extend(
+                view.brokers
+                    .get(&id)
+                    .iter()
+                    .flat_map(|it| it.hidden.clone()),
+            );
+            hosted.retain(|(name, index)| self.selects(name, *index));
+            (!hosted.is_empty()).then_some((id, hosted))
+        });
+        remaining.collect()
+    }
+
+    fn place_around(&self, view: &View, underway: &Underway) -> Result<Filling, Obstacles> {
+        let is_selected = |name: &str, index| self.selects(name, index);
+        if !self.add_brokers.is_empty() {
+            let pinned = underway.keys().cloned().collect();
+            return fill_around(view, &self.add_brokers, &pinned, is_selected);
+        }
+        let options = PlacementOptions {
+            replication_factor: self.replication_factor.unwrap_or_default(),
+            remove: self.remove_brokers.clone(),
+            allow_lower: self.allow_lower,
+        };
+        Ok(Filling {
+            assignments: place_replicas(view, &options, is_selected)?,
+            ..Filling::default()
+        })
+    }
+
+    /// Returns the partitions that would keep more replicas than others of their topic, and that
+    /// are `moved` or have a broker of this goal.
+    fn with_extra_replicas(
+        &self,
+        view: &View,
+        moved: &BTreeSet<&PartitionId>,
+    ) -> BTreeSet<PartitionId> {
+        let brokers = &self.remove_brokers | &self.add_brokers;
+        let mut extra = BTreeSet::new();
+        for (name, counts) in view.uneven_topics() {
+            for partition in &view.cluster.topics[name].partitions {
+                let (id, count) = ((name.clone(), partition.index), partition.replicas.len());
+                let is_stated =
+                    (self.replication_factor).is_some_and(|it| self.allow_lower || it >= count);
+                let is_affected =
+                    moved.contains(&id) || partition.replicas.iter().any(|it| brokers.contains(it));
+                if count > *counts.start()
+                    && !partition.reassigning
+                    && !is_stated
+                    && is_affected
+                    && self.selects(name, partition.index)
+                {
+                    extra.insert(id);
+                }
+            }
+        }
+        extra
+    }
+}
+
+impl View {
+    /// Iterates over the topics whose partitions have different numbers of replicas, each with the
+    /// lowest and the highest number. Partitions that Kafka is reassigning do not count.
+    pub fn uneven_topics(&self) -> impl Iterator<Item = (&SmallString, RangeInclusive<usize>)> {
+        self.cluster.topics.iter().filter_map(|(name, topic)| {
+            let settled = topic.partitions.iter().filter(|it| !it.reassigning);
+            let counts = settled.map(|it| it.replicas.len());
+            let (lowest, highest) = counts.clone().min().zip(counts.max())?;
+            (lowest < highest).then_some((name, lowest..=highest))
+        })
+    }
+}
+
+/// Returns `view` with the replica lists that the partitions will have once they have finished.
+fn with_targets<'v>(view: &'v View, underway: &Underway) -> Cow<'v, View> {
+    let mut view = Cow::Borrowed(view);
+    for ((name, index), relocation) in underway {
+        if let Some(partition) = view.to_mut().cluster.partition_mut(name, *index) {
+            partition.replicas.clone_from(&relocation.target);
+            partition.reassigning = false;
+        }
+    }
+    view
+}
