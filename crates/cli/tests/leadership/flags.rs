@@ -98,3 +98,26 @@ async fn roll_selects_racks() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn help_shows_only_safe_forms() {
+    for name in [
+        "elect", "drain", "restore", "transfer", "balance", "apply", "roll",
+    ] {
+        let help = klamm(&format!("{name} --help")).await.stdout;
+        let examples = help.split_once("\nExample").unwrap().1.replace("\\\n", " ");
+        let mut lines = Vec::from_iter(examples.lines().map(str::trim));
+        lines.retain(|it| {
+            it.starts_with("klamm ") && !it.contains("unclean") && !it.contains("--status")
+        });
+        let flags = if name == "roll" {
+            "--expect"
+        } else {
+            "--pace --strict"
+        };
+        assert!(
+            !lines.is_empty() && lines.iter().all(|it| it.contains(flags)),
+            "{examples}"
+        );
+    }
+}

@@ -5,7 +5,9 @@ mod changes;
 mod drains;
 mod failures;
 mod halves;
+mod records;
 mod stops;
+mod trials;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;

@@ -5,7 +5,7 @@ mod terminal;
 
 pub(crate) use cluster::{FakeCluster, OFFERS, Part, part};
 pub(crate) use process::{
-    Signal, file, finish, interrupt, klamm, klamm_with_input, signal, start, start_in,
+    Finished, Signal, file, finish, interrupt, klamm, klamm_with_input, signal, start, start_in,
     start_with_env, start_within,
 };
 #[cfg(unix)]

@@ -54,6 +54,7 @@ async fn failed_broker_stays_drained_until_its_repair() {
         assert!(!text.contains("testing broker"), "{text}");
 
         let restore = text.lines().last().unwrap();
+        assert!(restore.contains("--pace --strict"), "{restore}");
         c.expect(restore, 1, "has taken the partition back").await;
         for partition in partitions(&admin).await {
             assert!(partition.is_led_by_preferred() && partition.isr.len() == 3);
@@ -159,8 +160,48 @@ async fn idle_partitions_excuse_no_broken_leader() {
     let (text, failed_writes) = under_load(config(&servers), 3, election).await;
     assert!(failed_writes.is_empty(), "{failed_writes:?}");
 
-    let restore = text.lines().last().unwrap();
-    c.expect(restore, 1, "it has failed a trial").await;
+    // With --strict, the broken listener would decide first.
+    let restore = text.lines().last().unwrap().replace("--strict", "");
+    c.expect(&restore, 1, "it has failed a trial").await;
     let leaders = usable_cluster(&admin).await.leader_counts();
     assert_eq!(leaders[&BrokerId(1)], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_roll_finishes_its_trial() {
+    let interrupt_with = async |how, status| {
+        let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
+        let (admin, servers) = (c.create_topic().await, c.servers());
+        let leads =
+            async || (partitions(&admin).await.iter()).any(|it| it.leader == Some(BrokerId(1)));
+        let commands = async {
+            let roll = c.spawn(&format!(
+                "klamm roll 1 --plan roll.json --restart ./hook --drain --settle 1s \
+                 --exclude-listener APP --bootstrap-server {servers}"
+            ));
+            let request = eventually("a restart", async || Request::next(c.dir.path())).await;
+            c.restart_first(&admin, Change::ClosedPort).await;
+            request.exit(0);
+            eventually("the trial", &leads).await;
+            signal(&roll, how);
+            let finished = finish(roll).await;
+            assert_eq!(
+                (finished.code, leads().await),
+                (Some(status), false),
+                "{finished}"
+            );
+            let cause = finished.stderr.lines().find(|it| it.contains("cause:"));
+            assert!(
+                cause.is_some_and(|it| it.contains("from broker 1")),
+                "{finished}"
+            );
+        };
+        let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
+        assert!(failed_writes.is_empty(), "{failed_writes:?}");
+    };
+    tokio::join!(
+        Box::pin(interrupt_with(Signal::INT, 130)),
+        Box::pin(interrupt_with(Signal::TERM, 143)),
+        Box::pin(interrupt_with(Signal::HUP, 129)),
+    );
 }

@@ -1,0 +1,289 @@
+//! The policy for records, in every command that moves leaders. Each command gives broker 2
+//! partitions of `t`, whose older records it has deleted as a follower.
+
+use klamm_client::ConfigResource;
+use klamm_client::ReplicaOffsetKind::{self, LogEnd, LogStart};
+
+use super::*;
+use crate::support::Finished;
+
+const PLAIN_ROLL: &str = "roll 1 --plan @p --restart @hook --settle 0s";
+
+/// Each command, with the flags of its paced form and of its safe form.
+#[rustfmt::skip]
+const COMMANDS: [(&str, &str, &str); 9] = [
+    ("elect --all --plan @p",                               "--pace", "--pace --strict"),
+    ("elect --topic t --partition 0 --plan @p",             "--pace", "--strict"),
+    ("drain 1 --plan @p",                                   "--pace", "--pace --strict"),
+    ("restore @p",                                          "--pace", "--pace --strict"),
+    ("transfer --topic t --partition all --to 2 --plan @p", "--pace", "--strict"),
+    ("balance --topic t --plan @p",                         "--pace", "--pace --strict"),
+    ("apply @p",                                            "--pace", "--pace --strict"),
+    (PLAIN_ROLL,                                            "--drain", "--expect none"),
+    (PLAIN_ROLL,                                            "", "--strict"),
+];
+
+const RECORDS: i64 = 4;
+const DAY_MS: i64 = 86_400_000;
+const SHORTER: &str = "broker 2 would delete records of t: its log.retention.ms";
+const INCOMPLETE: &str = "broker 2 has deleted records of 2 of its partitions";
+
+struct Case {
+    f: Fixture,
+    command: &'static str,
+}
+
+impl Case {
+    async fn new(command: &'static str, is_proven: bool) -> Self {
+        let builder = EmbeddedCluster::builder()
+            .skip_fsync()
+            .property("min.insync.replicas", "1")
+            .property("replica.fetch.backoff.ms", "50")
+            .property("log.roll.ms", "1")
+            .property("log.retention.check.interval.ms", "50");
+        let f = Fixture::on(builder.start().await.unwrap(), &[&[1, 2], &[1, 2]]).await;
+        write_script(f.expand("@hook"), HOOK);
+        f.create("other", &[if is_proven { &[2, 3] } else { &[3, 2] }])
+            .await;
+        let producer = Producer::connect(f.config.clone(), Default::default())
+            .await
+            .unwrap();
+        let now = jiff::Timestamp::now().as_millisecond();
+        for (topic, index, days) in [
+            ("t", 0, 2),
+            ("t", 1, 2),
+            ("t", 0, 0),
+            ("t", 1, 0),
+            ("other", 0, 0),
+        ] {
+            let record = ProducerRecord::new(topic).partition(index).value("x");
+            let delivery = producer.send(record.timestamp(now - days * DAY_MS)).await;
+            delivery.unwrap().await.unwrap();
+        }
+        if command.starts_with("elect") || command.starts_with("restore") {
+            f.reassign(0, &[2, 1]).await;
+            f.reassign(1, &[2, 1]).await;
+        }
+        if command.starts_with("restore") {
+            f.run("drain 2 --topic t --plan @p").await;
+        } else if command.starts_with("apply") {
+            f.run("drain 1 --plan @p --dry-run").await;
+        }
+        let case = Self { f, command };
+        case.set_retention(1).await;
+        eventually("the deletion", async || {
+            (
+                case.offset(2, 0, LogStart).await,
+                case.offset(2, 1, LogStart).await,
+            ) == (Some(1), Some(1))
+        })
+        .await;
+        case
+    }
+
+    async fn set_retention(&self, days: i64) {
+        let (broker, value) = (
+            ConfigResource::broker(BrokerId(2)),
+            (days * DAY_MS).to_string(),
+        );
+        self.f.set_config(broker, "log.retention.ms", &value).await;
+    }
+
+    async fn offset(&self, broker: i32, index: i32, kind: ReplicaOffsetKind) -> Option<i64> {
+        let name = [TopicPartition::new("t", index)];
+        let offsets = self
+            .f
+            .admin
+            .replica_offsets(BrokerId(broker), &name, kind, PATIENCE);
+        Some(offsets.await.ok()?.pop_first()?.1.ok()?.offset.0)
+    }
+
+    /// Counts the records that the leaders of `t` have.
+    async fn records(&self) -> i64 {
+        eventually("the leaders' offsets", async || {
+            let mut count = 0;
+            for it in self.f.partitions().await {
+                count += self.offset(it.leader?.0, it.index, LogEnd).await?;
+                count -= self.offset(it.leader?.0, it.index, LogStart).await?;
+            }
+            Some(count)
+        })
+        .await
+    }
+
+    /// Runs the command, and performs the restarts of a roll.
+    async fn run(&mut self, flags: &str, status: i32, text: &str) -> Finished {
+        let line = self.f.line(&format!("{} {flags} -y", self.command));
+        let mut child = start(&line);
+        while let Some(request) = self.f.request_of(&mut child).await {
+            self.f.stop_node(request.node).await;
+            self.f.start_node(request.node).await;
+            request.exit(0);
+        }
+        let finished = finish(child).await;
+        assert_eq!(finished.code, Some(status), "{line}\n{finished}");
+        assert!(finished.stderr.contains(text), "{line}\n{finished}");
+        finished
+    }
+
+    /// Like [`Self::run`], and requires that no record is lost.
+    async fn keep(&mut self, flags: &str, status: i32, text: &str) -> Finished {
+        let finished = self.run(flags, status, text).await;
+        assert_eq!(self.records().await, RECORDS, "{finished}");
+        finished
+    }
+
+    async fn recopy(&mut self) {
+        self.f.stop_node(BrokerId(2)).await;
+        for index in 0..2 {
+            fs::remove_dir_all(self.f.expand(&format!("@broker-2/t-{index}"))).unwrap();
+        }
+        self.f.start_node(BrokerId(2)).await;
+        (self
+            .f
+            .wait(|it| it.partitions().all(|(.., it)| it.isr.len() == 2)))
+        .await;
+    }
+
+    fn has_refusal(&self) -> bool {
+        let plan = fs::read_to_string(self.f.expand("@p")).unwrap();
+        plan.contains("refused_brokers")
+    }
+}
+
+/// Runs `test` for each command, with a proven and an unproven broker.
+async fn for_each_case(test: impl AsyncFn(Case, (&str, &str), bool)) {
+    for (command, paced, safe) in COMMANDS {
+        let run = async |is_proven| {
+            test(
+                Case::new(command, is_proven).await,
+                (paced, safe),
+                is_proven,
+            )
+            .await;
+        };
+        tokio::join!(Box::pin(run(true)), Box::pin(run(false)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn safe_form_keeps_the_records() {
+    for_each_case(async |mut case, (paced, safe), is_proven| {
+        case.keep("--dry-run", 0, SHORTER).await;
+        case.keep(&format!("{safe} --dry-run"), 0, "would refuse broker 2")
+            .await;
+        case.keep(safe, 1, SHORTER).await;
+        assert!(case.has_refusal());
+
+        case.set_retention(7).await;
+        case.keep("--dry-run", 0, INCOMPLETE).await;
+        case.keep(paced, 1, INCOMPLETE).await;
+        let refusal = case.keep(safe, 1, INCOMPLETE).await;
+
+        // Each command takes both of the printed ways out.
+        if is_proven {
+            let mut lines = refusal.stderr.lines();
+            lines.find(|it| it.contains("to accept the loss"));
+            let line = lines.next().unwrap().trim();
+            let accepted = klamm(line.strip_prefix("klamm ").unwrap()).await;
+            assert_eq!(accepted.code, Some(0), "{accepted}");
+            assert!(case.records().await < RECORDS, "{accepted}");
+            case.run(safe, 0, "").await;
+        } else {
+            case.recopy().await;
+            case.keep(safe, 0, "").await;
+        }
+        assert!(!case.has_refusal(), "{}", case.command);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paced_form_warns() {
+    for_each_case(async |mut case, (paced, _), _| {
+        let finished = case.run(paced, 0, SHORTER).await;
+        let last = finished.stdout.lines().last().unwrap();
+        let caveats = "broker 2 deletes or rejects records (log.retention.ms); no producer trial";
+        assert!(last.contains(caveats), "{finished}");
+        assert!(case.records().await < RECORDS, "{finished}");
+        let is_undeclared = finished.stderr.contains("will not stop a bad change");
+        assert_eq!(is_undeclared, case.command == PLAIN_ROLL);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_log_start_alone_refuses_nothing() {
+    let mut case = Case::new("drain 1 --plan @p", true).await;
+    case.set_retention(7).await;
+    case.run("--pace --strict", 0, "").await;
+    assert_eq!(case.f.counts().await, [0, 2, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusal_outlasts_other_topics_and_plans() {
+    let mut case = Case::new("elect --plan @p --pace --strict", false).await;
+    let refusal = case.keep("--all", 1, SHORTER).await;
+    let f = &case.f;
+    f.set_config(ConfigResource::topic("other"), "retention.ms", "-1")
+        .await;
+    let moved = [(TopicPartition::new("other", 0), Some(ids(&[2, 3])))].into();
+    f.admin
+        .alter_partition_reassignments(&moved, Default::default())
+        .await
+        .unwrap();
+    f.wait(|it| it.partition("other", 0).unwrap().replicas == ids(&[2, 3]))
+        .await;
+    case.keep("--topic other --partition 0", 0, "").await;
+
+    case.set_retention(7).await;
+    let lines = refusal.stderr.lines();
+    let mut printed = lines.filter_map(|it| it.trim().strip_prefix("klamm "));
+    for (verb, status) in [("drain 2", 0), ("restore", 1)] {
+        let line = printed.next().unwrap();
+        assert!(
+            line.starts_with(verb) && line.contains("--pace --strict"),
+            "{line}"
+        );
+        assert_eq!(klamm(line).await.code, Some(status), "{line}");
+        assert_eq!(case.records().await, RECORDS);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roll_compares_a_returning_leader() {
+    let mut case = Case::new("roll 2 --plan @p --restart @hook --settle 0s", false).await;
+    case.f.reassign(0, &[2, 1]).await;
+    let waiver = "--expect log.retention.ms";
+    case.keep("--expect none", 1, waiver).await;
+    case.run(waiver, 0, "").await;
+    assert_eq!(case.f.counts().await, [1, 1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn printed_apply_keeps_the_flags() {
+    let mut case = Case::new("drain 1 --plan @p --dry-run", true).await;
+    for (flags, kept) in [
+        ("", "--pace --strict"),
+        (
+            "--pace --strict --wait 9s --batch-size 2",
+            "--batch-size 2 --wait 9s --pace --strict",
+        ),
+        (
+            "--batch-size 1 --pause 1s",
+            "--batch-size 1 --pause 1s --strict",
+        ),
+    ] {
+        let preview = case.run(flags, 0, kept).await;
+        let mut lines = preview.stderr.lines();
+        let applied = klamm(
+            lines
+                .find_map(|it| it.trim().strip_prefix("klamm "))
+                .unwrap(),
+        )
+        .await;
+        assert!(applied.stderr.contains(SHORTER), "{applied}");
+        assert_eq!((applied.code, case.records().await), (Some(1), RECORDS));
+        fs::remove_file(case.f.expand("@p")).unwrap();
+    }
+}
