@@ -4,7 +4,7 @@ use super::*;
 
 /// Broker 1 leads 60 partitions, which takes several waves to change.
 const MANY: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 60];
-/// With this setting, leaders move one at a time.
+/// With this setting, leaders move a few at a time.
 const SHORT_BACKOFF: &[(&str, &str)] = &[("replica.fetch.backoff.ms", "50")];
 const ELECT: &str = "elect --election-type preferred --all-topic-partitions";
 

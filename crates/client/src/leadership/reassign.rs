@@ -13,6 +13,7 @@ pub(super) mod configs;
 mod differences;
 mod finish;
 mod prepare;
+mod remove;
 mod report;
 mod request;
 mod run;

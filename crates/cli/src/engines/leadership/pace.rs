@@ -17,8 +17,8 @@ const MANY_LEADERS: usize = 20;
 pub(crate) struct PaceArgs {
     /// Move leaders gradually, so that applications stall less.
     ///
-    /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives one leadership at a
-    /// time, at about 10 per second. Otherwise leaders move in a few large rounds, which
+    /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives a few leaderships at
+    /// a time, at about 20 per second. Otherwise leaders move in a few large rounds, which
     /// --batch-size limits. In a move of over 100 leaders, the partitions that are not being written
     /// move faster. Those without a working leader do not wait. --dry-run shows the expected time,
     /// which --wait and --timeout do not limit.
@@ -62,8 +62,8 @@ pub(crate) fn note_backoff(pacing: Pacing, out: &Output) {
     };
     out.note(&format!(
         "{finding}. Leaders therefore move in large rounds, each of which can stall writes for \
-         more than {millis} ms. With replica.fetch.backoff.ms=50 on all brokers, they move one at \
-         a time, and applications barely notice. See docs/guides/moving-leadership.md."
+         more than {millis} ms. With replica.fetch.backoff.ms=50 on all brokers, they move a few \
+         at a time, and applications barely notice. See docs/guides/moving-leadership.md."
     ));
 }
 

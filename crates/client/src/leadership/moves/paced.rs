@@ -19,7 +19,7 @@ mod probe;
 mod quiet;
 mod schedule;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ use super::batched::Work;
 use super::find;
 use super::health::Gate;
 use super::pacing::{
-    Activity, LeaderChange, MAX_EXTRA_GAP, Pacing, QUIET_ROUND_TIME, ROUND_TIME, count,
+    Activity, LeaderChange, MAX_EXTRA_GAP, MIN_GAP, Pacing, QUIET_ROUND_TIME, ROUND_TIME, count,
 };
 use super::request::{Outcome, elect};
 use crate::leadership::admission::{DrainRecord, Terms, TrafficWatch};
@@ -42,12 +42,7 @@ use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_follower
 use crate::leadership::{Admission, Event, LeadershipError, postcondition, topic_partition};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
 
-/// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
-const MIN_GAP: Duration = Duration::from_millis(30);
-/// The additional pause for each further partition that one old leader has lost, in multiples of the
-/// round's own duration.
-const ROUNDS_PER_FURTHER_CHANGE: f64 = 2.0;
-/// The additional pause after single elections with a leader that cannot be probed.
+/// The minimum pause after a small round with a leader that cannot be probed.
 const UNVERIFIED_GAP: Duration = Duration::from_millis(100);
 
 /// The maximum number of elections between two reads, unless a single round has more.
@@ -252,13 +247,12 @@ impl<N: FnMut(Event)> Pacer<N> {
         partitions: Vec<TopicPartition>,
         outcomes: &mut BTreeMap<TopicPartition, Outcome>,
     ) -> Result<BTreeSet<TopicPartition>, LeadershipError> {
-        // The partitions that the user may not describe share the queue of `None`.
-        let mut queues: BTreeMap<Option<BrokerId>, VecDeque<_>> = BTreeMap::new();
-        for id in partitions {
-            let leader = preferred_leader(view, &id);
-            queues.entry(leader).or_default().push_back(id);
-        }
-        for &broker in queues.keys().flatten() {
+        let mut open = Vec::from_iter(partitions.into_iter().map(|name| LeaderChange {
+            from: find(&view.cluster, &name).and_then(|it| it.leader),
+            to: preferred_leader(view, &name),
+            name,
+        }));
+        for broker in open.iter().filter_map(|it| it.to) {
             self.require_still_reachable(view, broker)?;
         }
         // Any broker may forward the request, even one that has just hung.
@@ -267,16 +261,11 @@ impl<N: FnMut(Event)> Pacer<N> {
             config.request_timeout = config.request_timeout.min(timeout);
         });
         let forwarder = Admin { client };
-        // The wave holds whole rounds of this size, so a new size applies to the next wave.
-        let (rounds, mut needs_view) = (*self.schedule.rounds(self.activity), false);
-        while !needs_view {
-            let mut round = Vec::new();
-            for queue in queues.values_mut() {
-                round.extend(queue.drain(..rounds.take(self.pacing, 1, queue.len())));
-            }
-            if round.is_empty() {
-                break;
-            }
+        let mut needs_view = false;
+        while !needs_view && !open.is_empty() {
+            let rounds = self.schedule.rounds(self.activity);
+            let mut changes = rounds.split_off(self.pacing, &mut open);
+            let mut round = Vec::from_iter(changes.iter().map(|it| it.name.clone()));
             round.sort();
             self.elected.extend(round.iter().cloned());
             let (started, requested) = (Instant::now(), round.len());
@@ -290,22 +279,21 @@ impl<N: FnMut(Event)> Pacer<N> {
                 result = request => result?,
             }
             if self.has_timed_out {
-                let leaders = round.iter().filter_map(|id| preferred_leader(view, id));
-                self.leaders.extend(leaders);
-                return Ok(queues.into_values().flatten().chain(round).collect());
+                self.leaders.extend(changes.iter().filter_map(|it| it.to));
+                return Ok(open.into_iter().map(|it| it.name).chain(round).collect());
             }
             needs_view = started.elapsed() >= timeout;
-            round.retain(|id| outcomes.get(id) == Some(&Outcome::Changed));
-            if !round.is_empty() {
+            changes.retain(|it| outcomes.get(&it.name) == Some(&Outcome::Changed));
+            if !changes.is_empty() {
                 needs_view |= self
-                    .wait_for_leaders(admin, view, &round, started, outcomes)
+                    .wait_for_leaders(admin, view, &changes, started, outcomes)
                     .await?;
             }
             let progress = self.schedule.rounds_mut(self.activity);
-            progress.record(requested, round.len(), started.elapsed());
+            progress.record(requested, changes.len(), started.elapsed());
             self.advance(requested);
         }
-        Ok(queues.into_values().flatten().collect())
+        Ok(open.into_iter().map(|it| it.name).collect())
     }
 
     /// Waits until the next round can begin, or fails if a new leader does not serve its partitions.
@@ -314,34 +302,28 @@ impl<N: FnMut(Event)> Pacer<N> {
         &mut self,
         admin: &Admin,
         view: &mut View,
-        round: &[TopicPartition],
+        changes: &[LeaderChange],
         requested_at: Instant,
         outcomes: &mut BTreeMap<TopicPartition, Outcome>,
     ) -> Result<bool, LeadershipError> {
-        let counts = count(round.iter().map(|id| preferred_leader(view, id)));
-        self.leaders.extend(counts.keys().flatten());
-        let old_leaders = count(
-            round
-                .iter()
-                .filter_map(|id| find(&view.cluster, id)?.leader),
-        );
-        let further_changes = old_leaders.into_values().max().unwrap_or(1) - 1;
+        let round = &Vec::from_iter(changes.iter().map(|it| it.name.clone()));
+        self.leaders.extend(changes.iter().filter_map(|it| it.to));
         // Pausing first usually makes one probe enough, and keeps its evidence fresh.
         sleep(MIN_GAP).await;
-        let started = Instant::now();
         let probes = probe_leaders(admin, view, round).await;
-        let time = started.elapsed();
+        let time = requested_at.elapsed();
         let is_verified = probes.iter().all(|(_, it)| matches!(it, Probe::Serving));
         let needs_view = record(probes, view, outcomes)?;
-        if is_verified && let Some(largest) = counts.into_values().max() {
-            let rounds = self.schedule.rounds_mut(self.activity);
-            rounds.adapt(largest, requested_at.elapsed());
+        let rounds = self.schedule.rounds_mut(self.activity);
+        let small_pause = rounds.pause_after_small(self.pacing, changes, time);
+        if is_verified {
+            rounds.adapt(self.pacing, changes, time);
         }
         if self.activity == Activity::Quiet {
             // The followers have nothing to fetch, so their backoff does not matter. The pause lets
             // the brokers serve a record that has arrived after all.
             let pause = match is_verified {
-                true => (requested_at.elapsed() / 2).min(MAX_EXTRA_GAP),
+                true => (time / 2).min(MAX_EXTRA_GAP),
                 false => 2 * QUIET_ROUND_TIME,
             };
             sleep(pause).await;
@@ -349,15 +331,8 @@ impl<N: FnMut(Event)> Pacer<N> {
         }
         let backoff = self.pacing.backoff;
         match (self.pacing.has_large_rounds(), is_verified) {
-            // If a leader needed longer, its followers probably do too. A broker that has lost
-            // several partitions, as in a drain, follows them all, and gets time for each.
-            (false, true) => {
-                let further = requested_at
-                    .elapsed()
-                    .mul_f64(ROUNDS_PER_FURTHER_CHANGE * further_changes as f64);
-                sleep((time + further).min(MAX_EXTRA_GAP)).await;
-            }
-            (false, false) => sleep(time.clamp(UNVERIFIED_GAP, MAX_EXTRA_GAP)).await,
+            (false, true) => sleep(small_pause).await,
+            (false, false) => sleep(small_pause.max(UNVERIFIED_GAP)).await,
             (true, false) => sleep(ROUND_TIME + 3 * backoff).await,
             // An old leader that must truncate its log backs off a second time. Clients catch up
             // only afterwards, and a retry that met the next round would wait for both.

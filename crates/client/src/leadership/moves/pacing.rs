@@ -6,11 +6,14 @@
 //! continuous traffic, that happens in most rounds, however small. Each round therefore stalls
 //! applications for one backoff, plus the time that the brokers need to apply it.
 //!
-//! With a short backoff, rounds are cheap, and have one partition per new leader. With a long one,
-//! they are as few as possible while the time to apply them stays below the backoff.
+//! With a short backoff, rounds are cheap, so they are *small*: a few partitions per broker, and
+//! only one on a slow broker. With a long backoff, they are *large*: as few as possible while the
+//! time to apply them stays below the backoff.
 //!
 //! That applies to written partitions. No request waits for a quiet one, so those move in rounds of
 //! their own, whatever the backoff. These rounds are short, because a record can arrive at any time.
+//!
+//! Every kind of round is sized by the measured duration of the previous one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,30 +27,24 @@ const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest backoff that applications barely notice.
 const SHORT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The partitions per new leader in the first large round.
-const FIRST_ROUND: usize = 50;
 /// The most elections that take a single large round. A second backoff would cost more than it
 /// saves, and so would a search for quiet partitions.
 pub(super) const SMALL_MOVE: usize = 100;
-/// The smallest large round. Without a floor, the latency to a distant cluster would shrink the
-/// rounds to one partition.
-const MIN_ROUND: usize = 25;
 /// The time from the request of a large round until its leaders serve it. Followers that return
 /// from the default backoff before that would back off again.
-pub(super) const ROUND_TIME: Duration = Duration::from_millis(700);
+pub(crate) const ROUND_TIME: Duration = Duration::from_millis(700);
+/// Like [`ROUND_TIME`], for quiet partitions.
+pub(super) const QUIET_ROUND_TIME: Duration = Duration::from_millis(200);
 const MAX_GROWTH: f64 = 4.0;
 
-/// Like [`FIRST_ROUND`], [`MIN_ROUND`] and [`ROUND_TIME`], for quiet partitions.
-const FIRST_QUIET_ROUND: usize = 25;
-const MIN_QUIET_ROUND: usize = 10;
-pub(super) const QUIET_ROUND_TIME: Duration = Duration::from_millis(200);
-
-/// The maximum pause after a small round, in addition to the minimum.
+/// The minimum pause after a request, in which the leader and the followers fsync the new epoch.
+pub(crate) const MIN_GAP: Duration = Duration::from_millis(30);
+/// The maximum pause after a small or quiet round, in addition to the minimum.
 pub(super) const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
 
-/// The time that a broker is expected to need for one single election, and for one quiet partition,
-/// until a round has been measured. Both include the pause.
-const SINGLE_TIME: Duration = Duration::from_millis(100);
+/// The time that a broker is expected to need for one partition of a small round, and for one quiet
+/// partition, until a round has been measured. Both include the pause.
+const WRITTEN_TIME: Duration = Duration::from_millis(50);
 const QUIET_TIME: Duration = Duration::from_millis(20);
 
 /// How a cluster's elections are paced.
@@ -80,7 +77,7 @@ impl Pacing {
     }
 
     /// Whether the backoff exceeds 100 ms. Leaders then move in a few large rounds, each of which
-    /// can stall applications for longer than the backoff. Otherwise they move one at a time.
+    /// can stall applications for longer than the backoff. Otherwise they move a few at a time.
     /// Neither applies to the partitions that nothing writes to.
     pub fn has_large_rounds(self) -> bool {
         self.backoff > SHORT_BACKOFF
@@ -89,26 +86,67 @@ impl Pacing {
 
 /// Whether applications are waiting for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Activity {
+pub(crate) enum Activity {
     Written,
     /// Its log did not grow during a sample.
     Quiet,
 }
 
-/// An election that replaces a working leader. The brokers are unknown if the user may not describe
-/// the partition.
-pub(super) struct LeaderChange {
-    pub(super) name: TopicPartition,
-    pub(super) from: Option<BrokerId>,
-    pub(super) to: Option<BrokerId>,
+/// An election that replaces a working leader, or a new epoch of the leader `to`. The brokers are
+/// unknown if the user may not describe the partition.
+pub(crate) struct LeaderChange {
+    pub(crate) name: TopicPartition,
+    pub(crate) from: Option<BrokerId>,
+    pub(crate) to: Option<BrokerId>,
+}
+
+/// The number of partitions per broker in one kind of round.
+#[derive(Clone, Copy)]
+struct RoundSize {
+    current: usize,
+    min: usize,
+    max: usize,
+    /// The intended time from a round's request until its leaders serve it.
+    target: Duration,
+}
+
+impl RoundSize {
+    /// More than four partitions save little time, and delay more sends.
+    const SMALL: Self = Self {
+        current: 1,
+        min: 1,
+        max: 4,
+        target: Duration::from_millis(150),
+    };
+    /// Without a floor, the latency to a distant cluster would shrink these to one partition.
+    const LARGE: Self = Self {
+        current: 50,
+        min: 25,
+        max: usize::MAX,
+        target: ROUND_TIME,
+    };
+    const QUIET: Self = Self {
+        current: 25,
+        min: 10,
+        max: usize::MAX,
+        target: QUIET_ROUND_TIME,
+    };
+
+    /// Adapts to a broker that needed `time` for a round of `partitions`.
+    fn adapt(&mut self, partitions: usize, time: Duration) {
+        let factor = self.target.div_duration_f64(time).min(MAX_GROWTH);
+        let floor = if factor < 1.0 { self.min } else { self.current };
+        self.current = ((partitions as f64 * factor) as usize).clamp(floor, self.max);
+    }
 }
 
 /// The rounds of the partitions with one [`Activity`].
-#[derive(Clone, Copy)]
-pub(super) struct Rounds {
+pub(crate) struct Rounds {
     activity: Activity,
-    /// The number of partitions that each new leader receives, unless they move one at a time.
-    size: usize,
+    /// The size of large or quiet rounds.
+    bulk: RoundSize,
+    /// The size of small rounds. A run needs both, because its [`Pacing`] can change.
+    small: RoundSize,
     /// The number of elections that are still to be requested.
     open: usize,
     /// The most of those that elect one broker, and that replace one, as of the last count.
@@ -121,15 +159,19 @@ pub(super) struct Rounds {
 
 impl Rounds {
     /// Returns the rounds of a move with this many `elections`.
-    pub(super) fn new(activity: Activity, elections: usize) -> Self {
-        let size = match (activity, elections) {
-            (Activity::Quiet, _) => FIRST_QUIET_ROUND,
-            (Activity::Written, ..=SMALL_MOVE) => SMALL_MOVE,
-            (Activity::Written, _) => FIRST_ROUND,
+    pub(crate) fn new(activity: Activity, elections: usize) -> Self {
+        let bulk = match (activity, elections) {
+            (Activity::Quiet, _) => RoundSize::QUIET,
+            (Activity::Written, ..=SMALL_MOVE) => RoundSize {
+                current: SMALL_MOVE,
+                ..RoundSize::LARGE
+            },
+            (Activity::Written, _) => RoundSize::LARGE,
         };
         Self {
             activity,
-            size,
+            bulk,
+            small: RoundSize::SMALL,
             open: 0,
             most_gained: 0,
             most_lost: 0,
@@ -140,39 +182,79 @@ impl Rounds {
 
     /// Returns how many of its `remaining` partitions a leader receives in the next `rounds`.
     pub(super) fn take(&self, pacing: Pacing, rounds: usize, remaining: usize) -> usize {
-        if self.activity == Activity::Written && !pacing.has_large_rounds() {
-            return rounds.min(remaining);
-        }
+        let size = if self.are_small(pacing) {
+            self.small
+        } else {
+            self.bulk
+        };
         // A small remainder is not worth another round.
-        match rounds * self.size {
-            whole if whole + self.min_size() <= remaining => whole,
+        match rounds * size.current {
+            whole if whole + size.min <= remaining => whole,
             _ => remaining,
         }
     }
 
-    /// Adapts the size to a leader that needed `time` to serve a round of `partitions`.
-    pub(super) fn adapt(&mut self, partitions: usize, time: Duration) {
-        let target = match self.activity {
-            Activity::Written => ROUND_TIME,
-            Activity::Quiet => QUIET_ROUND_TIME,
+    /// Removes the next round from `open`.
+    ///
+    /// A broker that loses several partitions, as in a drain, must follow them all. The size of a
+    /// small round therefore limits the old leaders too, once each new leader has one partition.
+    pub(crate) fn split_off(
+        &self,
+        pacing: Pacing,
+        open: &mut Vec<LeaderChange>,
+    ) -> Vec<LeaderChange> {
+        // The leaders take turns, so that they share an old leader's limit.
+        let mut turns = BTreeMap::new();
+        open.sort_by_cached_key(|it| *turns.entry(it.to).and_modify(|n| *n += 1).or_insert(0));
+        let remaining = count(open.iter().map(|it| it.to));
+        let (mut gained, mut lost) = (BTreeMap::new(), BTreeMap::new());
+        let fits = |it: &mut LeaderChange| {
+            let gained = gained.entry(it.to).or_insert(0);
+            let lost = lost.entry(it.from).or_insert(0);
+            let is_limited = self.are_small(pacing) && it.from.is_some() && *gained > 0;
+            if *gained == self.take(pacing, 1, remaining[&it.to])
+                || is_limited && *lost >= self.small.current
+            {
+                return false;
+            }
+            *gained += 1;
+            *lost += 1;
+            true
         };
-        let factor = target.div_duration_f64(time).min(MAX_GROWTH);
-        let floor = if factor < 1.0 {
-            self.min_size()
+        open.extract_if(.., fits).collect()
+    }
+
+    /// Returns the pause after a small `round` that its leaders have served after `time`. This must
+    /// precede [`Self::adapt`].
+    pub(crate) fn pause_after_small(
+        &self,
+        pacing: Pacing,
+        round: &[LeaderChange],
+        time: Duration,
+    ) -> Duration {
+        // The followers need about as long as the leaders, or have backed off.
+        let pause = time.saturating_sub(MIN_GAP).max(pacing.backoff);
+        // An old leader with many successors gets the time of several rounds.
+        let excess = most_changes(round).saturating_sub(self.small.current);
+        let further = (time + pause).mul_f64(excess as f64 / self.small.current as f64);
+        (pause + further).min(MAX_EXTRA_GAP)
+    }
+
+    /// Adapts the size to a `round` that its leaders have served after `time`.
+    pub(crate) fn adapt(&mut self, pacing: Pacing, round: &[LeaderChange], time: Duration) {
+        if self.are_small(pacing) {
+            let partitions = most_changes(round).min(self.small.current);
+            self.small.adapt(partitions, time);
         } else {
-            self.size
-        };
-        self.size = floor.max((partitions as f64 * factor) as usize);
+            self.bulk.adapt(most(round.iter().map(|it| it.to)), time);
+        }
     }
 
     /// Counts the elections that are still to be requested.
     pub(super) fn count_open(&mut self, changes: &[&LeaderChange]) {
-        let most = |broker: fn(&LeaderChange) -> Option<BrokerId>| {
-            let counts = count(changes.iter().map(|it| broker(it)));
-            counts.into_values().max().unwrap_or_default()
-        };
         self.open = changes.len();
-        (self.most_gained, self.most_lost) = (most(|it| it.to), most(|it| it.from));
+        self.most_gained = most(changes.iter().map(|it| it.to));
+        self.most_lost = most(changes.iter().map(|it| it.from));
     }
 
     /// Records a round that took `time` with its pause.
@@ -204,22 +286,29 @@ impl Rounds {
         match self.activity {
             Activity::Quiet => times(self.most_gained, QUIET_TIME),
             Activity::Written if pacing.has_large_rounds() => {
-                let rounds = 1 + self.most_gained.saturating_sub(MIN_ROUND) / self.size;
+                let rounds = 1 + self.most_gained.saturating_sub(self.bulk.min) / self.bulk.current;
                 // The last round is not followed by the pause for the clients.
                 times(rounds, ROUND_TIME + 3 * pacing.backoff) - 2 * pacing.backoff
             }
             // A broker that loses several partitions in a round lengthens the pause.
-            Activity::Written => times(self.most_gained.max(self.most_lost), SINGLE_TIME)
-                .min(times(self.most_gained, SINGLE_TIME + MAX_EXTRA_GAP)),
+            Activity::Written => times(self.most_gained.max(self.most_lost), WRITTEN_TIME)
+                .min(times(self.most_gained, WRITTEN_TIME + MAX_EXTRA_GAP)),
         }
     }
 
-    fn min_size(&self) -> usize {
-        match self.activity {
-            Activity::Written => MIN_ROUND,
-            Activity::Quiet => MIN_QUIET_ROUND,
-        }
+    fn are_small(&self, pacing: Pacing) -> bool {
+        self.activity == Activity::Written && !pacing.has_large_rounds()
     }
+}
+
+/// Returns the most partitions of `round` that one broker gains, or loses.
+fn most_changes(round: &[LeaderChange]) -> usize {
+    most(round.iter().map(|it| it.to)).max(most(round.iter().filter_map(|it| it.from)))
+}
+
+/// Returns how often the most frequent item occurs.
+fn most<T: Ord>(items: impl Iterator<Item = T>) -> usize {
+    count(items).into_values().max().unwrap_or_default()
 }
 
 pub(super) fn count<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {

@@ -1,32 +1,16 @@
 //! Hands the leadership of copied partitions over, and removes their old replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroUsize;
-use std::time::Duration;
 
-use klamm_plan::{HandOver, Removal};
-use tokio::time::{Instant, sleep};
+use klamm_plan::HandOver;
+use tokio::time::Instant;
 
 use super::{ReassignError, ReassignEvent, Reassigner};
-use crate::TopicPartition;
 use crate::leadership::admission::Terms;
-use crate::leadership::moves::request::without_late_retries;
-use crate::leadership::read::view::wait_for_followers;
 use crate::leadership::{
     Admission, AdmissionResult, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
-    Pacing, topic_partition,
+    topic_partition,
 };
-use crate::retry::Deadline;
-
-/// The removals of partitions without writes in one round.
-const QUIET_ROUND: usize = 250;
-/// The removals of written partitions for each leader in one [large](Pacing::has_large_rounds)
-/// round.
-const LARGE_ROUND: usize = 50;
-/// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
-const MIN_GAP: Duration = Duration::from_millis(30);
-/// The time after which a view is too old for another round of removals.
-const MAX_VIEW_AGE: Duration = Duration::from_secs(3);
 
 impl Reassigner<'_> {
     /// Takes the next step of the copied partitions. Returns whether it has changed any.
@@ -136,60 +120,6 @@ impl Reassigner<'_> {
         }
         (self.schedule).record_hand_over(admitted, self.scheduled_at.elapsed());
         self.add_unverified(execution.view.unverified);
-    }
-
-    /// Removes old replicas in rounds, until the view is too old. Each removal starts a leader
-    /// epoch, and stalls the partition's producers as an election does.
-    async fn remove(&mut self, removals: Vec<Removal>) -> Result<bool, ReassignError> {
-        let (pacing, deadline) = (Pacing::of(&self.view), Deadline::after(MAX_VIEW_AGE));
-        let has_advanced = !removals.is_empty();
-        for round in self.rounds(removals, pacing) {
-            let is_written = self.options.pace && round[0].is_written;
-            let lists =
-                BTreeMap::from_iter(round.into_iter().map(|it| (it.partition, it.replicas)));
-            self.request(&without_late_retries(self.admin), &lists)
-                .await?;
-            if is_written {
-                let partitions = Vec::from_iter(lists.keys().map(topic_partition));
-                self.wait_for_clients(&partitions, pacing).await;
-            }
-            if deadline.is_over() {
-                break;
-            }
-        }
-        Ok(has_advanced)
-    }
-
-    /// Divides `removals` into rounds. The partitions without writes come first.
-    fn rounds(&self, removals: Vec<Removal>, pacing: Pacing) -> Vec<Vec<Removal>> {
-        let limit = (self.options.batch_size).map_or(usize::MAX, NonZeroUsize::get);
-        let mut counts = BTreeMap::<_, usize>::new();
-        let mut rounds = BTreeMap::<_, Vec<_>>::new();
-        for removal in removals {
-            let (name, index) = &removal.partition;
-            let leader = (self.view.cluster.partition(name, *index)).and_then(|it| it.leader);
-            let is_written = self.options.pace && removal.is_written;
-            let (queue, size) = match (is_written, pacing.has_large_rounds()) {
-                (true, true) => (leader, LARGE_ROUND),
-                (true, false) => (leader, 1),
-                (false, _) if self.options.pace => (None, QUIET_ROUND),
-                (false, _) => (None, usize::MAX),
-            };
-            let count = counts.entry((is_written, queue)).or_default();
-            let round = (is_written, *count / size.min(limit));
-            rounds.entry(round).or_default().push(removal);
-            *count += 1;
-        }
-        rounds.into_values().collect()
-    }
-
-    /// Waits until the followers have resumed fetching, and the producers have caught up.
-    async fn wait_for_clients(&self, round: &[TopicPartition], pacing: Pacing) {
-        sleep(pacing.backoff.max(MIN_GAP)).await;
-        if pacing.has_large_rounds() {
-            wait_for_followers(self.admin, &self.view, round).await;
-            sleep(pacing.backoff).await;
-        }
     }
 }
 

@@ -48,7 +48,7 @@ struct Finished {
 }
 
 impl Fixture {
-    /// Brokers with a short backoff, which receive one leadership at a time.
+    /// Slow brokers with a short backoff, which receive one leadership at a time.
     fn new() -> Self {
         Self::with(PARTITIONS, ["50"; 3])
     }

@@ -91,7 +91,7 @@ impl Fixture {
 
 #[tokio::test(start_paused = true)]
 async fn quiet_partitions_go_first_in_short_rounds() {
-    for (backoffs, written_rounds) in [(SHORT, vec![1; 10]), (DEFAULT, vec![1, 9])] {
+    for (backoffs, written_rounds) in [(SHORT, vec![1, 1, 2, 2, 2, 2]), (DEFAULT, vec![1, 9])] {
         for api in APIS {
             let f = Fixture::skewed(backoffs, 5);
             f.run(api).await.assert_complete();
@@ -144,7 +144,7 @@ async fn unreadable_offsets_count_as_written() {
         let start = Instant::now();
         let estimate = Pacing::estimate(&admin, &view, &view.cluster, &after).await;
         assert!(start.elapsed() < 3 * SECOND);
-        assert_eq!((estimate - start.elapsed()).as_secs_f64().round(), 40.0);
+        assert_eq!((estimate - start.elapsed()).as_secs_f64().round(), 20.0);
     }
 }
 
@@ -154,7 +154,7 @@ async fn internal_topic_counts_as_written() {
     (1..=3).for_each(|id| set_end_offset(&f.cluster, id, || 7));
     let admin = f.cluster.admin().await;
     let view = read_view(&admin, Default::default()).await.unwrap();
-    for (name, seconds) in [("t", 6.0), ("__consumer_offsets", 40.0)] {
+    for (name, seconds) in [("t", 6.0), ("__consumer_offsets", 20.0)] {
         let mut before = view.cluster.clone();
         let mut topic = before.topics.remove("t").unwrap();
         before.topics.insert(name.into(), topic.clone());

@@ -1,4 +1,4 @@
-//! Large rounds, for brokers with a long fetch backoff.
+//! The sizes of the rounds of written partitions, and their pauses.
 
 use super::*;
 
@@ -21,6 +21,42 @@ impl Fixture {
         }
     }
 
+    /// A move to one or two new leaders with a short backoff. They need `millis` for each partition
+    /// of a round, which receives the number of elections so far.
+    fn with_disks(
+        new_leaders: usize,
+        millis: impl Fn(usize) -> u32 + Copy + Send + 'static,
+    ) -> Self {
+        let f = Self::new();
+        if new_leaders == 1 {
+            for index in (1..PARTITIONS as i32).step_by(2) {
+                f.set_leader(index, 2);
+            }
+        }
+        for id in 1..=new_leaders {
+            f.on_late_probe(id, Duration::ZERO, move |f, index| {
+                let elections = f.elections.lock().unwrap();
+                let is_applied = elections.get(&index).is_none_or(|elected_at| {
+                    let round = elections.values().filter(|it| *it == elected_at);
+                    let size = round.count().div_ceil(new_leaders) as u32;
+                    elected_at.elapsed() >= size * millis(elections.len()) * SECOND / 1_000
+                });
+                match is_applied {
+                    true => ErrorCode::NONE,
+                    false => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                }
+            });
+        }
+        f
+    }
+
+    /// Returns the size of each round, over all new leaders.
+    fn whole_rounds(&self) -> Vec<usize> {
+        let mut times = [self.elections_of(1), self.elections_of(2)].concat();
+        times.sort();
+        times.chunk_by(PartialEq::eq).map(<[_]>::len).collect()
+    }
+
     /// Returns the size of each round of broker 1, and the shortest time between two.
     fn rounds(&self) -> (Vec<usize>, Duration) {
         let times = self.elections_of(1);
@@ -38,7 +74,7 @@ impl Fixture {
 #[tokio::test(start_paused = true)]
 async fn largest_backoff_decides() {
     for (backoffs, first, rest) in [
-        (["100"; 3], 1, 0),
+        (["100"; 3], 1, 100),
         (["50", "50", "101"], 50, 303),
         (["50", "50", "unreadable"], 50, 3_000),
         (["50", "3000", "unreadable"], 50, 9_000),
@@ -134,20 +170,72 @@ async fn one_unserved_partition_ends_the_run() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_rounds_follow_the_leaders_speed() {
+    for (millis, expected) in [
+        (5, [1, 4, 4, 4]),
+        (50, [1, 2, 2, 2]),
+        (100, [1; 4]),
+        (2_000, [1; 4]),
+    ] {
+        for api in APIS {
+            let f = Fixture::with_disks(1, move |_| millis);
+            f.run(api).await.result.unwrap();
+            assert_eq!(f.whole_rounds()[..4], expected, "{millis} ms");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_rounds_shrink_and_grow_again() {
+    for api in APIS {
+        let f = Fixture::with_disks(1, |elected| match elected {
+            6..=11 => 200,
+            _ => 5,
+        });
+        f.run(api).await.result.unwrap();
+        assert_eq!(f.whole_rounds()[..7], [1, 4, 4, 1, 1, 1, 4]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_rounds_leave_time_for_the_followers() {
+    for (millis, least) in [(0, 80), (300, 570)] {
+        let f = Fixture::with_disks(1, move |_| millis);
+        f.run(Api::Plan).await.result.unwrap();
+        let mut times = f.elections_of(1);
+        times.dedup();
+        let gap = times.windows(2).map(|it| it[1] - it[0]).min().unwrap();
+        assert!((least..least * 3 / 2).contains(&gap.as_millis()), "{gap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unmeasured_rounds_do_not_grow() {
+    let f = Fixture::with_disks(1, |_| 0);
+    f.on_probe(1, |_, _| ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    f.run(Api::Election).await.result.unwrap();
+    assert_eq!(f.whole_rounds(), [1; PARTITIONS / 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shared_old_leader_limits_a_small_round() {
+    for api in APIS {
+        let f = Fixture::with_disks(2, |_| 0);
+        f.run(api).await.assert_complete();
+        assert_eq!(f.whole_rounds().into_iter().max(), Some(4));
+        assert_eq!(f.rounds().0[..3], [1, 2, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn shared_old_leader_lengthens_the_pause() {
     let mut gaps = Vec::new();
     for new_leaders in [1, 2] {
-        let f = Fixture::with(10, ["50"; 3]);
-        f.set_speed(0, Duration::ZERO);
-        if new_leaders == 1 {
-            (1..10)
-                .step_by(2)
-                .for_each(|index| _ = f.set_leader(index, 2));
-        }
+        let f = Fixture::with_disks(new_leaders, |_| 200);
         f.run(Api::Plan).await.result.unwrap();
         gaps.push(f.shortest_gap(1));
     }
-    assert!(gaps[1] > 2 * gaps[0], "{gaps:?}");
+    assert!(gaps[1] >= 2 * gaps[0], "{gaps:?}");
 }
 
 #[tokio::test(start_paused = true)]
