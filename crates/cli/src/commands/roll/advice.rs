@@ -160,7 +160,8 @@ impl Advisor<'_> {
                 lines.insert(lines.len() - 1, comment);
             }
         }
-        let accepting = advice.waiver.and_then(|it| self.accepting_lines(&it));
+        let next = advice.choices.first().unwrap_or(&RollChoice::Continue);
+        let accepting = advice.waiver.and_then(|it| self.accepting_lines(&it, next));
         let accepting = accepting.unwrap_or_default();
         match roll.stop_cause() {
             Some(StopCause::Mismatch(it)) if is_harmless(it) => [accepting, lines].concat(),
@@ -169,7 +170,7 @@ impl Advisor<'_> {
     }
 
     /// Returns the command that continues with a `waiver`, below a comment that says what it accepts.
-    fn accepting_lines(&self, waiver: &Waiver) -> Option<Vec<String>> {
+    fn accepting_lines(&self, waiver: &Waiver, next: &RollChoice) -> Option<Vec<String>> {
         let mut comment = match waiver {
             Waiver::ExcludeListener(name) => {
                 format!("if no client needs listener {name}, accept its faults and continue")
@@ -188,7 +189,7 @@ impl Advisor<'_> {
             comment += "; use the same flags for the other nodes";
         }
         let args = self.args.with_waiver(waiver)?;
-        let options = RollChoice::Continue.options(&args.options())?;
+        let options = next.options(&args.options())?;
         Some(vec![format!("# {comment}"), args.command_for(&options)])
     }
 
@@ -201,6 +202,9 @@ impl Advisor<'_> {
             }
             RollChoice::Continue => {
                 "if the change is good and the nodes are running, continue".to_owned()
+            }
+            RollChoice::Recheck(id) => {
+                format!("if node {id} is running, check it again, and then repeat your --before")
             }
             RollChoice::Correct(nodes) if self.args.part() != RollPart::Whole => {
                 let revert = match expect_flags(&self.args.options().expect.reverted()).pop() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Expectations, RollNode, RollPhase};
+use klamm_plan::{Expectations, PlanError, RollNode, RollPhase};
 use klamm_protocol::BrokerId;
 
 use super::{Roll, RollOptions, RollPart, StopCause, WaitReason};
@@ -36,6 +36,9 @@ pub enum RollChoice {
     /// and starting it: wait until it has copied them, and continue. After compaction, the caller
     /// must also set [`RollOptions::recopied`].
     Recopy(BrokerId),
+    /// Replaces [`Self::Continue`] if this node has failed during [`RollPart::Before`] of another.
+    /// If the node is running: check it again, and then repeat the stopped run.
+    Recheck(BrokerId),
 }
 
 /// A check that the next run can omit.
@@ -64,6 +67,7 @@ impl RollChoice {
         };
         match self {
             Self::Continue | Self::Recopy(_) => {}
+            Self::Recheck(id) => options.part = RollPart::After(*id),
             Self::Correct(nodes) if stopped.part != RollPart::Whole => {
                 options.part = RollPart::Before(*nodes.first()?);
             }
@@ -88,7 +92,7 @@ impl Roll<'_> {
     pub fn advice(&self) -> RollAdvice {
         let failed = self.select(|it| it.failure.is_some() && it.phase() != RollPhase::Waiting);
         let changed = self.select(RollNode::is_touched);
-        let mut choices = vec![RollChoice::Continue];
+        let mut choices = vec![self.continuation()];
         let incomplete = self.select(|it| !it.incomplete_replicas().is_empty());
         if self.stop_cause() == Some(&StopCause::IncompleteReplicas) {
             // No restart brings the records back.
@@ -119,6 +123,15 @@ impl Roll<'_> {
             choices,
             waiver: self.waiver(),
         }
+    }
+
+    fn continuation(&self) -> RollChoice {
+        if let RollPart::Before(id) = self.options.part
+            && let Err(PlanError::Unfinished(other)) = self.plan.clone().begin_external_restart(id)
+        {
+            return RollChoice::Recheck(other);
+        }
+        RollChoice::Continue
     }
 
     fn waiver(&self) -> Option<Waiver> {

@@ -12,12 +12,24 @@ use super::run::Run;
 use super::{RollEvent, StopCause, WaitReason};
 use crate::leadership::{LeadershipError, Poller};
 
+/// What has become of the fetch session that marks a node's old process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OldSession {
+    /// It has survived, as after a mere pause.
+    Found,
+    /// It is gone, or klamm has none.
+    Missing,
+    /// It is gone, but the cache is full. A new process starts with an empty one.
+    MaybeEvicted,
+}
+
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails unless `node`, which is in sync, has a new process or needs none.
     pub(super) async fn check_process(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
         let id = node.id;
-        if !self.has_old_session(node).await? && !self.has_old_epochs(node) {
-            self.note_unconfirmed_restart(node);
+        let session = self.find_old_session(node).await?;
+        if session != OldSession::Found && !self.has_old_epochs(node) {
+            self.note_unconfirmed_restart(node, session);
         } else if node.external.is_none() {
             let detail = format!("broker {id} has returned with its old process");
             return Err(self.reject_old_process(node, detail));
@@ -35,10 +47,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Whether the fetch session of the old process has survived, as after a mere pause.
-    async fn has_old_session(&mut self, node: &RollNode) -> Result<bool, LeadershipError> {
+    async fn find_old_session(&mut self, node: &RollNode) -> Result<OldSession, LeadershipError> {
         if node.old_session.is_none() {
-            return Ok(false);
+            return Ok(OldSession::Missing);
         }
         let (id, mut poller) = (node.id, Poller::new(self.roll.options.wait));
         let known = self.roll.addresses.get(&id).cloned();
@@ -47,8 +58,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             Probe::new(self.roll.admin, id, address.as_ref(), node.old_session).await
         {
             match probe.poll().await {
-                Mark::Lost => break,
-                Mark::Found => return Ok(true),
+                Mark::Lost if probe.grants_session().await => break,
+                Mark::Lost => return Ok(OldSession::MaybeEvicted),
+                Mark::Found => return Ok(OldSession::Found),
                 Mark::Unreachable | Mark::Unknown => {
                     let detail = format!("broker {id} does not serve Fetch requests");
                     self.retry(&mut poller, WaitReason::NotInSync.at(id, detail))
@@ -56,7 +68,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 }
             }
         }
-        Ok(false)
+        Ok(OldSession::Missing)
     }
 
     /// Whether the leader epochs disprove a restart that nothing has watched.
@@ -71,19 +83,23 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     /// A full cache evicts an idle fetch session, so its loss alone does not prove a restart that
     /// nothing has watched. The cluster must have lost the broker too, or a setting have changed.
-    fn note_unconfirmed_restart(&mut self, node: &RollNode) {
-        let Some(before) = &node.external else {
-            return;
-        };
-        let has_changed = self.previews.get(&node.id) == Some(&true);
-        if self.was_down(node) || has_changed || before.has_new_epochs(&self.view) {
+    /// While the cache is full, only the setting counts: a broker can be fenced without a restart.
+    fn note_unconfirmed_restart(&mut self, node: &RollNode, session: OldSession) {
+        if self.previews.get(&node.id) == Some(&true) {
             return;
         }
-        let subject = format!("that node {} has a new process", node.id);
-        let reason = match node.old_session {
-            Some(_) => "its fetch session is gone, but no leader epoch confirms the restart",
-            None => "klamm has no fetch session by which to recognize the old one",
+        let was_lost = self.was_down(node)
+            || (node.external.as_ref()).is_none_or(|it| it.has_new_epochs(&self.view));
+        let reason = if session == OldSession::MaybeEvicted {
+            "its fetch session is gone, but its full cache may have evicted it"
+        } else if was_lost {
+            return;
+        } else if node.old_session.is_some() {
+            "its fetch session is gone, but no leader epoch confirms the restart"
+        } else {
+            "klamm has no fetch session by which to recognize the old one"
         };
+        let subject = format!("that node {} has a new process", node.id);
         let note = Unverified::new(Some(node.id), subject, reason);
         self.emit(RollEvent::Inconclusive(note));
     }

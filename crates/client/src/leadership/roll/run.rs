@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::{RollNode, RollPhase, RollState, View};
+use klamm_plan::{PartitionId, RollNode, RollPhase, RollState, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
@@ -247,7 +247,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         }
         // Only the restart of their leader can repair these partitions, so they are not compared.
         let repeated = plan.nodes.iter().filter(|it| it.is_repeat_pending());
-        for (name, index) in repeated.flat_map(|it| it.unwritable(view)) {
+        for (name, index) in repeated.flat_map(|it| awaiting_restart(it, view)) {
             if let Some(topic) = self.view.cluster.topics.get_mut(&name) {
                 topic.partitions.retain(|it| it.index != index);
             }
@@ -304,6 +304,17 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
 /// Returns the node that represents a step in its waits.
 pub(super) fn first(step: &BTreeSet<BrokerId>) -> BrokerId {
     *step.first().expect("a step has a node")
+}
+
+/// Returns the partitions that may get worse until `leader` has restarted again. If its change is
+/// known to be bad, that includes those that still have their min ISR.
+fn awaiting_restart(leader: &RollNode, view: &View) -> BTreeSet<PartitionId> {
+    if !leader.awaits_repair() {
+        return leader.unwritable(view);
+    }
+    let partitions = view.cluster.partitions();
+    let led = partitions.filter(|(.., it)| it.leader == Some(leader.id));
+    led.map(|(name, _, it)| (name.clone(), it.index)).collect()
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -1,12 +1,15 @@
 //! A roll that continues after the restart of its first node.
 
 use klamm_client::leadership::plan::{RollNode, RollPhase, RollPlan};
-use klamm_client::leadership::{Roll, RollFile, RollOptions, RollPart, StopCause, WaitReason};
+use klamm_client::leadership::{
+    Roll, RollChoice, RollFile, RollOptions, RollPart, StopCause, WaitReason,
+};
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 use klamm_protocol::messages::describe_quorum::Listener;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
+use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use klamm_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use tokio::time::sleep;
 
@@ -18,6 +21,8 @@ struct Fixture {
     admin: Admin,
     options: RollOptions,
     plan: RollPlan,
+    /// The advice of the last run.
+    choices: Vec<RollChoice>,
 }
 
 impl Fixture {
@@ -38,6 +43,7 @@ impl Fixture {
             admin,
             options,
             plan,
+            choices: Vec::new(),
         }
     }
 
@@ -69,6 +75,7 @@ impl Fixture {
             .await;
         assert_eq!(result.is_err(), roll.stop_cause().is_some(), "{result:?}");
         self.plan = roll.current_plan().clone();
+        self.choices = roll.advice().choices;
         roll.stop_cause().cloned()
     }
 }
@@ -205,6 +212,76 @@ async fn verified_follower_is_not_blamed_for_its_lag() {
         Some(StopCause::Expired(WaitReason::NotInSync))
     );
     assert_eq!(f.node().failure, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn advice_continues_after_a_crash_between_halves() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 2).await;
+    f.node().enter(RollPhase::Verified);
+    f.options.part = RollPart::Before(BrokerId(3));
+    let running = cluster.metadata().clone();
+    cluster.metadata().brokers.remove(1);
+    large::set_isr(&cluster, 0, &[1]);
+    assert!(f.run().await.is_some() && f.node().failure.is_some());
+
+    *cluster.metadata() = running;
+    let stopped = f.options.clone();
+    for choice in &f.choices {
+        let options = choice.options(&stopped).unwrap();
+        let roll = Roll::plan(&f.admin, options, |_| true, Some(&f.plan)).await;
+        assert!(roll.is_ok(), "{choice:?} is refused");
+    }
+    for options in [f.choices[0].options(&stopped).unwrap(), stopped] {
+        f.options = options;
+        assert_eq!(f.run().await, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn isr_may_shrink_under_a_leader_that_awaits_its_revert() {
+    let degraded = StopCause::Expired(WaitReason::Degraded);
+    for (is_revert, expected) in [(true, None), (false, Some(degraded))] {
+        let cluster = healthy(&modern(), 1);
+        let mut f = Fixture::new(&cluster, 3).await;
+        let (leader, view) = (BrokerId(1), view(&cluster).await);
+        f.plan = RollPlan::new(&view, &[leader].into(), false, Some(&f.plan)).unwrap();
+        for node in &mut f.plan.nodes {
+            node.enter(RollPhase::Starting);
+            node.requested_at_ms = Some(1);
+        }
+        match is_revert {
+            true => f.plan.revert(leader).unwrap(),
+            false => f.plan.repeat(leader).unwrap(),
+        }
+        (f.options.part, f.options.settle) = (RollPart::After(BrokerId(3)), 10 * SECOND);
+        let shrink = async {
+            sleep(5 * SECOND).await;
+            large::set_isr(&cluster, 0, &[1]);
+        };
+        assert_eq!(tokio::join!(f.run(), shrink).0, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_session_cache_proves_no_restart() {
+    for is_full in [false, true] {
+        let cluster = healthy(&modern(), 1);
+        cluster.broker(3).on(move |_, request: FetchRequest| {
+            let mut response = FetchResponse::default();
+            match request.session_id {
+                0 => response.session_id = i32::from(!is_full),
+                _ => response.error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0,
+            }
+            Reply::Answer(response)
+        });
+        let mut f = Fixture::new(&cluster, 3).await;
+        f.node().is_reachable = true;
+        f.node().old_session = Some(7);
+        assert_eq!(f.run().await, None);
+        let subject = "that node 3 has a new process";
+        assert_eq!(f.plan.unverified().any(|it| it.subject == subject), is_full);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -132,9 +132,11 @@ impl Probe {
     /// Whether only an exit explains a [lost](Mark::Lost) session. An eviction closes no connection
     /// and needs a full cache, whereas a proxy's restart leaves the session in place.
     pub(super) async fn rules_out_eviction(&self) -> bool {
-        if self.session.is_none() || !self.is_disconnected() {
-            return false;
-        }
+        self.session.is_some() && self.is_disconnected() && self.grants_session().await
+    }
+
+    /// Whether the broker has room for another session.
+    pub(crate) async fn grants_session(&self) -> bool {
         let mut second = self.clone();
         second.mark().await;
         second.close().await;
