@@ -74,7 +74,7 @@ pub(super) struct ChangeArgs {
     pub(super) dry_run: bool,
 
     /// Do not prompt for confirmation. There is no prompt without a terminal.
-    #[arg(long)]
+    #[arg(long, short)]
     pub(super) yes: bool,
 
     #[command(flatten)]
