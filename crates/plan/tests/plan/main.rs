@@ -19,6 +19,7 @@ mod reassignment_schedule;
 mod recovery;
 mod released;
 mod released_0_6;
+mod released_0_7;
 mod released_roll;
 mod replication;
 mod risks;

@@ -220,6 +220,16 @@ mod tests {
 
     use super::*;
     use crate::connect::testing::cluster;
+    use crate::ui::escape::json_line;
+
+    #[test]
+    fn rollback_file_of_0_7_opens_whole() {
+        let path = Path::new("../plan/tests/plan/b8078a97/reassignment-rollback.json");
+        let file = File::read(path).unwrap();
+        assert_eq!(json_line(&file), std::fs::read_to_string(path).unwrap());
+        let lists = Vec::from_iter(file.targets(path).unwrap().into_values());
+        assert_eq!(lists, [[2, 1].map(BrokerId), [1, 2].map(BrokerId)]);
+    }
 
     #[test]
     fn log_directory_is_accepted_only_if_it_needs_no_move() {
