@@ -13,7 +13,7 @@ use thiserror::Error;
 
 pub use journal::{JournalEntry, RecoveryJournal};
 
-use crate::{Partition, View, forecast_unclean};
+use crate::{Partition, Unverified, View, forecast_unclean};
 
 /// The log of each live replica of a partition, or the reason why it could not be read.
 pub type ReplicaLogs = BTreeMap<BrokerId, Result<LogHistory, String>>;
@@ -62,6 +62,8 @@ pub struct RecoveryReplica {
     pub is_throttled: bool,
     /// Whether the replica is unreadable because its broker is cut off from the controllers.
     pub is_isolated: bool,
+    /// Set if the broker is fenced, but may still act as the leader after the planned election.
+    pub unverified_stop: Option<Unverified>,
 }
 
 /// What is known of a replica.
@@ -188,6 +190,7 @@ fn describe(
         discards,
         is_throttled: false,
         is_isolated: false,
+        unverified_stop: None,
     }
 }
 
@@ -237,9 +240,15 @@ impl RecoveryPlan {
             Some(to) => return Err(RecoveryObstacle::NotALiveReplica(to)),
             None => *ranking.first().ok_or(RecoveryObstacle::NoLiveReplica)?,
         };
-        // Unlike the controller, the forecast omits a broker that lacks the client's listener.
+        // No new order is possible during a reassignment, so `to` accepts the present one.
+        let accepts_order = partition.reassigning && options.to.is_some();
         let mut earlier = self.replicas.iter().take_while(|it| it.broker != leader);
-        let is_preceded = earlier.any(|it| matches!(it.state, ReplicaState::Unreadable(_)));
+        let is_preceded = earlier.any(|it| match it.state {
+            // Unlike the controller, the forecast omits a broker that lacks the client's listener.
+            ReplicaState::Unreadable(_) => true,
+            // A replica that returns just before the election would win, whatever its log holds.
+            _ => !it.is_clean_candidate && !accepts_order,
+        });
         // After an interrupted run, the metadata may not show the current order yet.
         if self.kafka_choice == Some(leader) && !is_preceded && journal.is_none() {
             let order = None;

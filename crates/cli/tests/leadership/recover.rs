@@ -94,6 +94,22 @@ impl Fixture {
             .await;
     }
 
+    async fn unregister_broker_1(&self) {
+        let unregister = UnregisterBrokerRequest {
+            broker_id: 1,
+            ..Default::default()
+        };
+        assert_eq!(
+            self.raw_client(2).await.call(&unregister).await.error_code,
+            0
+        );
+        eventually("a forecast of the rejection", async || {
+            let forecast = self.run(&format!("{RECOVER} --dry-run")).await;
+            forecast.contains("broker 1 is not registered")
+        })
+        .await;
+    }
+
     async fn produce(&self, partitions: std::ops::Range<i32>, count: usize, acks: Acks) {
         let options = ProducerOptions {
             acks,
@@ -335,10 +351,40 @@ async fn fenced_leader_that_still_serves_keeps_its_records() {
         .to_string()
         .contains("connection to the controllers");
     assert!(finished.code == Some(1) && is_reported, "{finished}");
+    let finished = klamm(&f.expand(&format!("{command} --to 2 --strict"))).await;
+    let is_named = (finished.stderr).contains("that broker 1 has stopped: it is fenced, but still");
+    assert!(finished.code == Some(1) && is_named, "{finished}");
     f.cluster.heal_all();
     f.wait(|cluster| cluster.partition("t", 0).unwrap().isr.len() == 2)
         .await;
     assert_eq!(f.partitions().await[0].leader, Some(one));
+}
+
+#[tokio::test]
+async fn printed_command_accepts_an_unverified_stop() {
+    let f = Fixture::offline().await;
+    // An unregistered broker has no address at which to verify its stop.
+    f.unregister_broker_1().await;
+    let selection = format!("{RECOVER} --partition 0,3 --to 3 --remove-replica 1");
+    let warning = "broker 1 may still acknowledge writes";
+    let forecast = f.expect(&selection, 1, warning).await;
+    assert!(forecast.contains("1  fenced"), "{forecast}");
+    let refused = klamm(&f.line(&format!("{selection} -y --strict"))).await;
+    assert_eq!(refused.code, Some(1), "{refused}");
+    f.assert_state([-1; 4], ORDERS).await;
+
+    let (_, printed) = refused.stderr.rsplit_once(" klamm ").unwrap();
+    let accepted = klamm(&format!("{} --output json", printed.trim())).await;
+    assert_eq!(accepted.code, Some(0), "{accepted}");
+    let report: Value = serde_json::from_str(&accepted.stdout).unwrap();
+    let is_named = report["unverified"]
+        .to_string()
+        .contains("broker 1 has stopped");
+    assert!(is_named && accepted.stderr.contains(warning), "{accepted}");
+    f.wait(|it| [0, 3].map(|p| it.partition("t", p).unwrap().replicas.len()) == [2; 2])
+        .await;
+    f.assert_state([3, -1, -1, 3], &[&[2, 3], ORDERS[1], ORDERS[2], &[2, 3]])
+        .await;
 }
 
 #[tokio::test]
@@ -495,16 +541,7 @@ async fn recovery_advises_an_empty_disk_only_after_other_partitions_are_back() {
 #[tokio::test]
 async fn recovery_removes_an_unregistered_replica_only_with_the_remove_replica_flag() {
     let f = Fixture::offline().await;
-    let unregister = UnregisterBrokerRequest {
-        broker_id: 1,
-        ..Default::default()
-    };
-    assert_eq!(f.raw_client(2).await.call(&unregister).await.error_code, 0);
-    eventually("a forecast of the rejection", async || {
-        let forecast = f.run(&format!("{RECOVER} --dry-run")).await;
-        forecast.contains("broker 1 is not registered")
-    })
-    .await;
+    f.unregister_broker_1().await;
     f.expect(&format!("{RECOVER} --yes"), 1, "--remove-replica")
         .await;
     f.assert_state([-1, -1, 3, 2], ORDERS).await;

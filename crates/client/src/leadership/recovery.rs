@@ -5,8 +5,8 @@
 //! partition has a leader: a delayed election request must still find the best replica first.
 
 mod aftermath;
+mod fenced;
 mod groups;
-mod isolated;
 mod logs;
 mod wave;
 
@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use klamm_plan::{
     Cluster, Partition, PartitionId, PlanError, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
-    RecoveryPlan, View, plan_recovery,
+    RecoveryPlan, Unverified, View, plan_recovery,
 };
 use klamm_protocol::{BrokerId, Offset};
 
 pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
 
-use self::isolated::find_isolated;
+use self::fenced::FencedBrokers;
 use super::moves::batched::{WaveOptions, run_waves};
 use super::moves::health::{Gate, HealthCheck, RECOVERY_WAIT, without_evidence};
 use super::moves::reorder::Rejections;
@@ -131,8 +131,9 @@ impl<'a> Recovery<'a> {
         });
         let selected: Vec<_> = selected.collect();
         read_elr(admin, &mut view.cluster, &selected).await?;
-        let isolated = find_isolated(admin, &view.cluster, &selected).await;
-        let plans = plan_all(admin, &view, &selected, &isolated, &options, stored).await;
+        let fenced = FencedBrokers::probe(admin, &view.cluster, &selected).await;
+        let plans = plan_all(admin, &view, &selected, &fenced, &options, stored).await;
+        view.unverified.extend(unverified_stops(plans.values()));
         let partitions = plans.into_iter();
         Ok(Self {
             rejections: read_rejections(admin, &view).await,
@@ -186,6 +187,12 @@ impl<'a> Recovery<'a> {
     pub fn predicted_error(&self, id: &PartitionId) -> Option<PartitionError> {
         let election = self.partitions.get(id)?.plan.election.as_ref().ok()?;
         self.rejections.predict(election.order.as_ref()?)
+    }
+
+    /// Returns the fenced brokers that may still acknowledge writes, which the elections discard.
+    /// They fail a strict run. The [view](Self::view) lists those of the latest wave too.
+    pub fn unverified_stops(&self) -> Vec<Unverified> {
+        unverified_stops(self.partitions.values().map(|it| &it.plan))
     }
 
     /// Finds the consumer groups whose committed offsets lie beyond the logs of the planned
@@ -253,7 +260,7 @@ impl<'a> Recovery<'a> {
         ids: &[PartitionId],
     ) -> Result<BTreeMap<PartitionId, RecoveryPlan>, LeadershipError> {
         // This can take seconds, so it precedes the view on which an election depends.
-        let isolated = find_isolated(self.admin, &self.view.cluster, ids).await;
+        let fenced = FencedBrokers::probe(self.admin, &self.view.cluster, ids).await;
         let mut view = Self::read_view(self.admin).await?;
         if view.cluster.id != self.view.cluster.id {
             return Err(LeadershipError::Plan(PlanError::ForeignCluster {
@@ -264,15 +271,9 @@ impl<'a> Recovery<'a> {
         read_elr(self.admin, &mut view.cluster, ids).await?;
         self.view = view;
         let journal = self.file.journal();
-        Ok(plan_all(
-            self.admin,
-            &self.view,
-            ids,
-            &isolated,
-            &self.options,
-            journal,
-        )
-        .await)
+        let plans = plan_all(self.admin, &self.view, ids, &fenced, &self.options, journal).await;
+        (self.view.unverified).extend(unverified_stops(plans.values()));
+        Ok(plans)
     }
 }
 
@@ -308,8 +309,8 @@ pub async fn compare_replicas(
     partitions: &[PartitionId],
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
     let (options, journal) = Default::default();
-    let isolated = find_isolated(admin, &view.cluster, partitions).await;
-    plan_all(admin, view, partitions, &isolated, &options, &journal).await
+    let fenced = FencedBrokers::probe(admin, &view.cluster, partitions).await;
+    plan_all(admin, view, partitions, &fenced, &options, &journal).await
 }
 
 /// Omits the partitions that no longer exist.
@@ -317,24 +318,32 @@ async fn plan_all(
     admin: &Admin,
     view: &View,
     ids: &[PartitionId],
-    isolated: &BTreeSet<BrokerId>,
+    fenced: &FencedBrokers,
     options: &RecoveryOptions,
     journal: &RecoveryJournal,
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
     let partitions = find_all(&view.cluster, ids);
     let offline: Vec<_> = partitions.clone().filter(|it| it.1.is_offline()).collect();
-    let (mut logs, throttled) = logs::read_logs(admin, view, &offline, isolated).await;
+    let (mut logs, throttled) = logs::read_logs(admin, view, &offline, fenced).await;
     let plans = partitions.map(|(id, partition)| {
         let logs = logs.remove(id).unwrap_or_default();
         let entry = journal.entry(&view.cluster, id);
         let mut plan = plan_recovery(view, partition, &logs, options, entry);
         for replica in &mut plan.replicas {
             replica.is_throttled = throttled.contains(&(id.clone(), replica.broker));
-            replica.is_isolated = isolated.contains(&replica.broker);
+            replica.is_isolated = fenced.is_serving(replica.broker);
         }
+        fenced.mark_unverified_stops(view, &mut plan);
         (id.clone(), plan)
     });
     plans.collect()
+}
+
+/// Returns one item for each broker.
+fn unverified_stops<'a>(plans: impl Iterator<Item = &'a RecoveryPlan>) -> Vec<Unverified> {
+    let replicas = plans.flat_map(|it| &it.replicas);
+    let stops = replicas.filter_map(|it| Some((it.broker, it.unverified_stop.as_ref()?)));
+    BTreeMap::from_iter(stops).into_values().cloned().collect()
 }
 
 async fn read_rejections(admin: &Admin, view: &View) -> Rejections {

@@ -7,6 +7,7 @@ mod large;
 mod offsets;
 mod pace;
 mod platforms;
+mod recovery;
 mod roll;
 mod states;
 mod unserved;

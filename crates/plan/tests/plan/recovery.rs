@@ -301,3 +301,28 @@ fn unclean_recovery_is_blocked_by_default_while_the_last_known_leader_is_startin
         assert_eq!(plan.election.map(|it| it.leader.0), expected);
     }
 }
+
+#[test]
+fn returning_replica_cannot_overtake_the_winner() {
+    let faults: [fn(&mut Case); 2] = [
+        |case| drop(case.cluster.brokers.remove(&BrokerId(2))),
+        |case| case.partition().offline = ids(&[2]),
+    ];
+    for fault in faults {
+        let mut case = Case::new();
+        case.logs.remove(&BrokerId(2));
+        fault(&mut case);
+        assert_eq!(case.plan().kafka_choice, Some(BrokerId(3)));
+        assert_eq!(case.election(), Ok((3, Some(ids(&[3, 1, 2])))));
+
+        case.partition().reassigning = true;
+        assert_eq!(case.election(), Err(RecoveryObstacle::Reassigning));
+        case.options.to = Some(BrokerId(3));
+        assert_eq!(case.election(), Ok((3, None)));
+
+        // A member of the ISR has every committed record, and may win.
+        case.partition().reassigning = false;
+        case.partition().reported_isr = ids(&[1, 2]);
+        assert_eq!(case.election(), Ok((3, None)));
+    }
+}

@@ -1,10 +1,13 @@
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use klamm_client::BrokerId;
 
 use crate::connect::ConnectionArgs;
 use crate::engines::leadership::ExecutionArgs;
+use crate::ui::command;
+use crate::ui::duration::Shown;
+use crate::ui::escape::quoted;
 use crate::ui::number::node_id;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::{TopicArg, any_matches};
@@ -80,4 +83,36 @@ impl RecoverArgs {
         let partitions = self.partition.as_ref();
         any_matches(&self.topic, topic) && partitions.is_none_or(|set| set.contains(partition))
     }
+
+    /// Returns this command without `--strict`, and without `--wait`, which has already passed.
+    pub(super) fn command_without_strict(&self) -> String {
+        let execution = &self.execution;
+        let partitions = match &self.partition {
+            Some(PartitionSet::Numbers(numbers)) => {
+                Some(Vec::from_iter(numbers.iter().map(i32::to_string)).join(","))
+            }
+            _ => None,
+        };
+        let mut words = vec!["recover".to_owned()];
+        words.extend(flags("topic", &self.topic));
+        words.extend(flags("partition", partitions));
+        words.extend(flags("to", self.to));
+        words.extend(flags("remove-replica", &self.remove_replica));
+        words.extend(flags("journal", self.journal.as_deref().map(Path::display)));
+        words.extend(flags("batch-size", execution.batch_size));
+        words.extend(flags("pause", execution.pause.map(Shown)));
+        words.extend(flags("timeout", self.connection.timeout.map(Shown)));
+        words.extend(execution.dry_run.then(|| "--dry-run".to_owned()));
+        words.extend(execution.yes.then(|| "--yes".to_owned()));
+        command::klamm(&words.join(" "))
+    }
+}
+
+/// Formats a flag once for each of its `values`.
+fn flags(name: &str, values: impl IntoIterator<Item: ToString>) -> impl Iterator<Item = String> {
+    values.into_iter().map(move |value| {
+        let value = value.to_string();
+        let separator = if value.starts_with('-') { '=' } else { ' ' };
+        format!("--{name}{separator}{}", quoted(&value))
+    })
 }

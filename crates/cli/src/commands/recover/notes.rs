@@ -39,6 +39,7 @@ pub(super) fn notes_on(
     dry_run: bool,
 ) -> Vec<Note> {
     let mut notes = Vec::from_iter(missing_logs(row, dry_run));
+    notes.extend(second_leader(row, dry_run));
     if row.result == RowResult::Recovered && row.chosen().and_then(|it| it.discards) > Some(0) {
         let text = "the election discards records that another running replica has";
         let advice = match dry_run {
@@ -107,6 +108,20 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
         (unknown, advice)
     } else {
         return None;
+    };
+    Some(Note::new(row, text, advice))
+}
+
+/// Names the fenced brokers that may still act as the leader.
+fn second_leader(row: &Row, dry_run: bool) -> Option<Note> {
+    let running = brokers(row.replicas.iter().filter(|it| it.may_be_running), " or ");
+    if running.is_empty() || !matches!(row.result, RowResult::Recovered | RowResult::OtherLeader) {
+        return None;
+    }
+    let text = format!("broker {running} may still acknowledge writes, which would be lost");
+    let advice = match dry_run {
+        true => "before you continue, make sure that its process has stopped or its host is off",
+        false => "make sure now that its process has stopped or its host is off",
     };
     Some(Note::new(row, text, advice))
 }

@@ -138,6 +138,7 @@ fn table(rows: &[Row], dry_run: bool, look: Look) -> String {
         let subject = (row.leader.or(row.choice)).or(row.replicas.first().map(|it| it.broker));
         for replica in &row.replicas {
             let state = match replica.state {
+                "broker_down" if replica.may_be_running => "fenced",
                 "log_dir_offline" => "disk failed",
                 state => state.trim_start_matches("broker_"),
             };

@@ -76,6 +76,8 @@ pub(super) struct Replica {
     pub(super) last_epoch: Option<i32>,
     pub(super) end_offset: Option<i64>,
     pub(super) discards: Option<u64>,
+    #[serde(skip)]
+    pub(super) may_be_running: bool,
 }
 
 #[derive(Serialize)]
@@ -124,6 +126,7 @@ impl Report {
             row
         });
         let unplanned = recovery.unplanned(|topic, index| args.selects(topic, index));
+        let unverified = [recovery.unverified_stops(), aftermath.unverified.clone()].concat();
         Self {
             dry_run,
             interrupted: false,
@@ -133,7 +136,7 @@ impl Report {
                     .iter()
                     .map(|(topic, index)| format!("{topic}-{index}")),
             ),
-            unverified: Vec::from_iter(aftermath.unverified.iter().map(ToString::to_string)),
+            unverified: Vec::from_iter(unverified.iter().map(ToString::to_string)),
         }
     }
 
@@ -300,6 +303,7 @@ impl Replica {
             last_epoch: position.and_then(|it| Some(it.last_epoch?.0)),
             end_offset: position.map(|it| it.end.0),
             discards: replica.discards,
+            may_be_running: replica.unverified_stop.is_some(),
         }
     }
 }

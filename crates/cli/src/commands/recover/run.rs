@@ -138,9 +138,32 @@ async fn plan<'a>(
     let waited = recovery.wait(wait, move |event| progress.update(event));
     waited.await.map_err(read_problem)?;
     warn_of_blind_spots(args, recovery.view(), out);
-    args.strict.enforce(&recovery.view().unverified, out)?;
+    let verified = args.strict.enforce(&recovery.view().unverified, out);
+    verified.map_err(|problem| advise_on_stops(problem, args, &recovery))?;
     let expected = recovery.forecast_aftermath().await;
     Ok((recovery, expected, path))
+}
+
+/// Adds the way past `--strict` for a host that has lost power, whose stop cannot be verified.
+fn advise_on_stops(problem: Problem, args: &RecoverArgs, recovery: &Recovery<'_>) -> Problem {
+    let stops = recovery.unverified_stops();
+    let brokers = stops
+        .iter()
+        .filter_map(|it| Some(format!("broker {}", it.broker?)));
+    let brokers = Vec::from_iter(brokers).join(" or ");
+    if brokers.is_empty() {
+        return problem;
+    }
+    problem
+        .because(format!(
+            "{brokers} may be running behind a network partition, and acknowledging writes that \
+             the election would discard"
+        ))
+        .next(
+            "reconnect it to the controllers if you can. Otherwise make sure that its process has \
+             stopped or its host is off, and accept the missing evidence:",
+        )
+        .commands(vec![args.command_without_strict()])
 }
 
 /// Reads the view once no selected partition has a silent leader, or after `wait`. Only when such a

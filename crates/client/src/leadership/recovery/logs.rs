@@ -10,7 +10,7 @@ use klamm_plan::{
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 use tokio::task::JoinSet;
 
-use super::topic_partition;
+use super::{FencedBrokers, topic_partition};
 use crate::leadership::Poller;
 use crate::{Admin, ClientError, PartitionError, ReplicaLog, TopicPartition};
 
@@ -28,7 +28,7 @@ pub(super) async fn read_logs(
     admin: &Admin,
     view: &View,
     partitions: &[(&PartitionId, &Partition)],
-    isolated: &BTreeSet<BrokerId>,
+    fenced: &FencedBrokers,
 ) -> (
     BTreeMap<PartitionId, ReplicaLogs>,
     BTreeSet<(PartitionId, BrokerId)>,
@@ -43,7 +43,7 @@ pub(super) async fn read_logs(
                 continue;
             } else if unlisted.contains(&broker) {
                 "the broker lacks the listener to which this client is connected"
-            } else if isolated.contains(&broker) {
+            } else if fenced.is_serving(broker) {
                 "the broker is fenced, but still serves clients"
             } else {
                 continue;

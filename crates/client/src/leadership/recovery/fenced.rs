@@ -1,0 +1,120 @@
+//! Finds out whether the fenced brokers have stopped.
+//!
+//! A broker that is cut off from the controllers does not learn that it is fenced. It still leads
+//! in its own metadata, and acknowledges `acks=all` writes if it is the whole ISR. An unclean
+//! election would discard them. The same network partition can hide the broker from this client, so
+//! only a refused connection shows that it has stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_net::Cause;
+use klamm_plan::{Cluster, PartitionId, RecoveryPlan, RecoveryReplica, Unverified, View};
+use tokio::task::JoinSet;
+
+use super::find_all;
+use crate::leadership::read::view::{failure_reason, forwarder, list_brokers, pinned};
+use crate::metadata::address;
+use crate::{Admin, BrokerId, ClientError, DescribeClusterOptions};
+
+/// A host that is down delays each wave of a recovery by this much.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The fenced brokers that have a replica of an offline partition.
+#[derive(Default)]
+pub(super) struct FencedBrokers(BTreeMap<BrokerId, Process>);
+
+#[derive(Clone, PartialEq, Eq)]
+enum Process {
+    Stopped,
+    /// The broker's own metadata lists it as live.
+    Serving,
+    /// The broker may be running, for this reason.
+    Unknown(String),
+}
+
+impl FencedBrokers {
+    /// Connects to the fenced brokers of the offline partitions in `ids`.
+    pub(super) async fn probe(admin: &Admin, cluster: &Cluster, ids: &[PartitionId]) -> Self {
+        let offline = find_all(cluster, ids).filter(|(_, it)| it.is_offline());
+        let mut fenced = BTreeSet::from_iter(offline.flat_map(|(_, it)| it.replicas.clone()));
+        fenced.retain(|id| !cluster.brokers.contains_key(id));
+        if fenced.is_empty() {
+            return Self::default();
+        }
+        let options = DescribeClusterOptions {
+            include_fenced: true,
+            ..Default::default()
+        };
+        let described = forwarder(admin).describe_cluster(options).await;
+        let no_address = Process::Unknown(match &described {
+            Ok(it) if it.brokers.iter().any(|it| it.fenced.is_some()) => {
+                "it is not registered with this listener, so its address is unknown".to_owned()
+            }
+            Ok(_) => "only Kafka 4.0 and later report the address of a fenced broker".to_owned(),
+            Err(error) => format!(
+                "failed to read its address with DescribeCluster: {}",
+                failure_reason(error)
+            ),
+        });
+        let mut processes = BTreeMap::from_iter(fenced.iter().map(|&id| (id, no_address.clone())));
+        let probes = (described.into_iter().flat_map(|it| it.brokers))
+            .filter(|it| fenced.contains(&it.id))
+            .filter_map(|it| address(it.id.0, &it.host, it.port))
+            .map(|(id, address)| {
+                // Its outdated metadata must not direct any other request.
+                let client = admin.client.with_own_pool();
+                let broker = pinned(&Admin { client }, address, TIMEOUT);
+                async move { (id, list_brokers(&broker).await) }
+            });
+        for (id, response) in JoinSet::from_iter(probes).join_all().await {
+            let process = match response {
+                // Another broker, even one of another cluster, may have taken over the address.
+                Ok(it) if it.id == cluster.id && it.brokers.contains_key(&id) => Process::Serving,
+                Ok(_) => Process::Unknown("a broker still responds at its address".to_owned()),
+                Err(error) if is_refused(&error) => Process::Stopped,
+                Err(error) => Process::Unknown(failure_reason(&error)),
+            };
+            processes.insert(id, process);
+        }
+        Self(processes)
+    }
+
+    /// Whether the broker is known to be cut off from the controllers, but not from the clients.
+    pub(super) fn is_serving(&self, id: BrokerId) -> bool {
+        self.0.get(&id) == Some(&Process::Serving)
+    }
+
+    /// Marks the replicas that may still act as the leader after the election of `plan`.
+    pub(super) fn mark_unverified_stops(&self, view: &View, plan: &mut RecoveryPlan) {
+        if plan.election.is_err() {
+            return;
+        }
+        let may_have_led = |it: &RecoveryReplica| it.is_clean_candidate || it.is_last_known_leader;
+        let is_leader_unknown = !plan.replicas.iter().any(may_have_led);
+        for replica in &mut plan.replicas {
+            let id = replica.broker;
+            // Such a broker fetches the metadata log, so it knows that it does not lead.
+            if view.cluster.brokers.contains_key(&id) || view.starting.contains(&id) {
+                continue;
+            }
+            let reason = match self.0.get(&id) {
+                Some(Process::Stopped) => continue,
+                Some(Process::Serving) => "it is fenced, but still serves clients",
+                _ if !may_have_led(replica) && !is_leader_unknown => continue,
+                Some(Process::Unknown(reason)) => reason,
+                None => "it was fenced during this command",
+            };
+            let subject = format!("that broker {id} has stopped");
+            replica.unverified_stop = Some(Unverified::new(Some(id), subject, reason));
+        }
+    }
+}
+
+fn is_refused(error: &ClientError) -> bool {
+    match error {
+        ClientError::GaveUp { last, .. } => last.as_deref().is_some_and(is_refused),
+        ClientError::Net(error) => matches!(error.cause, Cause::Refused),
+        _ => false,
+    }
+}

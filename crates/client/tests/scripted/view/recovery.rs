@@ -1,0 +1,156 @@
+//! The recovery of `t-0` on broker 1, after its only in-sync replica, broker 2, was fenced.
+
+use klamm_client::leadership::plan::RecoveryOptions;
+use klamm_client::leadership::{JournalFile, LeadershipError, Recovery, WaveOptions};
+use klamm_protocol::messages::describe_cluster::{
+    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+};
+use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
+
+use super::*;
+use crate::support::elected;
+
+type Change = fn(&Cluster);
+
+/// Broker 2 has not learned that it is fenced.
+fn offline(offers: &[(ApiKey, VersionRange)]) -> Cluster {
+    let cluster = healthy(offers, 1);
+    set_quorum(&cluster, &[2]);
+    set_registrations(&cluster, &[1, 2, 3], ErrorCode::NONE);
+    freeze_metadata(&cluster, 2, 3_600 * SECOND);
+    cluster.metadata().brokers.remove(1);
+    large::set_isr(&cluster, 0, &[2]);
+    set_leader(&cluster, -1);
+    for server in &cluster.brokers {
+        let cluster = cluster.clone();
+        server.on(move |_, _: ElectLeadersRequest| {
+            set_leader(&cluster, 1);
+            Reply::Answer(elected([("t", 0, ErrorCode::NONE)]))
+        });
+    }
+    cluster
+}
+
+fn set_leader(cluster: &Cluster, id: i32) {
+    cluster.metadata().topics[0].partitions[0].leader_id = id;
+}
+
+fn set_registrations(cluster: &Cluster, ids: &'static [i32], error: ErrorCode) {
+    for server in &cluster.brokers {
+        server.on(move |_, request: DescribeClusterRequest| {
+            let brokers = ids.iter().map(|&broker_id| DescribeClusterBroker {
+                broker_id,
+                host: broker(broker_id).host().into(),
+                port: 9092,
+                is_fenced: broker_id == 2,
+                ..Default::default()
+            });
+            let listed = brokers.filter(|it| !it.is_fenced || request.include_fenced_brokers);
+            Reply::Answer(DescribeClusterResponse {
+                error_code: error.0,
+                brokers: listed.collect(),
+                ..Default::default()
+            })
+        });
+    }
+}
+
+/// Recovers to broker 1, and calls `change` at the prompt. Returns what was unverified before the
+/// prompt, and whether the partition got a leader.
+async fn recover(cluster: &Cluster, strict: bool, change: Change) -> (String, bool) {
+    let (admin, dir) = (cluster.admin().await, tempfile::tempdir().unwrap());
+    let journal = JournalFile::open(dir.path().join("journal")).unwrap();
+    let view = Recovery::read_view(&admin).await.unwrap();
+    let mut options = RecoveryOptions::default();
+    options.to = Some(BrokerId(1));
+    let recovery = Recovery::plan(&admin, view, |_, _| true, options, journal).await;
+    let mut recovery = recovery.unwrap();
+    let unverified = recovery.unverified_stops();
+    assert_eq!(recovery.view().unverified, unverified);
+
+    change(cluster);
+    let mut waves = WaveOptions::default();
+    waves.strict = strict;
+    let result = recovery.run(waves, drop).await;
+    let is_elected = cluster.metadata().topics[0].partitions[0].leader_id == 1;
+    match result {
+        Ok(()) => assert!(is_elected, "{:?}", recovery.partitions()),
+        Err(error) => assert!(matches!(error, LeadershipError::Unverified(_)), "{error}"),
+    }
+    let unverified = unverified.iter().map(ToString::to_string);
+    (unverified.collect(), is_elected)
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_connection_verifies_the_stop() {
+    let cluster = offline(&modern());
+    cluster.network.remove(&broker(2));
+    assert_eq!(recover(&cluster, true, |_| {}).await, (String::new(), true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unverified_stop_fails_only_a_strict_recovery() {
+    let old = modern_but(ApiKey::DESCRIBE_CLUSTER, VersionRange::new(0, 1));
+    let cases: [(_, Change, _); 8] = [
+        (modern(), |_| {}, "still serves clients"),
+        (old, |_| {}, "Kafka 4.0"),
+        (modern(), |it| it.network.swallow(&broker(2)), "timed out"),
+        (
+            modern(),
+            |it| it.broker(2).on(|_, _: MetadataRequest| Reply::Silence),
+            "no response",
+        ),
+        (
+            modern(),
+            |it| it.broker(2).on(|_, _: MetadataRequest| Reply::Close),
+            "closed",
+        ),
+        (
+            modern(),
+            |it| it.network.add(&broker(2), it.broker(3)),
+            "responds at its address",
+        ),
+        (
+            modern(),
+            |it| set_registrations(it, &[1, 3], ErrorCode::NONE),
+            "not registered",
+        ),
+        (
+            modern(),
+            |it| set_registrations(it, &[], ErrorCode::UNKNOWN_SERVER_ERROR),
+            "DescribeCluster",
+        ),
+    ];
+    for (offers, change, reason) in cases {
+        for strict in [true, false] {
+            let cluster = offline(&offers);
+            change(&cluster);
+            let (unverified, is_elected) = recover(&cluster, strict, |_| {}).await;
+            let is_named = unverified.starts_with("that broker 2 has stopped");
+            assert!(
+                is_named && unverified.contains(reason),
+                "{reason}: {unverified}"
+            );
+            assert_eq!(is_elected, !strict, "{reason}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_is_verified_again_after_the_prompt() {
+    let cluster = offline(&modern());
+    cluster.network.remove(&broker(2));
+    let result = recover(&cluster, true, |it| it.network.swallow(&broker(2))).await;
+    assert_eq!(result, (String::new(), false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_replica_outside_the_isr_needs_no_verification() {
+    let cluster = offline(&modern());
+    set_quorum(&cluster, &[2, 3]);
+    cluster.metadata().brokers.remove(1);
+    cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 2, 3].into_iter().collect();
+    cluster.network.remove(&broker(2));
+    cluster.network.swallow(&broker(3));
+    assert_eq!(recover(&cluster, true, |_| {}).await, (String::new(), true));
+}
