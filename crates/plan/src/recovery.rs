@@ -120,7 +120,8 @@ pub enum RecoveryObstacle {
     /// A new order would replace the running reassignment.
     #[error("the replicas cannot be reordered during a reassignment")]
     Reassigning,
-    /// The partition was deleted, or its best replica is no longer the planned one.
+    /// The partition was deleted, its best replica is no longer the planned one, or its old leader
+    /// is no longer known to have stopped.
     #[error("the partition has changed since the plan was made")]
     Changed,
     /// This broker may have the best log, and can be read once it is unfenced.
@@ -246,8 +247,10 @@ impl RecoveryPlan {
         let is_preceded = earlier.any(|it| match it.state {
             // Unlike the controller, the forecast omits a broker that lacks the client's listener.
             ReplicaState::Unreadable(_) => true,
+            // These win in any order.
+            _ if it.is_clean_candidate || it.is_last_known_leader => false,
             // A replica that returns just before the election would win, whatever its log holds.
-            _ => !it.is_clean_candidate && !accepts_order,
+            _ => !accepts_order,
         });
         // After an interrupted run, the metadata may not show the current order yet.
         if self.kafka_choice == Some(leader) && !is_preceded && journal.is_none() {

@@ -57,6 +57,7 @@ pub struct Recovery<'a> {
     options: RecoveryOptions,
     file: JournalFile,
     view: View,
+    fenced: FencedBrokers,
     rejections: Rejections,
     /// Whether missing evidence fails the run.
     strict: bool,
@@ -142,6 +143,7 @@ impl<'a> Recovery<'a> {
             file: journal,
             strict: false,
             view,
+            fenced,
             partitions: partitions
                 .map(|(id, plan)| (id, PartitionRecovery::new(plan)))
                 .collect(),
@@ -192,7 +194,9 @@ impl<'a> Recovery<'a> {
     /// Returns the fenced brokers that may still acknowledge writes, which the elections discard.
     /// They fail a strict run. The [view](Self::view) lists those of the latest wave too.
     pub fn unverified_stops(&self) -> Vec<Unverified> {
-        unverified_stops(self.partitions.values().map(|it| &it.plan))
+        let partitions = self.partitions.values();
+        let unclean = partitions.filter(|it| !matches!(it.outcome, RecoveryOutcome::HasLeader(_)));
+        unverified_stops(unclean.map(|it| &it.plan))
     }
 
     /// Finds the consumer groups whose committed offsets lie beyond the logs of the planned
@@ -269,9 +273,10 @@ impl<'a> Recovery<'a> {
             }));
         }
         read_elr(self.admin, &mut view.cluster, ids).await?;
+        self.fenced.update(fenced, &view.cluster);
         self.view = view;
-        let journal = self.file.journal();
-        let plans = plan_all(self.admin, &self.view, ids, &fenced, &self.options, journal).await;
+        let (fenced, journal) = (&self.fenced, self.file.journal());
+        let plans = plan_all(self.admin, &self.view, ids, fenced, &self.options, journal).await;
         (self.view.unverified).extend(unverified_stops(plans.values()));
         Ok(plans)
     }

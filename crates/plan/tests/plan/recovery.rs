@@ -326,3 +326,13 @@ fn returning_replica_cannot_overtake_the_winner() {
         assert_eq!(case.election(), Ok((3, None)));
     }
 }
+
+#[test]
+fn last_known_leader_needs_no_reorder() {
+    let mut case = Case::new();
+    let partition = case.partition();
+    partition.reported_isr.clear();
+    (partition.elr, partition.last_known_elr) = (Some(Vec::new()), Some(ids(&[1])));
+    partition.replicas = ids(&[1, 3, 2]);
+    assert_eq!(case.election(), Ok((3, None)));
+}

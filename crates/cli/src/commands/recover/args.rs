@@ -85,7 +85,8 @@ impl RecoverArgs {
     }
 
     /// Returns this command without `--strict`, and without `--wait`, which has already passed.
-    pub(super) fn command_without_strict(&self) -> String {
+    /// It prompts again if it `can_ask`.
+    pub(super) fn command_without_strict(&self, can_ask: bool) -> String {
         let execution = &self.execution;
         let partitions = match &self.partition {
             Some(PartitionSet::Numbers(numbers)) => {
@@ -103,7 +104,7 @@ impl RecoverArgs {
         words.extend(flags("pause", execution.pause.map(Shown)));
         words.extend(flags("timeout", self.connection.timeout.map(Shown)));
         words.extend(execution.dry_run.then(|| "--dry-run".to_owned()));
-        words.extend(execution.yes.then(|| "--yes".to_owned()));
+        words.extend((execution.yes && !can_ask).then(|| "--yes".to_owned()));
         command::klamm(&words.join(" "))
     }
 }

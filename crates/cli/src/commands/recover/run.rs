@@ -139,13 +139,28 @@ async fn plan<'a>(
     waited.await.map_err(read_problem)?;
     warn_of_blind_spots(args, recovery.view(), out);
     let verified = args.strict.enforce(&recovery.view().unverified, out);
-    verified.map_err(|problem| advise_on_stops(problem, args, &recovery))?;
+    verified.map_err(|problem| advise_on_stops(problem, args, &recovery, out))?;
     let expected = recovery.forecast_aftermath().await;
     Ok((recovery, expected, path))
 }
 
 /// Adds the way past `--strict` for a host that has lost power, whose stop cannot be verified.
-fn advise_on_stops(problem: Problem, args: &RecoverArgs, recovery: &Recovery<'_>) -> Problem {
+fn advise_on_stops(
+    problem: Problem,
+    args: &RecoverArgs,
+    recovery: &Recovery<'_>,
+    out: &Output,
+) -> Problem {
+    let mut replicas = recovery
+        .partitions()
+        .values()
+        .flat_map(|it| &it.plan.replicas);
+    if let Some(serving) = replicas.find(|it| it.is_isolated && it.unverified_stop.is_some()) {
+        let id = serving.broker;
+        return problem.next(format!(
+            "reconnect broker {id} to the controllers, or stop it and repeat this command"
+        ));
+    }
     let stops = recovery.unverified_stops();
     let brokers = stops
         .iter()
@@ -161,9 +176,9 @@ fn advise_on_stops(problem: Problem, args: &RecoverArgs, recovery: &Recovery<'_>
         ))
         .next(
             "reconnect it to the controllers if you can. Otherwise make sure that its process has \
-             stopped or its host is off, and accept the missing evidence:",
+             stopped or its host is off. This command accepts every warning above:",
         )
-        .commands(vec![args.command_without_strict()])
+        .commands(vec![args.command_without_strict(out.can_ask())])
 }
 
 /// Reads the view once no selected partition has a silent leader, or after `wait`. Only when such a

@@ -1,4 +1,4 @@
-//! Hands the leadership of copied partitions over, and removes their old replicas.
+//! Hands the leadership of copied partitions over, before `remove` removes their old replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 

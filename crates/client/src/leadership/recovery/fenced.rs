@@ -21,10 +21,10 @@ use crate::{Admin, BrokerId, ClientError, DescribeClusterOptions};
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The fenced brokers that have a replica of an offline partition.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct FencedBrokers(BTreeMap<BrokerId, Process>);
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Process {
     Stopped,
     /// The broker's own metadata lists it as live.
@@ -78,6 +78,16 @@ impl FencedBrokers {
             processes.insert(id, process);
         }
         Self(processes)
+    }
+
+    /// Adopts a `later` probe. A broker that has served is not given up for a missed response.
+    pub(super) fn update(&mut self, later: Self, cluster: &Cluster) {
+        (self.0).retain(|id, it| *it == Process::Serving && !cluster.brokers.contains_key(id));
+        for (id, process) in later.0 {
+            if process == Process::Stopped || !self.is_serving(id) {
+                self.0.insert(id, process);
+            }
+        }
     }
 
     /// Whether the broker is known to be cut off from the controllers, but not from the clients.

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Cluster, PartitionId, RecoveryJournal, RecoveryObstacle};
+use klamm_plan::{
+    BrokerStatus, Cluster, PartitionId, RecoveryJournal, RecoveryObstacle, RecoveryPlan,
+};
 use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
@@ -81,7 +83,6 @@ impl Recovery<'_> {
         }
         open.retain(|id| {
             let partition = self.partition_mut(id);
-            let planned = partition.planned_leader();
             let Some(plan) = plans.remove(id) else {
                 partition.outcome = RecoveryOutcome::Skipped(RecoveryObstacle::Changed);
                 return false;
@@ -89,7 +90,7 @@ impl Recovery<'_> {
             match &plan.election {
                 // The old plan shows which logs were at stake.
                 Err(RecoveryObstacle::HasLeader) => {}
-                Ok(election) if Some(election.leader) != planned => {
+                Ok(_) if !partition.covers(&plan) => {
                     partition.plan = plan;
                     partition.outcome = RecoveryOutcome::Skipped(RecoveryObstacle::Changed);
                 }
@@ -305,6 +306,20 @@ impl Recovery<'_> {
 impl PartitionRecovery {
     fn planned_leader(&self) -> Option<BrokerId> {
         Some(self.plan.election.as_ref().ok()?.leader)
+    }
+
+    /// Whether the confirmation of this plan covers a `later` one: it has the same winner, and no
+    /// further broker may still be running.
+    fn covers(&self, later: &RecoveryPlan) -> bool {
+        let unverified = |plan: &RecoveryPlan| {
+            let replicas = plan
+                .replicas
+                .iter()
+                .filter(|it| it.unverified_stop.is_some());
+            BTreeSet::from_iter(replicas.map(|it| it.broker))
+        };
+        later.election.as_ref().ok().map(|it| it.leader) == self.planned_leader()
+            && unverified(later).is_subset(&unverified(&self.plan))
     }
 
     /// Records that `leader` has confirmed its leadership.

@@ -91,7 +91,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let was_lost = self.was_down(node)
             || (node.external.as_ref()).is_none_or(|it| it.has_new_epochs(&self.view));
         let reason = if session == OldSession::MaybeEvicted {
-            "its fetch session is gone, but its full cache may have evicted it"
+            "its fetch session is gone, but it grants no new one, so its cache may be full"
         } else if was_lost {
             return;
         } else if node.old_session.is_some() {

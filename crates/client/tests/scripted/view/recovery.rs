@@ -1,7 +1,9 @@
 //! The recovery of `t-0` on broker 1, after its only in-sync replica, broker 2, was fenced.
 
-use klamm_client::leadership::plan::RecoveryOptions;
-use klamm_client::leadership::{JournalFile, LeadershipError, Recovery, WaveOptions};
+use klamm_client::leadership::plan::{RecoveryObstacle, RecoveryOptions};
+use klamm_client::leadership::{
+    JournalFile, LeadershipError, Recovery, RecoveryOutcome, WaveOptions,
+};
 use klamm_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -74,7 +76,14 @@ async fn recover(cluster: &Cluster, strict: bool, change: Change) -> (String, bo
     let result = recovery.run(waves, drop).await;
     let is_elected = cluster.metadata().topics[0].partitions[0].leader_id == 1;
     match result {
-        Ok(()) => assert!(is_elected, "{:?}", recovery.partitions()),
+        Ok(()) if is_elected => {}
+        Ok(()) => {
+            let outcome = &recovery.partitions()[&("t".into(), 0)].outcome;
+            assert_eq!(
+                *outcome,
+                RecoveryOutcome::Skipped(RecoveryObstacle::Changed)
+            );
+        }
         Err(error) => assert!(matches!(error, LeadershipError::Unverified(_)), "{error}"),
     }
     let unverified = unverified.iter().map(ToString::to_string);
@@ -138,10 +147,32 @@ async fn unverified_stop_fails_only_a_strict_recovery() {
 
 #[tokio::test(start_paused = true)]
 async fn stop_is_verified_again_after_the_prompt() {
-    let cluster = offline(&modern());
-    cluster.network.remove(&broker(2));
-    let result = recover(&cluster, true, |it| it.network.swallow(&broker(2))).await;
-    assert_eq!(result, (String::new(), false));
+    for strict in [true, false] {
+        let cluster = offline(&modern());
+        cluster.network.remove(&broker(2));
+        let result = recover(&cluster, strict, |it| it.network.swallow(&broker(2))).await;
+        assert_eq!(result, (String::new(), false));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn serving_broker_that_falls_silent_is_not_replaced() {
+    let (silence, stop): (Change, Change) = (
+        |it| it.network.swallow(&broker(2)),
+        |it| it.network.remove(&broker(2)),
+    );
+    for (change, leader) in [(silence, -1), (stop, 1)] {
+        let cluster = offline(&modern());
+        let (admin, dir) = (cluster.admin().await, tempfile::tempdir().unwrap());
+        let journal = JournalFile::open(dir.path().join("journal")).unwrap();
+        let view = Recovery::read_view(&admin).await.unwrap();
+        let recovery = Recovery::plan(&admin, view, |_, _| true, Default::default(), journal);
+        let mut recovery = recovery.await.unwrap();
+        change(&cluster);
+        recovery.wait(10 * SECOND, drop).await.unwrap();
+        recovery.run(Default::default(), drop).await.unwrap();
+        assert_eq!(cluster.metadata().topics[0].partitions[0].leader_id, leader);
+    }
 }
 
 #[tokio::test(start_paused = true)]
