@@ -54,6 +54,11 @@ impl Refusals {
         self.0.entry(broker.0).or_default().incomplete_replicas = partitions;
     }
 
+    /// Accepts that `broker` may have been compacted, which no check could rule out.
+    pub fn accept_compaction(&mut self, broker: BrokerId) {
+        (self.0.entry(broker.0)).and_modify(|it| it.may_be_compacted = false);
+    }
+
     /// Ends the record of `broker`.
     pub fn remove(&mut self, broker: BrokerId) {
         self.0.remove(&broker.0);

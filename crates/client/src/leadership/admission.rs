@@ -35,7 +35,7 @@ use std::time::Duration;
 use klamm_plan::{Partition, View};
 
 use self::compare::compare_listeners;
-pub(super) use self::compare::{Accepted, Role, compare};
+pub(super) use self::compare::{Accepted, Comparison, Role, compare, is_retention};
 pub(super) use self::drains::{DrainRecord, Evacuation};
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep};

@@ -21,6 +21,7 @@ mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
+use std::time::SystemTime;
 
 use klamm_plan::{
     Assignment, Change, ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle,
@@ -105,6 +106,9 @@ pub struct ReassignOptions {
     pub skip_deleted: bool,
     /// The arguments of a command that continues this run. The journal stores them for its readers.
     pub command: Vec<String>,
+    /// The wall clock. This field is only for simulations.
+    #[doc(hidden)]
+    pub clock: fn() -> SystemTime,
 }
 
 impl Default for ReassignOptions {
@@ -119,6 +123,7 @@ impl Default for ReassignOptions {
             goal: ReassignmentGoal::default(),
             skip_deleted: false,
             command: Vec::new(),
+            clock: SystemTime::now,
         }
     }
 }

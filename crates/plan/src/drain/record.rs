@@ -87,7 +87,10 @@ impl Plan {
         is_selected: impl Fn(&str, i32) -> bool,
     ) -> Result<(Self, Self), PlanError> {
         let drained = record.map(Self::drained).unwrap_or_default();
-        let others = &(&drained - brokers) & &cluster.broker_ids();
+        let mut others = &cluster.broker_ids() - brokers;
+        others.retain(|id| {
+            drained.contains(id) || record.is_some_and(|it| it.refusals.contains(*id))
+        });
         let mut drain = drain_selected(cluster, brokers, &others, record, is_selected)?;
         drain.begin_apply(cluster)?;
         let record = drain.added_to(record, reason, cluster)?;

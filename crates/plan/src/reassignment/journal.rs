@@ -21,7 +21,7 @@ use self::relocations::PartitionEntry;
 pub use self::unrecorded::UnrecordedMinIsr;
 use super::configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 use super::relocation::Relocation;
-use crate::{Cluster, FormatError, PartitionId, PlanError, View};
+use crate::{Cluster, FormatError, PartitionId, PlanError, Refusals, View};
 
 const VERSION: u32 = 1;
 const IN_USE: &str = "a running reassignment uses it";
@@ -34,6 +34,8 @@ pub struct ReassignmentJournal {
     pub throttle: Option<u64>,
     /// The arguments of the command that continues the latest run, if that run has stated them.
     pub command: Vec<String>,
+    /// The brokers that a run has refused because they delete records. These outlast the run.
+    pub refusals: Refusals,
     cluster_id: String,
     entries: BTreeMap<TemporaryConfig, Entry>,
     partitions: BTreeMap<PartitionId, PartitionEntry>,
@@ -61,6 +63,8 @@ struct Document {
     throttle: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     command: Vec<String>,
+    #[serde(default, skip_serializing_if = "Refusals::is_empty")]
+    refused_brokers: Refusals,
     configs: Vec<(TemporaryConfig, Entry)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     partitions: Vec<PartitionEntry>,
@@ -241,6 +245,7 @@ impl ReassignmentJournal {
             cluster_id: self.cluster_id.clone(),
             throttle: self.throttle,
             command: self.command.clone(),
+            refused_brokers: self.refusals.clone(),
             configs: self.entries.clone().into_iter().collect(),
             partitions: self.partitions.values().cloned().collect(),
         };
@@ -257,6 +262,7 @@ impl ReassignmentJournal {
         Ok(Self {
             throttle: document.throttle,
             command: document.command,
+            refusals: document.refused_brokers,
             cluster_id: document.cluster_id,
             entries: document.configs.into_iter().collect(),
             partitions: PartitionEntry::index(document.partitions)?,

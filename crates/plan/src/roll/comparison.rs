@@ -68,6 +68,13 @@ impl RollNode {
         self.comparison.changes = changes;
     }
 
+    /// Lets the next profile become the baseline, unless the node has been restarted.
+    pub fn discard_unused_baseline(&mut self) {
+        if !self.is_touched() {
+            self.comparison.baseline = None;
+        }
+    }
+
     /// Whether `profile` differs from the recorded changes in a way that needs a restart.
     pub fn has_new_changes(&self, profile: &NodeProfile) -> bool {
         let recorded = self.changes().unwrap_or_default().iter();

@@ -380,3 +380,18 @@ fn drain_of_selected_partitions_still_avoids_previously_drained_brokers() {
         [(0, ids(&[3, 1, 2])), (2, ids(&[1, 3, 2]))]
     );
 }
+
+#[test]
+fn automatic_drain_avoids_a_refused_broker() {
+    let before = cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
+    let mut election = klamm_plan::elect(&before, []).unwrap();
+    let mut refusals = klamm_plan::Refusals::default();
+    refusals.insert(BrokerId(2), false);
+    election.set_refusals(refusals.clone());
+    let stored = Plan::from_json(&election.to_json()).unwrap();
+    let reason = klamm_plan::DrainReason::FailedTrial;
+    let (drain, record) =
+        Plan::record_drain(Some(&stored), &before, &ids(&[1]), reason, |_, _| true).unwrap();
+    assert_eq!(drain.forecast(&before).leader_counts()[&BrokerId(3)], 3);
+    assert_eq!(*record.refusals(), refusals);
+}

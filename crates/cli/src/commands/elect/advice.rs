@@ -158,6 +158,10 @@ pub(crate) fn recorded_problem(refusal: &Admission, plan: &Plan, path: &Path) ->
         is_restore: false,
     };
     let problem = file.problem(refusal);
+    if refusal.step == Some(AdmissionStep::Logs) && !drained.is_empty() {
+        // Applying the file would repeat another broker's drain, and not this election.
+        return problem.commands(vec![command::klamm(&format!("check --stop {broker}"))]);
+    }
     if refusal.step != Some(AdmissionStep::Settings) || !drained.is_empty() {
         return problem;
     }

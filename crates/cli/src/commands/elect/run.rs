@@ -6,7 +6,7 @@ use klamm_client::leadership::{
     read_view,
 };
 use klamm_client::{Admin, TopicPartition, TopicSelection};
-use klamm_plan::{Cluster, View};
+use klamm_plan::{Cluster, Plan, View};
 use tokio::time::timeout;
 
 use crate::connect::{Target, client_problem, read_problem};
@@ -274,7 +274,7 @@ async fn show_dry_run(
     };
     let forecast = dry_run(request, planned, before, view.as_ref(), &admissions);
     show(&forecast, args.execution.output, out)?;
-    warn_about_preview(&admissions, out);
+    warn_about_preview(&admissions, election.plan().map(Plan::refusals), out);
     args.pace.suggest(forecast.replaced_leaders(), out);
     if let Some(view) = &view {
         unverified::warn(&view.unverified, out);

@@ -152,6 +152,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let wait = args.wait.unwrap_or(DEFAULT_WAIT);
         let known = [reassigner.unverified(), reassigner.inconclusive()].concat();
         let prepared = reassigner.report();
+        let before = reassigner.view().cluster.clone();
         let trials = Trials::new(out);
         let run = async {
             let mut status = Status::new(out, &trials);
@@ -183,6 +184,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             &report,
             report.is_complete() && omission.is_none() && stop.is_none(),
         );
+        summary.add_caveats(&before, &reassigner);
         let shown = summary.show(args.output, out);
         journal::warn_of_unrestored(&report, out);
         if let Some(stop) = stop {

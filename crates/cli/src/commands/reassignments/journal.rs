@@ -195,5 +195,10 @@ pub(super) fn warn_of_unrestored(report: &ReassignReport, out: &Output) {
 }
 
 fn existing(args: &ReassignmentsArgs, cluster_id: &str) -> Option<PathBuf> {
-    path(args, cluster_id).ok().filter(|path| path.exists())
+    // A file that has only refusals belongs to no unfinished run.
+    let is_finished =
+        |path: &PathBuf| ReassignmentJournalFile::read(path).is_ok_and(|it| it.is_empty());
+    path(args, cluster_id)
+        .ok()
+        .filter(|path| path.exists() && !is_finished(path))
 }

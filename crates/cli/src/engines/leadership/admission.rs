@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event};
+use klamm_plan::Refusals;
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -122,13 +123,25 @@ pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
     }
 }
 
-/// Shows what the comparison of a dry run or a prompt has found.
-pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
+/// Shows what the comparison of a dry run or a prompt has found. The plan file has the `recorded`
+/// refusals.
+pub(crate) fn warn_about_preview(
+    admissions: &[Admission],
+    recorded: Option<&Refusals>,
+    out: &Output,
+) {
     for admission in admissions {
         admission.warnings.iter().for_each(|it| out.warn(it));
         if !admission.is_admitted() {
             let Admission { broker, detail, .. } = admission;
             out.warn(&format!("a run would refuse broker {broker}: {detail}"));
+        }
+        let broker = admission.broker;
+        if admission.deletes_as_follower() && !recorded.is_some_and(|it| it.contains(broker)) {
+            out.warn(&format!(
+                "broker {broker} also deletes records as a follower. Before you correct it, let a \
+                 real run with --strict and --plan refuse it, so that later runs check its logs"
+            ));
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use klamm_client::leadership::{PlanFile, PlanFileError};
-use klamm_plan::{Cluster, Plan, PlanError, State};
+use klamm_plan::{Cluster, Plan, PlanError, Refusals, State};
 
 use super::ExecutionArgs;
 use crate::ui::command;
@@ -47,6 +47,19 @@ impl<'a> Journal<'a> {
 
     pub(crate) fn save(&mut self, plan: &Plan) -> Result<(), Problem> {
         (self.file.save(plan)).map_err(|error| save_problem(self.path, &error))
+    }
+
+    /// Updates only the refusals of the stored plan, if there is one.
+    pub(super) fn save_refusals(&mut self, refusals: &Refusals) -> Result<(), Problem> {
+        let Some(mut plan) = self
+            .stored()
+            .filter(|it| it.refusals() != refusals)
+            .cloned()
+        else {
+            return Ok(());
+        };
+        plan.set_refusals(refusals.clone());
+        self.save(&plan)
     }
 
     /// Saves the leadership plan that a dry run computed. The file may hold a plan that has already

@@ -62,7 +62,7 @@ pub(crate) fn records_remedy(
             };
             let commands = vec![
                 command::klamm(&format!("check --stop {broker}")),
-                format!("# {purpose}, elect the broker without a check"),
+                format!("# {purpose}, elect all brokers of the plan without a check"),
                 command::klamm(&format!("{verb} {}", command::operand(file.path))),
             ];
             let next = format!(

@@ -191,6 +191,11 @@ impl<'a> Session<'a> {
         let prompts = !self.args.yes && self.out.can_ask();
         if self.args.dry_run || prompts {
             executor.compare_leaders(self.options()).await;
+            // The operator may correct a broker after this preview, before any run has refused it.
+            plan.set_refusals(executor.forecast().plan.refusals().clone());
+            if let Some(journal) = &mut self.journal {
+                journal.save_refusals(plan.refusals())?;
+            }
         }
         if self.args.dry_run {
             let forecast = executor.forecast_with(self.options());
@@ -248,7 +253,8 @@ impl<'a> Session<'a> {
 
     /// Prints what the operator should know before accepting `forecast`.
     fn advise(&self, forecast: &Execution) {
-        warn_about_preview(&forecast.admissions, self.out);
+        let stored = self.journal.as_ref().and_then(Journal::stored);
+        warn_about_preview(&forecast.admissions, stored.map(Plan::refusals), self.out);
         warn_about_lag(&forecast.lagging_leaders, self.out);
         self.note_backoff(forecast);
         // A forecast has the same partitions before and after.

@@ -192,8 +192,8 @@ async fn safe_form_keeps_the_records() {
         } else {
             case.recopy().await;
             case.keep(safe, 0, "").await;
+            assert!(!case.has_refusal(), "{}", case.command);
         }
-        assert!(!case.has_refusal(), "{}", case.command);
     })
     .await;
 }
@@ -286,4 +286,66 @@ async fn printed_apply_keeps_the_flags() {
         assert_eq!((applied.code, case.records().await), (Some(1), RECORDS));
         fs::remove_file(case.f.expand("@p")).unwrap();
     }
+}
+
+/// A reassignment has only the strict form, and accepts a loss by `--expect`.
+#[tokio::test(flavor = "multi_thread")]
+async fn reassignment_keeps_the_records() {
+    for is_proven in [true, false] {
+        let mut case = Case::new("reassignments --execute @file --journal @p", is_proven).await;
+        let file = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[2,3]}]}"#;
+        fs::write(case.f.expand("@file"), file).unwrap();
+        case.keep("", 1, SHORTER).await;
+        let listed = klamm(&case.f.line("reassignments --journal @p")).await;
+        assert!(
+            listed.code == Some(0) && !listed.stderr.contains("unfinished"),
+            "{listed}"
+        );
+        case.set_retention(7).await;
+        case.keep("", 1, INCOMPLETE).await;
+        if is_proven {
+            case.run("--expect log.retention.ms", 0, "").await;
+            assert_eq!(case.records().await, RECORDS - 1);
+        } else {
+            case.recopy().await;
+            let finished = case.keep("", 0, "").await;
+            assert!(
+                finished.stdout.contains("no producer trial on broker 2"),
+                "{finished}"
+            );
+            assert!(!Path::new(&case.f.expand("@p")).exists());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strict_preview_records_its_refusal() {
+    let mut case = Case::new("drain 1 --plan @p --pace --strict", true).await;
+    case.keep("--dry-run", 0, SHORTER).await;
+    case.set_retention(7).await;
+    case.keep("", 1, INCOMPLETE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn correction_is_no_change_of_the_roll() {
+    let mut case = Case::new("roll 1 2 --plan @p --restart @hook --settle 0s", true).await;
+    case.keep("--expect none", 1, SHORTER).await;
+    case.set_retention(7).await;
+    case.recopy().await;
+    let finished = case.keep("--expect none", 0, "").await;
+    assert!(!finished.stdout.contains("log.retention.ms"), "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_repair_excuses_no_other_broker() {
+    let roll = "roll --plan @p --settle 0s --expect log.retention.hours=168";
+    let mut case = Case::new(roll, true).await;
+    let (third, key) = (|| ConfigResource::broker(BrokerId(3)), "log.retention.ms");
+    case.f.set_config(third(), key, "86400000").await;
+    case.keep("--before 3", 0, "").await;
+    case.f.set_config(third(), key, "604800000").await;
+    case.f.stop_node(BrokerId(3)).await;
+    case.f.start_node(BrokerId(3)).await;
+    case.keep("--after 3", 0, key).await;
+    case.keep("--before 1", 1, SHORTER).await;
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{BrokerStatus, Expectations, ReassignmentPlan, Refusals, Unverified, View};
 use klamm_protocol::SmallString;
 
-pub(super) use self::settings::is_retention;
+pub(crate) use self::settings::is_retention;
 use super::{Admission, AdmissionResult, AdmissionStep, Incoming, Policy, Strictness};
 use crate::{Admin, BrokerId};
 
@@ -175,6 +175,7 @@ impl Comparison {
         }
         admission.settings = objections
             .iter()
+            .filter(|it| it.step == AdmissionStep::Settings)
             .filter_map(|it| settings::key(&it.name))
             .collect();
         admission.warnings = warnings.into_iter().map(|it| it.2).collect();

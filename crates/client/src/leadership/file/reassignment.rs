@@ -8,8 +8,8 @@ use klamm_plan::ReassignmentJournal;
 use super::{LockedFile, PlanFileError, read, require_regular};
 
 /// The journal of a [`Reassigner`](crate::leadership::Reassigner), locked like a
-/// [`PlanFile`](super::PlanFile). The file exists only while a config has to be restored, or a
-/// partition is underway.
+/// [`PlanFile`](super::PlanFile). The file exists only while a config has to be restored, a
+/// partition is underway, or a refusal is recorded.
 #[derive(Debug)]
 pub struct ReassignmentJournalFile {
     file: LockedFile,
@@ -34,8 +34,12 @@ impl ReassignmentJournalFile {
         &self.journal
     }
 
-    pub(crate) fn save(&mut self, journal: ReassignmentJournal) -> Result<(), PlanFileError> {
-        if !journal.is_empty() {
+    pub(crate) fn save(&mut self, mut journal: ReassignmentJournal) -> Result<(), PlanFileError> {
+        if journal.is_empty() {
+            // The next run must not inherit the rate of a finished one.
+            journal.throttle = None;
+        }
+        if !journal.is_empty() || !journal.refusals.is_empty() {
             fs::create_dir_all(self.file.directory())?;
             match self.file.replace(&journal.to_json()) {
                 // Another first run has created the file since this one began.

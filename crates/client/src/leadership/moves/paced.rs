@@ -27,7 +27,7 @@ use klamm_plan::{BrokerStatus, Obstacle, Partition, Refusals, Unverified, View};
 use klamm_protocol::SmallString;
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::admit::{electable_leader, skip};
+pub(super) use self::admit::skip;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use self::schedule::Schedule;
 use super::batched::Work;

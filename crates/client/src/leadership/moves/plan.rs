@@ -211,10 +211,11 @@ impl<'a> Executor<'a> {
     }
 
     /// Compares the new leaders with the present ones, so that the forecast has the refusals and
-    /// warnings of a run with `options` in its [`Execution::admissions`]. This changes nothing.
+    /// warnings of a run with `options` in its [`Execution::admissions`]. This changes nothing in
+    /// the cluster.
     pub async fn compare_leaders(&mut self, options: ExecuteOptions) {
         let policy = Policy::new(options.pace, options.strict, options.clock);
-        let (incoming, refusals) = (incoming_of(&self.plan, &self.view), &mut self.refusals());
+        let (incoming, refusals) = (incoming_of(&self.plan, &self.view), &mut self.refusals);
         self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
     }
 
@@ -222,8 +223,7 @@ impl<'a> Executor<'a> {
     /// [`Executor::finish`] reports them. Dropping the future cancels the run, and a later run
     /// makes the remaining changes.
     ///
-    /// A run that is neither paced nor strict overrides the [refusals](Plan::refusals) of the
-    /// brokers that it elects, and ends their record.
+    /// A run that is neither paced nor strict overrides the [refusals](Plan::refusals).
     pub async fn run(
         &mut self,
         options: ExecuteOptions,
@@ -268,17 +268,19 @@ impl<'a> Executor<'a> {
             require_admitted(&self.admissions)?;
             return self.verify_result(options.strict).await;
         }
-        let mut overridden = Vec::new();
-        match &terms.policy {
-            Some(policy) if policy.strictness == Strictness::Override => {
-                overridden.extend(incoming_of(&plan, &self.view).into_keys())
-            }
-            Some(policy) => screen_unpaced(self, policy, &mut open, &mut notify).await?,
-            None => {}
+        let policy = terms
+            .policy
+            .filter(|it| it.strictness > Strictness::Override);
+        if let Some(policy) = &policy {
+            screen_unpaced(self, policy, &mut open, &mut notify).await?;
         }
+        let mut overridden = open.clone();
+        overridden.retain(|it| policy.is_none() && self.must_wait(it));
         run_waves(self, &open, waves, gate, notify).await?;
-        for broker in overridden {
-            self.refusals.remove(broker);
+        for change in overridden {
+            if self.step(change) == Step::Done {
+                self.refusals.accept_compaction(plan.goal(change)[0]);
+            }
         }
         require_admitted(&self.admissions)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_plan::Obstacle;
 
-use super::paced::{PacedWork, electable_leader, name_of, skip};
+use super::paced::{PacedWork, name_of, skip};
 use crate::BrokerId;
 use crate::leadership::admission::{Policy, incoming, screen};
 use crate::leadership::{AdmissionStep, Event, LeadershipError};
@@ -16,7 +16,9 @@ pub(super) async fn screen_unpaced<W: PacedWork>(
     changes: &mut Vec<&W::Change>,
     notify: &mut impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
-    let brokers = BTreeSet::from_iter(changes.iter().filter_map(|it| electable_leader(work, it)));
+    // A replica may join its ISR before a later wave.
+    let mut brokers = BTreeSet::from_iter(changes.iter().filter_map(|it| work.new_leader(it)));
+    brokers.retain(|&id| work.view().status(id).is_some());
     for broker in screen_changes(work, policy, &brokers, changes, notify).await? {
         skip(work, changes, broker, Obstacle::NotAdmitted(broker));
     }

@@ -10,8 +10,12 @@ use klamm_protocol::SmallString;
 use tokio::time::Instant;
 
 use super::{Incompatibility, ReassignError, ReassignOptions, Reassigner, configs, differences};
-use crate::leadership::admission::{Accepted, Role, compare};
-use crate::leadership::{LeadershipError, read_min_isr, require_alter, topic_partition};
+use crate::leadership::admission::{
+    Accepted, Comparison, Incoming, Policy, Role, Strictness, compare,
+};
+use crate::leadership::{
+    AdmissionStep, LeadershipError, read_min_isr, require_alter, topic_partition,
+};
 use crate::{Admin, BrokerId};
 
 impl Reassigner<'_> {
@@ -30,8 +34,8 @@ impl Reassigner<'_> {
         self.prepare_with(targets, options).await
     }
 
-    /// Plans the reassignments to `targets`, and changes nothing. Without targets, it continues the
-    /// reassignments in the journal's topics.
+    /// Plans the reassignments to `targets`, and changes nothing in the cluster. Without targets, it
+    /// continues the reassignments in the journal's topics.
     ///
     /// A failover can elect any replica, so each broker that gets one must have the present
     /// leader's retention, limits and listeners.
@@ -100,7 +104,8 @@ impl Reassigner<'_> {
             &accepted,
             Role::Replica(plan),
         );
-        let comparison = Box::pin(comparison).await;
+        let mut comparison = Box::pin(comparison).await;
+        Box::pin(self.apply_refusals(incoming, &mut comparison)).await?;
         self.add_unverified(comparison.unverified);
         self.inconclusive = comparison.inconclusive;
         let mut differences = Vec::new();
@@ -115,6 +120,43 @@ impl Reassigner<'_> {
         match differences.is_empty() {
             true => Ok(()),
             false => Err(ReassignError::Incompatible(differences)),
+        }
+    }
+
+    /// Journals the brokers that delete records, and checks the logs of those that an earlier run
+    /// has refused. A reassignment has no unchecked form, so an expected key accepts that loss too.
+    async fn apply_refusals(
+        &mut self,
+        mut incoming: Incoming,
+        comparison: &mut Comparison,
+    ) -> Result<(), ReassignError> {
+        let (view, mut journal) = (&self.view, self.file.journal().clone());
+        // A broker without replicas has deleted nothing.
+        incoming.retain(|id, _| {
+            journal.refusals.contains(*id)
+                || view
+                    .cluster
+                    .partitions()
+                    .any(|(.., it)| it.replicas.contains(id))
+        });
+        let policy = Policy {
+            strictness: Strictness::Differences,
+            accepted: self.accepted(),
+            clock: self.options.clock,
+        };
+        (comparison.apply_refusals(self.admin, view, &incoming, &policy, &mut journal.refusals))
+            .await;
+        for objections in comparison.objections.values_mut() {
+            objections.retain(|it| {
+                it.step != AdmissionStep::Logs || !policy.accepted.keys.covers_key(&it.name)
+            });
+        }
+        self.save(journal)?;
+        match comparison.unchecked_logs.pop_first() {
+            Some((id, cause)) => {
+                Err(LeadershipError::unreadable(format!("the logs of broker {id}"), cause).into())
+            }
+            None => Ok(()),
         }
     }
 

@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Expectation, Expectations, RollNode, RollState, View};
+use klamm_plan::{Change, Expectation, Expectations, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 
 use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, Waiver};
 use crate::TopicPartition;
-use crate::leadership::Admission;
 use crate::leadership::admission::{
-    Accepted, Incoming, Policy, Strictness, incoming, incoming_of, screen,
+    Accepted, Incoming, Policy, Strictness, incoming, incoming_of, is_retention, screen,
 };
+use crate::leadership::{Admission, AdmissionStep};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Stops the roll if a broker must not receive its `incoming` partitions. `stopping` is the
@@ -27,8 +27,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let (policy, mut refusals) = (self.roll.policy(), self.roll.plan.refusals.clone());
         let screening = screen(self.roll.admin, view, incoming, &policy, &mut refusals);
         let admissions = Box::pin(screening).await;
-        if refusals != self.roll.plan.refusals {
-            self.roll.plan.refusals = refusals;
+        let mut is_changed = refusals != self.roll.plan.refusals;
+        self.roll.plan.refusals = refusals;
+        for it in &admissions {
+            // Its correction must not count as a change of its later restart.
+            if it.step == Some(AdmissionStep::Settings) && self.roll.plan.node(it.broker).is_some()
+            {
+                self.node_mut(it.broker).discard_unused_baseline();
+                is_changed = true;
+            }
+        }
+        if is_changed {
             self.save()?;
         }
         let refused = admissions.iter().filter(|it| !it.is_admitted());
@@ -94,6 +103,7 @@ impl Roll<'_> {
     /// A roll accepts the keys that it expects, and those that it has changed itself.
     fn policy(&self) -> Policy {
         let changes = self.nodes().iter().filter_map(RollNode::changes).flatten();
+        let changes = changes.filter(|it| !self.is_repair(it));
         Policy {
             strictness: match (self.options.strict, !self.options.expect.is_empty()) {
                 (false, false) => Strictness::Logs,
@@ -107,6 +117,16 @@ impl Roll<'_> {
             },
             clock: self.options.clock,
         }
+    }
+
+    /// Whether `change` gives a broker the longer retention that another already had. That excuses
+    /// no broker which still lacks it.
+    fn is_repair(&self, change: &Change) -> bool {
+        let brokers = self.nodes().iter().filter(|it| it.is_broker);
+        let mut baselines = brokers.filter_map(RollNode::baseline);
+        is_retention(&change.key)
+            && change.hazard().is_none()
+            && baselines.any(|it| it.value(&change.key) == Some(&change.after))
     }
 
     /// Returns the roll's expectations, extended by `keys`.

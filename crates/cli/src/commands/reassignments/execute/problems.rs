@@ -126,18 +126,17 @@ fn incompatible(what: &str, differences: &[Incompatibility]) -> Problem {
         AdmissionStep::Listeners => format!("--exclude-listener {}", quoted(&it.name)),
         _ => format!("--expect {}", quoted(&it.name)),
     }));
-    let mut next = format!(
-        "correct the broker's configuration, restart it, and repeat this command. Only if the \
-         difference is intended, add {}",
+    let remedy = match differences.iter().all(|it| it.step == AdmissionStep::Logs) {
+        true => {
+            "let the broker copy these replicas again, as docs/reference/admission.md describes"
+        }
+        false => "correct the broker's configuration, restart it",
+    };
+    let next = format!(
+        "{remedy}, and repeat this command with the same journal. Only if you accept this effect, \
+         add {}",
         Vec::from_iter(flags).join(" ")
     );
-    if differences
-        .iter()
-        .any(|it| it.step == AdmissionStep::Settings)
-    {
-        next += ". A broker that already has replicas, and has deleted records from them, must \
-                 first copy them again; see docs/reference/admission.md";
-    }
     Problem::failure(what)
         .because(details.join("\n"))
         .next(next)

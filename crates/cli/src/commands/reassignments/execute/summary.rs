@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use klamm_client::leadership::{Admission, ReassignReport, Reassigner};
-use klamm_plan::{Assignment, ReassignmentState, TemporaryConfig, Unverified};
+use klamm_plan::{Assignment, Cluster, ReassignmentState, TemporaryConfig, Unverified};
 use serde::Serialize;
 
 use super::unrecorded;
 use crate::commands::reassignments::journal::restored;
 use crate::commands::reassignments::report::list;
-use crate::engines::leadership::AdmissionRow;
+use crate::engines::leadership::{AdmissionRow, caveats, untested};
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::output::{Format, Output, show};
@@ -122,6 +122,16 @@ impl Summary {
             report.completed(),
             restored(report)
         );
+    }
+
+    /// Names in the last line the brokers that have become leaders since `before` without a trial.
+    pub(super) fn add_caveats(&mut self, before: &Cluster, reassigner: &Reassigner<'_>) {
+        let elected = self.partitions.iter().filter_map(|row| {
+            let leader = |it: &Cluster| it.partition(&row.topic, row.partition)?.leader;
+            leader(&reassigner.view().cluster).filter(|&id| leader(before) != Some(id))
+        });
+        let admissions = reassigner.admissions();
+        self.last_line += &caveats(admissions, &untested(&elected.collect(), admissions));
     }
 
     pub(super) fn show(&self, format: Format, out: &Output) -> Result<(), Problem> {

@@ -43,7 +43,11 @@ pub(super) async fn compare(
         if names.len() > MAX_NAMED {
             detail += ", and others, which a run records in its file as incomplete_replicas";
         }
-        comparison.object(broker, AdmissionStep::Logs, "logs", detail);
+        let cause = match has_compacted {
+            true => "log.cleanup.policy",
+            false => "log.retention.ms",
+        };
+        comparison.object(broker, AdmissionStep::Logs, cause, detail);
     }
     match names.is_empty() && is_corrected {
         true => refusals.remove(broker),

@@ -131,6 +131,9 @@ pub(super) async fn compare(
             if key == MIN_ISR {
                 detail += "; the topic has fewer replicas, so every write with acks=all would fail";
             }
+            if topic_key(key).is_some() && !overrides.contains_key(topic) {
+                detail += "; klamm has not read whether the topic sets its own value";
+            }
             comparison.object(broker, AdmissionStep::Settings, key, detail);
         }
     }

@@ -356,10 +356,7 @@ pub(in crate::leadership::moves) fn skip<W: PacedWork>(
 }
 
 /// Returns the broker with which `change` replaces a working leader, now or after a wait.
-pub(in crate::leadership::moves) fn electable_leader<W: PacedWork>(
-    work: &W,
-    change: &W::Change,
-) -> Option<BrokerId> {
+fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<BrokerId> {
     if !work.must_wait(change) || work.is_blocked(change) {
         return None;
     }
