@@ -9,6 +9,7 @@ use klamm_protocol::messages::create_topics::CreateTopicsRequest;
 use klamm_protocol::messages::delete_topics::DeleteTopicsRequest;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::describe_configs::DescribeConfigsRequest;
+use klamm_protocol::messages::describe_groups::DescribeGroupsRequest;
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use klamm_protocol::messages::describe_producers::DescribeProducersRequest;
 use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
@@ -74,6 +75,7 @@ pauses! {
     OffsetForLeaderEpochRequest: client since 2,
     DescribeLogDirsRequest: client since 1,
     DescribeProducersRequest: client since 0,
+    DescribeGroupsRequest: client since 2,
     ListGroupsRequest: client since 2,
     OffsetFetchRequest: client since 4,
 }

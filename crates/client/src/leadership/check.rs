@@ -7,6 +7,7 @@ use std::time::Duration;
 use klamm_plan::{Assessment, Controllers, NodeProfile, Unverified, Verdict, View};
 use tokio::time::{Instant, sleep};
 
+use super::read::coordinators::{Coordinators, find_dead_coordinators};
 use super::read::profile::survey;
 use super::read::view::{Query, Scope, evidence_timeout, reread_brokers};
 use super::{
@@ -68,6 +69,9 @@ pub struct CheckOutcome {
     /// The profiles that could be read, for [`View::change_risks`]. Only the final outcome of a
     /// health check has any.
     pub profiles: BTreeMap<BrokerId, NodeProfile>,
+    /// The group coordinators that a health check could not test. Unlike other missing evidence,
+    /// they do not change the verdict.
+    pub notes: Vec<Unverified>,
     unfiltered: Option<View>,
 }
 
@@ -112,6 +116,7 @@ pub struct Check<'a> {
     /// Paces the attempts until the wait expires.
     retries: Poller,
     has_failed: bool,
+    coordinators: Coordinators,
 }
 
 /// How an attempt reads the cluster.
@@ -136,6 +141,7 @@ impl<'a> Check<'a> {
             }),
             retries: Poller::new(options.wait.unwrap_or_default()),
             has_failed: false,
+            coordinators: Coordinators::default(),
             options,
         }
     }
@@ -281,7 +287,11 @@ impl<'a> Check<'a> {
         view.cloned()
     }
 
-    async fn assess(&self, admin: &Admin, mut view: View) -> Result<CheckOutcome, LeadershipError> {
+    async fn assess(
+        &mut self,
+        admin: &Admin,
+        mut view: View,
+    ) -> Result<CheckOutcome, LeadershipError> {
         let CheckOptions { stop, wait, .. } = &self.options;
         // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
         view.require_nodes(stop)?;
@@ -290,6 +300,11 @@ impl<'a> Check<'a> {
         view.retain_topics(&self.is_checked);
         if stop.is_empty() && !self.views.is_partial() {
             compare_followers(admin, &mut view).await;
+        }
+        if stop.is_empty() && !self.coordinators.is_refused {
+            let window = view.stall_window(evidence_timeout(admin));
+            self.coordinators = find_dead_coordinators(admin, &view, |_| true, window).await;
+            view.dead_coordinators.clone_from(&self.coordinators.dead);
         }
         let assessment = if !stop.is_empty() {
             view.check_stop(stop)
@@ -307,6 +322,7 @@ impl<'a> Check<'a> {
             assessment,
             view,
             profiles: BTreeMap::new(),
+            notes: self.coordinators.notes.clone(),
             unfiltered,
         })
     }

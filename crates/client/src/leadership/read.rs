@@ -1,7 +1,8 @@
 //! Reads a cluster: one broker's `metadata`, or the `view` that all brokers verify. Probes of the
-//! other `listeners`, and of the `voters`, add what no view shows, as do a node's `profile` and the
-//! `retention` of its logs.
+//! other `listeners`, the `voters` and the group `coordinators` add what no view shows, as do a
+//! node's `profile` and the `retention` of its logs.
 
+pub(super) mod coordinators;
 pub(super) mod listeners;
 pub(super) mod metadata;
 pub(super) mod profile;

@@ -2,6 +2,7 @@
 
 mod blocked;
 mod check;
+mod coordinators;
 mod evidence;
 mod large;
 mod offsets;

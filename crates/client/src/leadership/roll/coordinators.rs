@@ -5,21 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{Unverified, View};
-use klamm_protocol::messages::list_groups::ListGroupsRequest;
-use klamm_protocol::{BrokerId, ErrorCode};
+use klamm_protocol::BrokerId;
 
 use super::run::Run;
 use super::{RollEvent, WaitReason};
-use crate::call::{Call, Effect};
-use crate::client::Route;
+use crate::leadership::read::coordinators::{OFFSETS_TOPIC, is_loading};
 use crate::leadership::read::view::Brokers;
 use crate::leadership::{LeadershipError, Poller};
-use crate::{Admin, ClientError};
-
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
-/// The first version of ListGroups with a filter.
-const FILTER_VERSION: i16 = 4;
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Waits until no broker is loading groups. The step of `node` may have moved them to any broker.
@@ -67,19 +59,4 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         loading.first().copied()
     }
-}
-
-async fn is_loading(broker: Admin) -> Result<bool, ClientError> {
-    let request = |version, _timeout_ms| ListGroupsRequest {
-        // Hardly any group has this state, which keeps the response small.
-        states_filter: Vec::from_iter((version >= FILTER_VERSION).then(|| "Dead".into())),
-        ..Default::default()
-    };
-    let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
-    let listed = call.once(&broker.client, &mut Vec::new(), request).await?;
-    let code = listed.response.error_code;
-    if code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.0 {
-        return Ok(true);
-    }
-    ClientError::check::<ListGroupsRequest>(&listed.server, code, None).map(|()| false)
 }
