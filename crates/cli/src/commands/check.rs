@@ -1,7 +1,9 @@
 //! `klamm check`: reports by exit status whether the cluster is healthy, or whether nodes can stop.
 
+mod brokers;
 mod causes;
 mod corrections;
+mod cures;
 mod metrics;
 mod report;
 mod risks;
@@ -31,9 +33,9 @@ use crate::ui::unverified::{self, StrictArgs};
 /// Check that the cluster is healthy, or that nodes can be stopped.
 ///
 /// A cluster is healthy if every partition has a leader, every replica is in sync, every broker
-/// responds and replicates, and every controller keeps up with the quorum leader. Problems are
-/// grouped by cause, each with the next step. Risks, such as a slow follower or a topic that would
-/// block a roll, are listed too, but do not fail the check.
+/// responds and replicates, every group coordinator serves its groups, and every controller keeps up
+/// with the quorum leader. Problems are grouped by cause, each with the next step. Risks, such as a
+/// slow follower or a topic that would block a roll, are listed too, but do not fail the check.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Example:
@@ -130,6 +132,9 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
         out.warn(warning);
     }
     unverified::warn(&report.unverified, out);
+    for note in &report.notes {
+        out.note(&format!("not verified: {note}"));
+    }
     let text = match args.output {
         Format::Table => report.table(out.look()),
         Format::Json => json_line(&report),

@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep};
 
 use super::read::coordinators::{Coordinators, find_dead_coordinators};
 use super::read::profile::survey;
-use super::read::view::{Query, Scope, evidence_timeout, reread_brokers};
+use super::read::view::{Query, Scope, evidence_timeout, forwarder, reread_brokers};
 use super::{
-    Event, LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, report_download,
-    unreachable_voters,
+    Event, LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, observe_with_elr,
+    report_download, unreachable_voters,
 };
-use crate::{Admin, BrokerId, ClientBuilder, ClientError};
+use crate::{Admin, BrokerId, ClientBuilder, ClientError, TopicSelection};
 
 /// The pause between the checks of a cluster that is settling.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -217,6 +217,7 @@ impl<'a> Check<'a> {
             }
             if !self.views.is_partial() {
                 let mut outcome = result?;
+                read_elrs(admin, &mut outcome.view).await;
                 if self.options.stop.is_empty() {
                     outcome.profiles = survey(admin, &outcome.view).await;
                 } else if outcome.passed
@@ -325,6 +326,26 @@ impl<'a> Check<'a> {
             notes: self.coordinators.notes.clone(),
             unfiltered,
         })
+    }
+}
+
+/// Adds the ELRs that decide whether a failing leader can stop. Without them, no stop is advised.
+async fn read_elrs(admin: &Admin, view: &mut View) {
+    let mut names = Vec::from_iter(view.stranded_partitions().map(|(name, _)| name.clone()));
+    names.dedup();
+    if names.is_empty() {
+        return;
+    }
+    let Ok(latest) = observe_with_elr(&forwarder(admin), &TopicSelection::Named(names)).await
+    else {
+        return;
+    };
+    for (name, _, described) in latest.partitions() {
+        if let Some(partition) = view.cluster.partition_mut(name, described.index)
+            && (partition.leader_epoch, &partition.isr) == (described.leader_epoch, &described.isr)
+        {
+            partition.elr.clone_from(&described.elr);
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 mod balance;
 mod change;
 mod check;
+mod cure;
 mod drain;
 mod eligibility;
 mod filling;

@@ -2,17 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{BrokerId, BrokerStatus, Cause, Controllers, Finding, FindingKind, View};
+use klamm_plan::{BrokerId, BrokerStatus, Cause, Controllers, FindingKind, View};
 use serde::Serialize;
 
+use super::brokers::{UNLESS_GUARDED, drain, hung, if_safe, removal, restart};
+use super::cures::{repair_coordinator, repair_link, replace_leader, transfer};
 use super::steps::Steps;
-use crate::engines::remedy::{add_replicas, remove_broker, remove_brokers};
-
-const GUARD_HINT: &str = "a klamm guard has paused it, leave it to the guard";
+use crate::engines::remedy::{Remedy, add_replicas, remove_broker, remove_brokers};
+use crate::ui::command;
 
 /// In ZooKeeper mode, an upgraded broker uses its own protocol version unless one is configured.
 const PROTOCOL_HINT: &str = ". If it was just upgraded, set its inter.broker.protocol.version to that \
     of the other brokers";
+
+const STUCK_ISR_SUSPECTS: &str =
+    "its connection to the controller (search both logs for AlterPartition)";
 
 /// A cause, as the report presents it.
 #[derive(Serialize)]
@@ -20,6 +24,9 @@ pub(super) struct Diagnosis {
     pub(super) cause: &'static str,
     /// The broker or controller at fault.
     node: Option<i32>,
+    /// The other end of a stalled link whose follower is `node`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader: Option<i32>,
     pub(super) summary: String,
     #[serde(flatten)]
     pub(super) steps: Steps,
@@ -27,19 +34,33 @@ pub(super) struct Diagnosis {
 
 impl Diagnosis {
     /// `kinds` are those of the cause's problems. With nodes to `stop`, they exist only afterwards.
+    /// The view `is_complete` if it has all topics and their min ISRs.
     pub(super) fn new(
         view: &View,
         cause: &Cause,
         kinds: &[FindingKind],
         stop: &[BrokerId],
+        is_complete: bool,
     ) -> Self {
-        let (name, node, summary, next) = describe(view, cause);
+        let (name, node, summary, next) = describe(view, cause, is_complete);
         let mut steps = vec![match cause {
             Cause::TooFewReplicas if !stop.is_empty() => {
                 add_replicas(view, &stop.iter().copied().collect())
             }
+            &Cause::VoterLagging(id) if is_observer(view, id) => Remedy {
+                advice: next,
+                commands: vec![
+                    command::klamm(&format!("quorum remove {id}")),
+                    command::klamm("quorum add --config NODE_PROPERTIES_FILE --wait 5m"),
+                ],
+            },
             _ => next.into(),
         }];
+        steps.extend(transfer(view, cause));
+        if matches!(cause, Cause::CoordinatorDead(_)) {
+            // Its groups have stopped, so the transfer cannot wait for the repair.
+            steps.reverse();
+        }
         let will_return = matches!(
             cause,
             Cause::MissingListener | Cause::BrokerStarting(_) | Cause::NotServing(_)
@@ -59,6 +80,10 @@ impl Diagnosis {
         Self {
             cause: name,
             node: node.map(|id| id.0),
+            leader: match cause {
+                Cause::ReplicationStalled { leader, .. } => Some(leader.0),
+                _ => None,
+            },
             summary,
             steps: Steps(steps),
         }
@@ -66,7 +91,11 @@ impl Diagnosis {
 }
 
 /// Returns the cause's name, node, summary and next step.
-fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
+fn describe(
+    view: &View,
+    cause: &Cause,
+    is_complete: bool,
+) -> (&'static str, Option<BrokerId>, String, String) {
     let general = |name, summary: &str, next: &str| (name, None, summary.into(), next.into());
     match *cause {
         Cause::NoQuorum if matches!(view.controllers, Controllers::Denied(_)) => general(
@@ -84,9 +113,9 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             Some(id),
             format!("controller {id} has run with another metadata directory"),
             format!(
-                "run 'klamm quorum status'. If controller {id} is caught up only as an observer, \
-                 restart it on its old volume, or follow \"Replacing a disk\" in \
-                 docs/nodes/quorum-recovery.md; otherwise, start it"
+                "start controller {id} if it is down, on its old volume if that is intact. If its \
+                 disk was replaced, and 'klamm quorum status' shows it as a caught-up observer, \
+                 make it a voter again, from its own host:"
             ),
         ),
         Cause::VoterLagging(id) => (
@@ -122,10 +151,14 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
         ),
         Cause::BrokerFaulty(id, status) => {
             let (name, next) = match status {
-                BrokerStatus::Hung => (
-                    "broker_hung",
-                    removal(view, id, "kill", "its disks and inter-broker listener"),
-                ),
+                BrokerStatus::Hung if view.brokers[&id].serves_no_follower => {
+                    let suspects = "its inter-broker listener, the network to it, or its disks";
+                    (
+                        "broker_hung",
+                        replace_leader(view, cause, id, suspects, is_complete),
+                    )
+                }
+                BrokerStatus::Hung => ("broker_hung", hung(view, id)),
                 // Stopping a slow broker would make an overload worse.
                 BrokerStatus::Slow => (
                     "broker_slow",
@@ -148,7 +181,7 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
                 _ => (
                     "broker_silent",
                     format!(
-                        "if {GUARD_HINT}. Otherwise, {}",
+                        "{UNLESS_GUARDED}, {}",
                         removal(view, id, "kill", "its process and its host")
                     ),
                 ),
@@ -159,11 +192,26 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
         Cause::ReplicationStalled { leader, follower } => (
             "replication_stalled",
             Some(follower),
-            format!("broker {follower} receives no records from broker {leader}"),
-            format!(
-                "check the disks of broker {follower}, the inter-broker listener of broker \
-                 {leader}, and the network between them"
-            ),
+            format!("broker {follower} does not replicate from broker {leader}"),
+            repair_link(leader, Some(follower)),
+        ),
+        Cause::CommitsStalled(id) => (
+            "commits_stalled",
+            Some(id),
+            format!("a follower does not replicate from broker {id}"),
+            repair_link(id, None),
+        ),
+        Cause::IsrStuck(id) => (
+            "isr_stuck",
+            Some(id),
+            format!("broker {id} does not add caught-up replicas to its ISRs"),
+            replace_leader(view, cause, id, STUCK_ISR_SUSPECTS, is_complete),
+        ),
+        Cause::CoordinatorDead(id) => (
+            "coordinator_dead",
+            Some(id),
+            format!("the group coordinator on broker {id} does not serve some of its groups"),
+            repair_coordinator(id),
         ),
         Cause::NotServing(id) => (
             "not_serving",
@@ -261,85 +309,6 @@ fn down_brokers(view: &View) -> BTreeSet<BrokerId> {
     ids
 }
 
-/// Advises starting a broker that is down. Its process may still run, frozen or cut off.
-fn restart(view: &View, id: BrokerId) -> String {
-    let mut partitions = view.cluster.partitions();
-    let otherwise = if partitions.any(|(.., it)| it.is_offline() && it.replicas.contains(&id)) {
-        // After an unclean shutdown, the broker would no longer be an eligible leader replica.
-        "repair its disks or its connection to the controller, and avoid killing it: it may be \
-         the last in-sync replica of the offline partitions"
-    } else if view.uses_zookeeper || !matches!(view.controllers, Controllers::Quorum(_)) {
-        // Only the quorum shows which fenced brokers are starting.
-        "read its log, and let it finish if it is recovering its logs; otherwise, check its disks \
-         and its connection to the cluster"
-    } else {
-        // It does not know that it was fenced, and acknowledges writes during a graceful shutdown.
-        "kill it with SIGKILL before you repair its disks or its connection to the controller, \
-         because acks=1 writes to it will be lost"
-    };
-    format!(
-        "start broker {id}. If {GUARD_HINT}. If it is already running and not paused, \
-         {otherwise}"
-    )
-}
-
-fn drain(id: BrokerId) -> String {
-    format!("run 'klamm drain {id} --plan drain-{id}.json'")
-}
-
-fn if_safe(id: BrokerId, action: &str) -> String {
-    format!("if 'klamm check --stop {id}' then passes, {action}")
-}
-
-/// Advises draining and stopping a faulty broker, as far as its partitions can do without it.
-fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
-    if !view.drain_blockers(id).is_empty() {
-        return format!(
-            "check {suspects}; do not drain or {stop} it while it accepts writes, because some \
-             partitions that it leads need it for their min ISR"
-        );
-    }
-    // No drain can make `check --stop` pass for the only in-sync replica.
-    let is_only_in_sync = |(_, finding): &(Cause, Finding)| {
-        let partition = finding.partition.as_ref();
-        let partition = partition.and_then(|(name, index)| view.cluster.partition(name, *index));
-        partition.is_some_and(|it| it.isr == [id])
-    };
-    let mut problems = view.check_stop(&[id].into()).problems;
-    // The drain resolves this one.
-    problems.retain(|(cause, _)| *cause != Cause::BrokerFaulty(id, BrokerStatus::Hung));
-    let only = "it is the only in-sync replica of some partitions";
-    let then = if !problems.iter().any(is_only_in_sync) {
-        if_safe(id, &format!("{stop} it, and check {suspects}"))
-    } else if problems.iter().all(is_only_in_sync) {
-        format!(
-            "{only}, so check {suspects}, or restart it gracefully, which takes them offline \
-             until it returns"
-        )
-    } else {
-        format!("{only}, and 'klamm check --stop {id}' finds more problems, so check {suspects}")
-    };
-    let mut led = (view.cluster.partitions()).filter(|(.., it)| it.leader == Some(id));
-    let serves_no_follower = view
-        .brokers
-        .get(&id)
-        .is_some_and(|it| it.serves_no_follower);
-    if serves_no_follower && led.all(|(.., it)| it.isr == [id]) {
-        return format!("a drain cannot move its leadership; {then}");
-    }
-    let condition = match view.brokers.get(&id).is_some_and(|it| it.is_unconfirmed) {
-        true => {
-            "check any proxy or firewall between klamm and the broker; only if it does not \
-                 respond on its own host either, "
-        }
-        false => "",
-    };
-    format!(
-        "{condition}{}, which can lose its latest acks=1 writes; {then}",
-        drain(id)
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -376,9 +345,11 @@ mod tests {
     fn wiped_voter_is_recognized() {
         let mut view = View::new(cluster(&[1], &[]));
         view.controllers = quorum(&[BrokerId(2)]);
-        for (id, advice) in [(2, "old volume"), (3, "start controller 3")] {
-            let (.., text) = describe(&view, &Cause::VoterLagging(BrokerId(id)));
-            assert!(text.contains(advice), "{text}");
+        for (id, advice, commands) in [(2, "old volume", 2), (3, "start controller 3", 0)] {
+            let cause = Cause::VoterLagging(BrokerId(id));
+            let step = &Diagnosis::new(&view, &cause, &[], &[], true).steps.0[0];
+            assert!(step.advice.contains(advice), "{step:?}");
+            assert_eq!(step.commands.len(), commands);
         }
     }
 
@@ -387,7 +358,8 @@ mod tests {
         let command = "klamm reassignments --generate --remove-broker 2,3 > remove-2-3.json";
         for (up, expected) in [(&[1, 4, 5][..], &[command][..]), (&[1, 4], &[])] {
             let view = View::new(cluster(up, &[("t", 0, 1, &[1, 2, 3], &[1])]));
-            let steps = Diagnosis::new(&view, &Cause::BrokerDown(BrokerId(3)), &[], &[]).steps;
+            let steps =
+                Diagnosis::new(&view, &Cause::BrokerDown(BrokerId(3)), &[], &[], true).steps;
             assert_eq!(
                 Vec::from_iter(steps.0.into_iter().flat_map(|it| it.commands)),
                 expected
@@ -400,7 +372,7 @@ mod tests {
         for (leader, isr, advice, is_killed) in [
             (1, &[1][..], "guard", true),
             (1, &[1, 3], "listener", false),
-            (-1, &[3], "guard", false),
+            (-1, &[3], "avoid killing", false),
         ] {
             let partitions = [
                 ("t", 0, leader, &[1, 3][..], isr),
@@ -412,49 +384,10 @@ mod tests {
             let problems = view.check_health().problems;
             assert_eq!(problems.len(), 3 - view.unlisted.len());
             for (cause, _) in problems {
-                let (.., text) = describe(&view, &cause);
+                let (.., text) = describe(&view, &cause, true);
                 assert!(text.contains(advice), "{text}");
                 assert_eq!(text.contains("SIGKILL"), is_killed, "{text}");
             }
-        }
-    }
-
-    #[test]
-    fn check_advises_killing_a_faulty_broker_only_if_its_partitions_keep_their_min_isr() {
-        for (isr, is_drained, advice) in [
-            (&[1, 2, 3][..], true, "kill it, and"),
-            (&[1, 2], false, "need it for their min ISR"),
-            (&[1], true, "restart it gracefully"),
-        ] {
-            let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 1, &[1, 2, 3], isr)]));
-            (view.cluster.topics.values_mut()).for_each(|topic| topic.min_isr = 2);
-            let text = removal(&view, BrokerId(1), "kill", "its disks");
-            assert!(text.contains(advice), "{text}");
-            assert_eq!(text.contains("klamm drain"), is_drained, "{text}");
-        }
-    }
-
-    #[test]
-    fn check_advises_ruling_out_the_network_if_only_its_own_request_has_failed() {
-        let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 1, &[1, 2, 3], &[1, 2, 3])]));
-        for (is_unconfirmed, start) in [(true, "check any proxy"), (false, "run 'klamm drain")] {
-            view.brokers.get_mut(&BrokerId(1)).unwrap().is_unconfirmed = is_unconfirmed;
-            let text = removal(&view, BrokerId(1), "kill", "its disks");
-            assert!(text.starts_with(start), "{text}");
-        }
-    }
-
-    #[test]
-    fn check_advises_restarting_the_only_in_sync_replica_only_if_no_other_partition_needs_it() {
-        for (isr, is_restarted) in [(&[2, 1, 3][..], true), (&[2, 1], false)] {
-            let partitions = [
-                ("t", 0, 1, &[1][..], &[1][..]),
-                ("t", 1, 2, &[2, 1, 3], isr),
-            ];
-            let mut view = View::new(cluster(&[1, 2, 3], &partitions));
-            (view.cluster.topics.values_mut()).for_each(|topic| topic.min_isr = 2);
-            let text = removal(&view, BrokerId(1), "stop", "its disks");
-            assert_eq!(text.contains("restart it"), is_restarted, "{text}");
         }
     }
 }

@@ -32,17 +32,16 @@ fn describe(correction: &Correction) -> Option<(&'static str, Option<String>)> {
     let alter = |args: String| command::kafka("kafka-configs.sh", &format!("--alter {args}"));
     let (advice, command) = match correction {
         Correction::Elect => (
-            "if a roll is unfinished, continue it. Otherwise, preview a preferred election, and \
-             then replace --dry-run with --pace --strict --plan FILE, which tests an idle broker \
-             first:",
-            command::klamm("elect --election-type preferred --all-topic-partitions --dry-run"),
+            "if a roll or a reassignment was interrupted, repeat its command. Otherwise, preview a \
+             preferred election, and then replace --dry-run with --plan FILE:",
+            command::planned("elect --all-topic-partitions --dry-run"),
         ),
         Correction::Reorder => (
-            "a broker may be drained for maintenance, or because it failed as a leader. Once it is \
-             ready, continue its roll, or restore its plan file with --pace. If there is no such \
-             file, preview a balance, with --exclude-broker for brokers that must stay drained, \
-             and then replace --dry-run with --pace --strict --plan FILE:",
-            command::klamm("balance --dry-run"),
+            "if a roll or a reassignment was interrupted, repeat its command, and do not balance. \
+             If a broker was drained, restore its plan file with --pace --strict once it is ready. \
+             Otherwise, preview a balance, with --exclude-broker for brokers that are being \
+             retired or must stay drained, and then replace --dry-run with --plan FILE:",
+            command::planned("balance --dry-run"),
         ),
         Correction::RemoveThrottle(id) => (
             "a throttle can keep a restarted broker from catching up. If a reassignment was \

@@ -6,8 +6,10 @@ use klamm_client::leadership::CheckOutcome;
 use klamm_plan::{BrokerId, Cause, Controllers, Finding, FindingKind, Unverified, View};
 use serde::{Serialize, Serializer};
 
+use super::brokers::refusing_leaders;
 use super::causes::Diagnosis;
 use super::risks::Risks;
+use super::steps::Steps;
 use crate::ui::table::{
     Align, Cell, Look, Style, Table, abridged, closing, plural, printable, word, wrapped,
 };
@@ -28,6 +30,11 @@ pub(super) struct Report {
     verdict: &'static str,
     #[serde(serialize_with = "as_strings")]
     pub(super) unverified: Vec<Unverified>,
+    #[serde(skip_serializing_if = "Steps::is_empty")]
+    unverified_advice: Steps,
+    /// Missing evidence that does not change the verdict.
+    #[serde(serialize_with = "as_strings", skip_serializing_if = "Vec::is_empty")]
+    pub(super) notes: Vec<Unverified>,
     causes: Vec<Diagnosis>,
     brokers: Vec<BrokerRow>,
     /// The number of problems of each kind.
@@ -91,13 +98,15 @@ impl Report {
             *counts.entry(finding.kind.name()).or_default() += 1;
             kinds.entry(cause.clone()).or_default().push(finding.kind);
         }
+        let is_complete = !view.assumes_default_min_isr
+            && view.topic_names().eq(outcome.unfiltered().topic_names());
         let causes = kinds.iter().map(|(cause, kinds)| {
             // Excluding a topic accepts its outage, but not the loss of its records.
             let view = match cause {
                 Cause::BrokerDown(_) => outcome.unfiltered(),
                 _ => view,
             };
-            Diagnosis::new(view, cause, kinds, stop)
+            Diagnosis::new(view, cause, kinds, stop, is_complete)
         });
         let row = |(cause, finding)| ProblemRow::new(view, finding, kinds.range(..cause).count());
         let severities = FindingKind::PROBLEMS.iter();
@@ -113,6 +122,8 @@ impl Report {
             problems: assessment.problems.iter().cloned().map(row).collect(),
             verdict: verdict.name(),
             unverified: assessment.unverified.clone(),
+            unverified_advice: Steps(refusing_leaders(view).collect()),
+            notes: outcome.notes.clone(),
             causes: causes.collect(),
             brokers: broker_rows(outcome),
             counts,
@@ -136,6 +147,10 @@ impl Report {
         let causes = self.causes.iter().enumerate();
         let mut sections = Vec::from_iter(self.risks.render(look));
         sections.extend(causes.map(|(index, it)| self.cause_section(index, it, look)));
+        if !self.unverified_advice.is_empty() {
+            let heading = closing("klamm cannot connect to some leaders", Style::Warn, look);
+            sections.push(heading + &self.unverified_advice.render(look));
+        }
         if self.stop.is_empty() {
             sections.push(self.broker_table(look));
         }

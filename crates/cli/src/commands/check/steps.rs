@@ -12,6 +12,10 @@ use crate::ui::table::{Look, command_lines, printable, wrapped};
 pub(super) struct Steps(pub(super) Vec<Remedy>);
 
 impl Steps {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn render(&self, look: Look) -> String {
         let step = |step: &Remedy| {
             let advice = format!("next step: {}", printable(&step.advice));
