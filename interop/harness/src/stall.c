@@ -2,7 +2,8 @@
  * A preloaded library that simulates a slow or hung disk. While the file $KLAMM_STALL_FLAG exists,
  * every write, resize or fsync of a file whose path starts with $KLAMM_STALL_PREFIX is delayed by
  * the microseconds that the flag file contains, or blocks if it is empty. If
- * $KLAMM_STALL_FSYNC_ONLY is set, writes and resizes are exempt.
+ * $KLAMM_STALL_FSYNC_ONLY is set, writes and resizes are exempt. If $KLAMM_STALL_READS_OF is set,
+ * only positioned reads wait, of the files whose paths also contain it.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -44,11 +45,12 @@ static long delay(void) {
 
 static bool is_data_file(int fd) {
     const char *prefix = getenv("KLAMM_STALL_PREFIX");
+    const char *part = getenv("KLAMM_STALL_READS_OF");
     char descriptor[32];
     char path[PATH_MAX] = {0};
     snprintf(descriptor, sizeof descriptor, "/proc/self/fd/%d", fd);
     return prefix != NULL && readlink(descriptor, path, sizeof path - 1) > 0 &&
-           strncmp(path, prefix, strlen(prefix)) == 0;
+           strncmp(path, prefix, strlen(prefix)) == 0 && (part == NULL || strstr(path, part));
 }
 
 static void wait_for_disk(int fd) {
@@ -65,9 +67,21 @@ static void wait_for_disk(int fd) {
     errno = saved;
 }
 
+static void wait_to_read(int fd) {
+    if (getenv("KLAMM_STALL_READS_OF") != NULL) {
+        wait_for_disk(fd);
+    }
+}
+
+static void wait_to_sync(int fd) {
+    if (getenv("KLAMM_STALL_READS_OF") == NULL) {
+        wait_for_disk(fd);
+    }
+}
+
 static void wait_to_write(int fd) {
     if (getenv("KLAMM_STALL_FSYNC_ONLY") == NULL) {
-        wait_for_disk(fd);
+        wait_to_sync(fd);
     }
 }
 
@@ -78,6 +92,10 @@ static void wait_to_write(int fd) {
     }                                              \
     wait(fd);                                      \
     return next(__VA_ARGS__)
+
+ssize_t pread64(int fd, void *bytes, size_t count, off64_t position) {
+    FORWARD(wait_to_read, pread64, fd, bytes, count, position);
+}
 
 ssize_t write(int fd, const void *bytes, size_t count) {
     FORWARD(wait_to_write, write, fd, bytes, count);
@@ -93,9 +111,9 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
 
 int ftruncate64(int fd, off64_t length) { FORWARD(wait_to_write, ftruncate64, fd, length); }
 
-int fsync(int fd) { FORWARD(wait_for_disk, fsync, fd); }
+int fsync(int fd) { FORWARD(wait_to_sync, fsync, fd); }
 
-int fdatasync(int fd) { FORWARD(wait_for_disk, fdatasync, fd); }
+int fdatasync(int fd) { FORWARD(wait_to_sync, fdatasync, fd); }
 
 /* Runs in place of a trapped pwritev, and makes the equivalent call that is not trapped. */
 static void on_pwritev(int signal, siginfo_t *info, void *context) {

@@ -10,6 +10,7 @@ use crate::{Nodes, Spec};
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/stall.c");
 const LIBRARY: &str = "libstall.so";
 const FSYNC_ONLY: &str = "KLAMM_STALL_FSYNC_ONLY";
+const READS_OF: &str = "KLAMM_STALL_READS_OF";
 
 impl Spec {
     /// Enables [`Nodes::stall_disk`] and [`Nodes::slow_disk`]. This needs a C compiler, and adds a
@@ -24,6 +25,13 @@ impl Spec {
     #[must_use]
     pub fn stallable_fsyncs(mut self) -> Self {
         self.environment.push((FSYNC_ONLY, "1".into()));
+        self.stallable_disks()
+    }
+
+    /// Like [`Spec::stallable_disks`], but only Apache Kafka's reads of this topic wait.
+    #[must_use]
+    pub fn stallable_reads_of(mut self, topic: &str) -> Self {
+        self.environment.push((READS_OF, topic.into()));
         self.stallable_disks()
     }
 }

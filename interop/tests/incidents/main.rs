@@ -1,0 +1,55 @@
+//! Rebuilds publicly reported kinds of incident on Apache Kafka. Each test asserts the cause that
+//! `klamm check` names, follows its step, and asserts the cure. Maintenance must raise no alarm.
+
+#![allow(clippy::unwrap_used, reason = "it is a test")]
+
+mod brokers;
+mod clients;
+mod coordinators;
+mod maintenance;
+mod operator;
+mod replication;
+mod site;
+
+use std::process::ExitCode;
+
+use klamm_harness::Test;
+
+use site::{Kafka, Site};
+
+macro_rules! tests {
+    ($($kafka:ident: $($test:path),+;)+) => {
+        [$($(Test(
+            concat!(stringify!($kafka), "::", stringify!($test)),
+            |site| $test(Site::healthy(site, Kafka::$kafka)),
+        )),+),+]
+    };
+}
+
+fn main() -> ExitCode {
+    let tests = tests![
+        V4_4: replication::busy_leader_is_cut_off,
+            replication::quiet_leader_is_cut_off,
+            replication::one_link_is_cut,
+            replication::restarted_broker_reaches_no_leader,
+            replication::leader_has_a_corrupt_record,
+            replication::alter_partition_is_stuck,
+            replication::throttle_is_left_behind,
+            coordinators::load_fails,
+            coordinators::transaction_hangs,
+            brokers::client_connections_are_closed,
+            brokers::connection_limit_is_reached,
+            brokers::controller_is_unreachable,
+            brokers::log_directory_fails,
+            maintenance::roll,
+            maintenance::throttled_copy,
+            maintenance::empty_disk,
+            maintenance::slow_coordinator_load;
+        V3_9: replication::leader_without_elr_is_cut_off,
+            maintenance::roll,
+            maintenance::throttled_copy,
+            maintenance::empty_disk,
+            maintenance::slow_coordinator_load;
+    ];
+    klamm_harness::run("incidents", &tests, || None)
+}

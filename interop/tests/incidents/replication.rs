@@ -1,0 +1,104 @@
+//! Followers that stay out of sync. The operator arrives after the ISRs have shrunk.
+
+use klamm_protocol::ApiKey;
+
+use crate::clients::plain;
+use crate::site::{BROKERS, CONTROLLER, LISTS, ORDERS, Site};
+
+pub(crate) fn busy_leader_is_cut_off(site: &Site) {
+    site.cut_off(&[2, 3]);
+    site.clients.writing(|| stop_the_leader(site));
+}
+
+/// All logs are equal, so only the ISRs show the fault.
+pub(crate) fn quiet_leader_is_cut_off(site: &Site) {
+    site.elect(ORDERS, &[&[2, 3, 1], LISTS[1], LISTS[2], &[3, 2, 1]]);
+    site.assert_serving();
+    site.link(2, 1).close();
+    site.link(3, 1).close();
+    site.elect(ORDERS, &LISTS);
+    site.wait_for_isrs(1);
+    stop_the_leader(site);
+}
+
+fn stop_the_leader(site: &Site) {
+    assert_eq!(site.clients.unwritable(), [0, 3]);
+    site.diagnose("broker_hung", 1, "stop broker 1 gracefully");
+    assert_eq!(site.check("--stop 2")["verdict"], "unsafe");
+    site.stop(1);
+    site.assert_serving();
+}
+
+/// A stop would take the partitions offline.
+pub(crate) fn leader_without_elr_is_cut_off(site: &Site) {
+    site.cut_off(&[2, 3]);
+    site.diagnose("broker_hung", 1, "unavailable until it returns");
+    site.link(2, 1).open();
+    site.link(3, 1).open();
+    site.assert_healthy();
+}
+
+pub(crate) fn one_link_is_cut(site: &Site) {
+    site.cut_off(&[3]);
+    site.clients.writing(|| {
+        let cause = site.diagnose("replication_stalled", 3, "repair its connection");
+        assert_eq!(cause["leader"], 1);
+        assert!(
+            site.log_contains("[ReplicaFetcher replicaId=3, leaderId=1")
+                .is_some()
+        );
+        site.link(3, 1).open();
+        site.assert_healthy();
+    });
+}
+
+pub(crate) fn restarted_broker_reaches_no_leader(site: &Site) {
+    site.stop(3);
+    site.link(3, 1).close();
+    site.link(3, 2).close();
+    site.restart(3);
+    site.wait_for_brokers(&BROKERS);
+    site.clients.writing(|| {
+        site.diagnose("broker_hung", 3, "listeners of its leaders (1, 2)");
+        site.link(3, 1).open();
+        site.link(3, 2).open();
+        site.assert_healthy();
+    });
+}
+
+pub(crate) fn leader_has_a_corrupt_record(site: &Site) {
+    site.cut_off(&[3]);
+    site.clients.append(ORDERS, &plain(b"intact"));
+    site.overwrite(1, ORDERS, b"intact", b"broken");
+    site.link(3, 1).open();
+    site.wait_for_topic(ORDERS, "the intact partition", |all| all[3].isr.len() == 3);
+    site.clients.writing(|| {
+        let cause = site.diagnose("replication_stalled", 3, "corrupt record");
+        assert_eq!(cause["leader"], 1);
+        site.follow(&cause, "transfer --topic orders --partition 0 --to 2");
+        site.assert_healthy();
+    });
+    site.overwrite(1, ORDERS, b"broken", b"intact");
+}
+
+pub(crate) fn alter_partition_is_stuck(site: &Site) {
+    site.cut_off(&[3]);
+    site.link(1, CONTROLLER).stall_api(ApiKey::ALTER_PARTITION);
+    site.link(3, 1).open();
+    site.clients.writing(|| {
+        let cause = site.diagnose("isr_stuck", 1, "AlterPartition");
+        site.follow(&cause, "drain 1");
+        site.assert_healthy();
+    });
+}
+
+pub(crate) fn throttle_is_left_behind(site: &Site) {
+    site.cut_off(&[3]);
+    site.throttle(ORDERS, 1_000);
+    site.clients.fill(ORDERS, 20);
+    site.link(3, 1).open();
+    site.diagnose("throttled", 3, "raise leader.replication.throttled.rate");
+    site.throttle(ORDERS, 1_000_000_000);
+    site.assert_healthy();
+    site.list_throttled(ORDERS, "");
+}
