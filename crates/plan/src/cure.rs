@@ -52,10 +52,13 @@ impl View {
     }
 
     fn fails_as_leader(&self, id: BrokerId) -> bool {
+        // A follower that several leaders leave out points to itself, or to the controller.
+        let links = || self.left_out.keys();
+        let is_only_here = |follower| links().all(|&(by, it)| it != follower || by == id);
         self.brokers
             .get(&id)
             .is_some_and(|it| it.serves_no_follower)
-            || self.left_out.keys().any(|&(leader, _)| leader == id)
+            || links().any(|&(_, follower)| is_only_here(follower))
     }
 
     fn replace_leader(&self, id: BrokerId) -> Cure {

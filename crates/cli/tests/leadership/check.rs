@@ -42,7 +42,7 @@ async fn hung_disk_fails_the_health_check() {
     append(&producer(&f).await).await;
     let (health, _) = tokio::join!(
         f.expect("check", 1, ""),
-        f.expect("check --stop 2", 1, "broker 3 is hung"),
+        f.expect("check --stop 2", 1, "broker 3 does not replicate"),
     );
     expect![[r#"
         broker 3 is hung

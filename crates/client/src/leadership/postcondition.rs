@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use klamm_plan::{Partition, PartitionId, StalledLink, Unverified, View};
 use klamm_protocol::SmallString;
 
+use super::read::coordinators::{OFFSETS_TOPIC, find_dead_coordinators};
 use super::read::view::evidence_timeout;
 use super::{LeadershipError, read_min_isr, topic_partition};
 use crate::Admin;
@@ -25,7 +26,29 @@ pub(super) async fn verify(
     counts: impl Fn(&SmallString, &Partition) -> bool,
 ) -> Result<Vec<Unverified>, LeadershipError> {
     require_commits(admin, view, &counts).await?;
-    Ok(view.stalled_links.iter().map(warning).collect())
+    let mut warnings = require_coordinators(admin, view, &counts).await?;
+    warnings.extend(view.stalled_links.iter().map(warning));
+    Ok(warnings)
+}
+
+/// Fails if a partition that `counts` has a dead coordinator. Returns those that were not tested.
+async fn require_coordinators(
+    admin: &Admin,
+    view: &View,
+    counts: impl Fn(&SmallString, &Partition) -> bool,
+) -> Result<Vec<Unverified>, LeadershipError> {
+    let partition = |index| view.cluster.partition(OFFSETS_TOPIC, index);
+    let counts = |index| partition(index).is_some_and(|it| counts(&OFFSETS_TOPIC.into(), it));
+    let window = view.stall_window(evidence_timeout(admin));
+    let coordinators = find_dead_coordinators(admin, view, counts, window).await;
+    let dead = (coordinators.dead.iter()).find_map(|&it| Some((it, partition(it)?.leader?)));
+    dead.map_or(Ok(coordinators.notes), |(index, broker)| {
+        let cause = format!(
+            "it returns NOT_COORDINATOR for the groups of {OFFSETS_TOPIC}-{index}, which it has \
+             probably failed to load"
+        );
+        Err(LeadershipError::NotServing { broker, cause })
+    })
 }
 
 /// Fails if a partition that `counts` cannot commit behind a stalled link.

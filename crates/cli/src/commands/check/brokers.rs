@@ -7,6 +7,9 @@ use crate::ui::table::abridged;
 
 /// Nothing on the wire shows whether a broker has a guard.
 pub(super) const UNLESS_GUARDED: &str = "unless you run klamm guard and it has paused the broker";
+/// Otherwise, stopping the only in-sync replica elects one that lacks committed records.
+pub(super) const NO_UNCLEAN_ELECTION: &str =
+    "only if unclean.leader.election.enable is false for its topics";
 /// The number of leaders that a sentence names.
 const MAX_LEADERS: usize = 10;
 
@@ -59,8 +62,8 @@ pub(super) fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> 
         if_safe(id, &format!("{stop} it, and check {suspects}"))
     } else if problems.iter().all(is_only_in_sync) {
         format!(
-            "{only}, so check {suspects}, or restart it gracefully, which takes them offline \
-             until it returns"
+            "{only}, so check {suspects}. Or, {NO_UNCLEAN_ELECTION}, restart it gracefully, which \
+             takes them offline until it returns"
         )
     } else {
         format!("{only}, and 'klamm check --stop {id}' finds more problems, so check {suspects}")
@@ -84,11 +87,16 @@ pub(super) fn hung(view: &View, id: BrokerId) -> String {
     if leaders.len() < 2 {
         return removal(view, id, "kill", "its disks and inter-broker listener");
     }
+    let mut partitions = view.cluster.partitions();
+    let otherwise = match partitions.any(|(.., it)| it.isr.contains(&id) && it.replicas.len() > 1) {
+        true => removal(view, id, "kill", "its disks"),
+        // A broker in a controlled shutdown has left the ISRs, and stopped its fetchers.
+        false => "let it finish if it is stopping or starting, or else check its disks".into(),
+    };
     format!(
         "if the log of broker {id} has ReplicaFetcher errors, repair its connections to the \
-         inter-broker listeners of its leaders ({}). Otherwise, {}",
-        abridged(&leaders, MAX_LEADERS),
-        removal(view, id, "kill", "its disks")
+         inter-broker listeners of its leaders ({}). Otherwise, {otherwise}",
+        abridged(&leaders, MAX_LEADERS)
     )
 }
 
@@ -115,6 +123,16 @@ pub(super) fn refusing_leaders(view: &View) -> impl Iterator<Item = Remedy> {
 mod tests {
     use super::*;
     use crate::connect::testing::cluster;
+
+    #[test]
+    fn stopping_broker_is_not_killed() {
+        for (isr, is_killed) in [(&[1, 2, 3][..], true), (&[1, 2], false)] {
+            let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 1, &[1, 2, 3], isr)]));
+            let link = |id| klamm_plan::StalledLink::new(BrokerId(id), Some(BrokerId(3)), "");
+            view.stalled_links = [1, 2].map(link).into();
+            assert_eq!(hung(&view, BrokerId(3)).contains("kill"), is_killed);
+        }
+    }
 
     #[test]
     fn refusing_leader_needs_a_reachable_successor() {

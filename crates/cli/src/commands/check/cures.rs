@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_plan::{BrokerId, Cause, Cure, PartitionId, View};
 
-use super::brokers::{drain, if_safe};
+use super::brokers::{NO_UNCLEAN_ELECTION, drain, if_safe};
 use crate::engines::remedy::{Remedy, topic_flag};
 use crate::ui::command;
 use crate::ui::escape::quoted;
@@ -42,9 +42,13 @@ pub(super) fn replace_leader(
              start the broker again, repair {suspects}"
         ),
         Cure::Restart(id) => format!(
-            "repair {suspects}, or restart broker {id} gracefully. No other replica can take over \
-             some of its partitions, which are unavailable until it returns. The others can lose \
-             their latest acks=1 writes"
+            "repair {suspects}. Or, {NO_UNCLEAN_ELECTION}, restart broker {id} gracefully. No other \
+             replica can take over some of its partitions, which are unavailable until it returns. \
+             The others can lose their latest acks=1 writes"
+        ),
+        _ if matches!(cause, Cause::IsrStuck(_)) => format!(
+            "check {suspects}. If other leaders leave out the same follower, suspect that follower \
+             or the controller instead"
         ),
         _ => format!(
             "repair {suspects}. Do not stop it: 'klamm check --stop {leader}' shows what else \

@@ -98,8 +98,8 @@ pub(crate) fn warn_about_lag(brokers: &BTreeSet<BrokerId>, out: &Output) {
 /// firewall, and would elect the broker, so repeating at once is not safe.
 pub(crate) fn not_serving_advice(broker: BrokerId) -> String {
     format!(
-        "run 'klamm check', and repeat this command only when it shows broker {broker} as \
-         responding"
+        "run 'klamm check' and follow its steps; repeat this command only when broker {broker} is \
+         repaired and responding"
     )
 }
 
