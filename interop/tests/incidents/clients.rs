@@ -7,7 +7,6 @@ use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use klamm_client::Acks;
 use klamm_protocol::Request;
 use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -23,6 +22,7 @@ use crate::site::ORDERS;
 const PARTITIONS: [i32; 6] = [0, 1, 2, 3, 4, 5];
 /// These ids hash to partitions 0, 1 and 2 of `__consumer_offsets`.
 const GROUPS: [&str; 3] = ["c", "a", "b"];
+const ACKS_ALL: i16 = -1;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Clients {
@@ -42,13 +42,13 @@ impl Clients {
 
     /// Runs `work` while every partition of [`ORDERS`] receives records.
     pub(crate) fn writing<T>(&self, work: impl FnOnce() -> T) -> T {
-        let write = || drop(self.produce(ORDERS, &PARTITIONS, &plain(b"x"), Acks::Leader));
-        repeating(Duration::from_millis(100), write, work)
+        let write = || drop(self.produce(ORDERS, &PARTITIONS, &plain(b"x"), 1));
+        repeating(Duration::from_millis(200), write, work)
     }
 
     /// Returns the partitions of [`ORDERS`] that commit no record.
     pub(crate) fn unwritable(&self) -> Vec<i32> {
-        self.produce(ORDERS, &PARTITIONS, &plain(b"x"), Acks::All)
+        self.produce(ORDERS, &PARTITIONS, &plain(b"x"), ACKS_ALL)
     }
 
     /// Commits about this many `megabytes` to partition 0.
@@ -60,7 +60,7 @@ impl Clients {
     /// Commits a batch to partition 0.
     pub(crate) fn append(&self, topic: &str, batch: &Bytes) {
         eventually_blocking("a write", || {
-            self.produce(topic, &[0], batch, Acks::All).is_empty()
+            self.produce(topic, &[0], batch, ACKS_ALL).is_empty()
         });
     }
 
@@ -103,7 +103,7 @@ impl Clients {
     }
 
     /// Returns the `partitions` for which no broker has acknowledged the batch.
-    fn produce(&self, topic: &str, partitions: &[i32], batch: &Bytes, acks: Acks) -> Vec<i32> {
+    fn produce(&self, topic: &str, partitions: &[i32], batch: &Bytes, acks: i16) -> Vec<i32> {
         let data = partitions.iter().map(|&index| PartitionProduceData {
             index,
             records: Some(batch.clone()),
@@ -112,7 +112,7 @@ impl Clients {
         let request = ProduceRequest {
             // Brokers require an id for transactional batches, and ignore it for others.
             transactional_id: Some("job".into()),
-            acks: acks as i16,
+            acks,
             timeout_ms: 8_000,
             topic_data: vec![TopicProduceData {
                 name: topic.to_owned().into(),

@@ -45,21 +45,19 @@ async fn hung_disk_fails_the_health_check() {
         f.expect("check --stop 2", 1, "broker 3 does not replicate"),
     );
     expect![[r#"
-        broker 3 is hung
-          its replica of t-0 stayed at offset 0 for 5 s, while the leader, broker 1, was at 1
-          next step: run
-          'klamm drain 3 --plan drain-3.json --bootstrap-server SERVERS',
-          which can lose its latest acks=1 writes; if
-          'klamm check --stop 3 --bootstrap-server SERVERS' then
-          passes, kill it, and check its disks and inter-broker listener
+        broker 3 does not replicate from broker 1
+          its replica of t-0 stayed at offset 0 for 10 s, while the leader was at 1
+          next step: search the log of broker 3 for ReplicaFetcher errors with leaderId=1. If whole fetches
+          fail, repair its connection to the inter-broker listener of broker 1. Otherwise, check the disks
+          of both brokers
 
         BROKER  STATE       LEADS  OUT OF SYNC  LAG  RELEASE
              1  responding      1            0    0  4.4
              2  responding      0            0    0  4.4
-             3  hung            0            0    1  -
+             3  responding      0            0    1  4.4
 
         cluster ID, checked only on the listener at ADDRESSES
-        not healthy: 1 problem (1 broker_hung)
+        not healthy: 1 problem (1 link_stalled)
     "#]]
     .assert_eq(&f.anonymize(&without_risks(health)).await);
     f.cluster.resume_disk(BrokerId(3)).unwrap();

@@ -68,9 +68,9 @@ pub(super) fn repair_link(leader: BrokerId, follower: Option<BrokerId>) -> Strin
         );
     };
     format!(
-        "search the log of broker {follower} for ReplicaFetcher errors with leaderId={leader}, \
-         and repair its connection to the inter-broker listener of broker {leader}. If it logs \
-         none, check the disks of both brokers"
+        "search the log of broker {follower} for ReplicaFetcher errors with leaderId={leader}. If \
+         whole fetches fail, repair its connection to the inter-broker listener of broker \
+         {leader}. Otherwise, check the disks of both brokers"
     )
 }
 
@@ -79,8 +79,8 @@ pub(super) fn transfer(view: &View, cause: &Cause) -> Option<Remedy> {
     let (advice, build): (_, fn(&str) -> String) = match cause {
         Cause::CoordinatorDead(_) => ("let another replica load these groups", command::klamm),
         Cause::ReplicationStalled { .. } => (
-            "if the follower reports a corrupt record, or the repair takes time, let it fetch \
-             from another leader",
+            "if only these partitions fail, as after a corrupt record, or if the repair takes \
+             time, move them to another leader",
             command::planned,
         ),
         _ => return None,
