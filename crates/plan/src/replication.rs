@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 pub use self::debts::{Debt, DebtExcuse, Debts, OffsetResult, OffsetSample};
 use crate::{BrokerStatus, Cause, Finding, FindingKind, Obstacle, Partition, PartitionId, View};
@@ -33,6 +33,8 @@ pub struct StalledLink {
     pub partitions: BTreeSet<PartitionId>,
     /// Whether the follower is still in the ISR of one of them, and so blocks its commits.
     pub is_in_sync: bool,
+    /// Whether the follower has received records of other partitions from this leader meanwhile.
+    pub is_partial: bool,
     /// The observation for one of the partitions.
     pub reason: String,
 }
@@ -45,6 +47,7 @@ impl StalledLink {
             follower,
             partitions: BTreeSet::new(),
             is_in_sync: false,
+            is_partial: false,
             reason: reason.into(),
         }
     }
@@ -101,19 +104,28 @@ impl View {
         backoffs.max().unwrap_or(Duration::from_secs(1))
     }
 
-    /// Iterates over the partitions that cannot commit behind a stalled link: its follower is in
-    /// their ISR, or they are below their min ISR without it. This method is only for
-    /// `klamm-client`.
+    /// Returns the link behind which a partition cannot commit: the follower blocks it from within
+    /// the ISR, or is needed for its `min_isr`. This method is only for `klamm-client`.
     #[doc(hidden)]
-    pub fn stalled_partitions(&self) -> impl Iterator<Item = (&PartitionId, &StalledLink)> {
-        let links = self.stalled_links.iter();
-        let listed = links.flat_map(|link| link.partitions.iter().map(move |id| (id, link)));
-        listed.filter(|((name, index), link)| {
-            let topic = self.cluster.topics.get(name);
-            (topic.zip(self.cluster.partition(name, *index))).is_some_and(|(topic, it)| {
-                link.follower.is_none_or(|id| it.reported_isr.contains(&id))
-                    || it.reported_isr.len() < self.cluster.min_isr(topic, it, it.leader)
-            })
+    pub fn blocking_link(
+        &self,
+        topic: &SmallString,
+        partition: &Partition,
+        min_isr: usize,
+    ) -> Option<&StalledLink> {
+        let isr = &partition.reported_isr;
+        let mut links =
+            (self.stalled_links.iter()).filter(|it| Some(it.leader) == partition.leader);
+        links.find(|link| {
+            let is_listed = link.partitions.contains(&(topic.clone(), partition.index));
+            let Some(follower) = link.follower else {
+                return is_listed;
+            };
+            // An idle partition shows no debt, and neither does a hung broker's new one.
+            let is_cut_off =
+                is_listed || !link.is_partial && partition.replicas.contains(&follower);
+            is_listed && isr.contains(&follower)
+                || is_cut_off && isr.iter().filter(|&&id| id != follower).count() < min_isr
         })
     }
 

@@ -226,9 +226,23 @@ impl View {
 
     /// Whether a problem of this kind is known to be [critical](FindingKind::is_critical). An ISR
     /// below an [assumed min ISR](Self::assumes_default_min_isr) is not, because the topic may have a
-    /// lower one.
+    /// lower one. A stalled link is critical while its follower is in the ISR. A broker that is hung
+    /// only as an out-of-sync follower is not, because it may just be stopping or starting.
     pub fn is_critical(&self, kind: FindingKind) -> bool {
-        kind.is_critical() && !(kind == FindingKind::UnderMinIsr && self.assumes_default_min_isr)
+        let only_follows = |id| {
+            self.stalled_links.iter().any(|it| it.follower == Some(id))
+                && (self.cluster.partitions())
+                    .all(|(.., it)| it.leader.is_none() || !it.reported_isr.contains(&id))
+        };
+        let hung = (self.faulty_brokers()).filter(|(_, it)| it.status == BrokerStatus::Hung);
+        match kind {
+            FindingKind::UnderMinIsr => !self.assumes_default_min_isr,
+            FindingKind::LinkStalled => self.stalled_links.iter().any(|it| it.is_in_sync),
+            FindingKind::BrokerHung => {
+                !matches!(Vec::from_iter(hung)[..], [(id, _)] if only_follows(id))
+            }
+            kind => kind.is_critical(),
+        }
     }
 
     /// Fails if one of `nodes` is known to be neither a broker nor a controller.
@@ -254,8 +268,12 @@ impl View {
         let (mut failing_over, mut links) = (BTreeSet::new(), BTreeMap::new());
         let unlisted = &self.cluster.unlisted_brokers() & nodes;
         for (name, topic, partition) in self.cluster.partitions() {
-            let mut reported_isr = partition.reported_isr.iter();
-            if is_exposed(partition, nodes) || reported_isr.any(|id| unlisted.contains(id)) {
+            // A replica that has only just joined is in the reported ISR alone.
+            let is_stopped = |&id: &BrokerId| {
+                unlisted.contains(&id)
+                    || nodes.contains(&id) && self.cluster.is_online(partition, id)
+            };
+            if is_exposed(partition, nodes) || partition.reported_isr.iter().any(is_stopped) {
                 topics.insert(name);
                 needed.extend(partition.in_sync().filter(|id| !nodes.contains(id)));
                 if partition.isr.len() > 1 {

@@ -276,12 +276,14 @@ impl View {
     }
 
     /// Removes the topics for which `keep` returns false, including hidden ones. They remain in
-    /// [`BrokerState::unserved`] and [`Self::stalled_links`], because those faults spread to other
-    /// topics.
+    /// [`BrokerState::unserved`] and in the stalled links that carry nothing else, because those
+    /// faults spread to other topics.
     pub fn retain_topics(&mut self, keep: impl Fn(&str) -> bool) {
         self.cluster.topics.retain(|name, _| keep(name));
         self.cluster.topic_errors.retain(|name, _| keep(name));
         self.min_isr_errors.retain(|name, _| keep(name));
+        (self.stalled_links)
+            .retain(|it| !it.is_partial || it.partitions.iter().any(|(name, _)| keep(name)));
         self.left_out.retain(|_, (name, _)| keep(name));
         self.reassignments.retain(|(name, _), _| keep(name));
         for broker in self.brokers.values_mut() {

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Partition, PartitionId, StalledLink, Unverified, View};
+use klamm_plan::{Partition, StalledLink, Unverified, View};
 use klamm_protocol::SmallString;
 
 use super::read::coordinators::{OFFSETS_TOPIC, find_dead_coordinators};
 use super::read::view::evidence_timeout;
-use super::{LeadershipError, read_min_isr, topic_partition};
-use crate::Admin;
+use super::{LeadershipError, read_min_isr};
+use crate::{Admin, BrokerId, TopicPartition};
 
 /// The min ISR of a topic for which neither its own value nor the brokers' default can be read.
 const ASSUMED_MIN_ISR: usize = 2;
@@ -25,8 +25,8 @@ pub(super) async fn verify(
     view: &View,
     counts: impl Fn(&SmallString, &Partition) -> bool,
 ) -> Result<Vec<Unverified>, LeadershipError> {
-    require_commits(admin, view, &counts).await?;
-    let mut warnings = require_coordinators(admin, view, &counts).await?;
+    let mut warnings = Vec::from_iter(require_commits(admin, view, &counts).await?);
+    warnings.extend(require_coordinators(admin, view, &counts).await?);
     warnings.extend(view.stalled_links.iter().map(warning));
     Ok(warnings)
 }
@@ -51,29 +51,57 @@ async fn require_coordinators(
     })
 }
 
-/// Fails if a partition that `counts` cannot commit behind a stalled link.
+/// Fails if a partition that `counts` cannot commit behind a stalled link. Returns one that waits for
+/// a faulty or throttled follower, whose link no sample can test.
 pub(super) async fn require_commits(
     admin: &Admin,
     view: &View,
     counts: impl Fn(&SmallString, &Partition) -> bool,
-) -> Result<(), LeadershipError> {
-    let counts = |(name, index): &PartitionId| {
-        (view.cluster.partition(name, *index)).is_some_and(|it| counts(name, it))
-    };
-    let listed = view.stalled_links.iter().flat_map(|it| &it.partitions);
-    let topics = BTreeSet::from_iter(listed.filter(|id| counts(id)).map(|(name, _)| &**name));
+) -> Result<Option<Unverified>, LeadershipError> {
+    // Only these topics need their min ISRs.
+    let at_risk = view.cluster.partitions().filter(|&(name, _, it)| {
+        let is_blocked = view.blocking_link(name, it, usize::MAX).is_some();
+        (is_blocked || awaited_follower(view, it, usize::MAX).is_some()) && counts(name, it)
+    });
+    let topics = BTreeSet::from_iter(at_risk.map(|(name, ..)| name.as_str()));
     if topics.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    let view = with_min_isrs(admin, view, &topics).await;
-    let stall = view.stalled_partitions().find(|(id, _)| counts(id));
-    stall.map_or(Ok(()), |(id, link)| {
-        Err(LeadershipError::Stalled {
-            partition: topic_partition(id),
-            leader: link.leader,
-            follower: link.follower,
-            waited: view.stall_window(evidence_timeout(admin)),
-        })
+    let (view, mut warning) = (with_min_isrs(admin, view, &topics).await, None);
+    for (name, topic, it) in (view.cluster.partitions()).filter(|(name, _, it)| counts(name, it)) {
+        let min_isr = view.cluster.min_isr(topic, it, it.leader);
+        let partition = TopicPartition::new(name.clone(), it.index);
+        if let Some(link) = view.blocking_link(name, it, min_isr) {
+            return Err(LeadershipError::Stalled {
+                partition,
+                leader: link.leader,
+                follower: link.follower,
+                waited: view.stall_window(evidence_timeout(admin)),
+            });
+        }
+        if let Some(id) = awaited_follower(&view, it, min_isr) {
+            let subject = format!("that {partition} commits records");
+            let reason = format!("it waits for broker {id}, which is faulty or throttled");
+            warning.get_or_insert(Unverified::new(Some(id), subject, reason));
+        }
+    }
+    Ok(warning)
+}
+
+fn awaited_follower(view: &View, partition: &Partition, min_isr: usize) -> Option<BrokerId> {
+    let (leader, isr) = (partition.leader?, &partition.reported_isr);
+    let mut followers = partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|&id| id != leader);
+    followers.find(|id| {
+        view.brokers
+            .get(id)
+            .is_some_and(|it| match isr.contains(id) {
+                true => !it.status.is_usable(),
+                false => it.is_throttled && isr.len() < min_isr,
+            })
     })
 }
 
@@ -82,6 +110,9 @@ pub(super) async fn require_commits(
 async fn with_min_isrs(admin: &Admin, view: &View, topics: &BTreeSet<&str>) -> View {
     let mut view = view.clone();
     view.retain_topics(|name| topics.contains(name));
+    // A faulty broker would only delay the read.
+    (view.cluster.addresses)
+        .retain(|id, _| view.brokers.get(id).is_some_and(|it| it.status.responds()));
     if view.uses_zookeeper || read_min_isr(admin, &mut view.cluster).await.is_err() {
         let defaults = view.brokers.values().filter_map(|it| it.default_min_isr);
         let default = defaults.max().unwrap_or(ASSUMED_MIN_ISR);

@@ -52,6 +52,8 @@ pub struct Debt {
     epoch: Option<LeaderEpoch>,
     pub(super) state: State,
     pub(super) excuse: Option<DebtExcuse>,
+    /// Whether the link carried another partition while this one stood still.
+    pub(super) is_alone: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,11 +141,11 @@ impl Debts {
         self.open.extend(unsampled);
         known.compare(view, sample);
         known.open.retain(Debt::is_settled);
-        let states = (known.open.iter()).map(|it| ((&it.partition, it.follower), it.state));
-        let states = BTreeMap::from_iter(states);
+        let known = BTreeMap::from_iter(known.iter().map(|it| ((&it.partition, it.follower), it)));
         for debt in &mut self.open {
-            let state = states.get(&(&debt.partition, debt.follower));
-            debt.state = state.copied().unwrap_or(debt.state);
+            if let Some(known) = known.get(&(&debt.partition, debt.follower)) {
+                (debt.state, debt.is_alone) = (known.state, known.is_alone);
+            }
         }
         self.record_lag();
     }
@@ -173,6 +175,34 @@ impl Debts {
             };
         }
         self.record_lag();
+    }
+
+    /// Returns the leaders of the debts that have stalled, unless no sample was awaited for that.
+    pub fn stalled_leaders(&self) -> BTreeSet<BrokerId> {
+        let has_waited = self.elapsed > Self::MAX_DELAY;
+        let stalled = self.iter().filter(|it| has_waited && it.is_stalled());
+        stalled.map(|it| it.leader).collect()
+    }
+
+    /// Finds the links that have carried records of other `partitions` between two samples. A
+    /// corrupt record stops only its own partition, and is no reason to stop a broker.
+    pub fn compare_siblings<S: OffsetSample>(
+        &mut self,
+        partitions: &[(&SmallString, &Partition)],
+        first: &S,
+        last: &S,
+    ) {
+        let mut working = BTreeSet::new();
+        for &(name, it) in partitions {
+            let end = |sample: &S, id| Some(sample.log_end(name, it.index, id)?.ok()?.0);
+            let Some(leader) = it.leader else { continue };
+            let before = it.replicas.iter().filter_map(|&id| end(first, id)).max();
+            let advanced = it.replicas.iter().filter(|&&id| end(last, id) > before);
+            working.extend(advanced.map(|&id| (leader, Some(id))));
+        }
+        for debt in &mut self.open {
+            debt.is_alone = working.contains(&debt.link());
+        }
     }
 
     fn compare(&mut self, view: &View, sample: &impl OffsetSample) {
@@ -302,6 +332,7 @@ impl Debt {
             epoch,
             state: State::Standing,
             excuse: None,
+            is_alone: false,
         })
     }
 

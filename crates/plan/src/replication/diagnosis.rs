@@ -3,7 +3,7 @@
 //! | Debt | Result |
 //! | --- | --- |
 //! | It has stood for the window | A stalled link |
-//! | The same, on several links that share exactly one broker | That broker is hung |
+//! | The same, on several links that carry nothing else, and share one broker | That broker is hung |
 //! | The same, but a throttle or remote storage may explain it | Not verified |
 //! | An in-sync replica stays behind, but advances or is throttled | Its broker is slow |
 //! | A replica keeps up with its leader, but stays outside the ISR | The leader's ISR is stuck |
@@ -112,6 +112,7 @@ impl Debts {
                 .or_insert_with(|| StalledLink::new(leader, follower, self.describe(debt)));
             link.partitions.insert(debt.partition.clone());
             link.is_in_sync |= debt.is_in_sync;
+            link.is_partial |= debt.is_alone;
         }
         links.into_values().collect()
     }
@@ -156,27 +157,27 @@ impl Debt {
 
 /// Marks the broker that alone is on every stalled link as hung, which takes several links.
 fn blame(view: &mut View) {
-    let links = Vec::from_iter((view.stalled_links.iter()).filter(|it| it.follower.is_some()));
-    let Some(first) = links.first() else { return };
-    let is_on_all = |&id: &BrokerId| links.iter().all(|link| link.ends().any(|it| it == id));
-    let shared = Vec::from_iter(first.ends().filter(is_on_all));
+    let is_cut = |link: &&StalledLink| link.follower.is_some() && !link.is_partial;
+    let cut = Vec::from_iter(view.stalled_links.iter().filter(is_cut));
+    let is_on_all = |&id: &BrokerId| cut.iter().all(|link| link.ends().any(|it| it == id));
+    let candidates = cut.first().into_iter().flat_map(|it| it.ends());
+    let shared = Vec::from_iter(candidates.filter(is_on_all));
     for (&id, broker) in &mut view.brokers {
-        let followed = links.iter().filter(|it| it.follower == Some(id));
-        let leaders = Vec::from_iter(followed.map(|it| it.leader));
-        if let [leader] = leaders[..] {
-            broker.stalled_behind = Some(leader);
-            broker.suspect = (shared.len() != 1).then_some(leader);
+        let followed = (view.stalled_links.iter()).filter(|it| it.follower == Some(id));
+        if let [link] = Vec::from_iter(followed)[..] {
+            broker.stalled_behind = Some(link.leader);
+            broker.suspect = (shared.len() != 1 || link.is_partial).then_some(link.leader);
         }
         if shared == [id] && broker.status != BrokerStatus::Hung {
-            let count = links.len();
-            broker.status = BrokerStatus::Hung;
-            broker.serves_no_follower = count - leaders.len() > 1;
-            broker.reason = match leaders.len() {
-                0 => format!("{count} followers receive no records from it"),
-                all if all == count => format!("it receives no records from {count} leaders"),
+            let (count, led) = (cut.len(), cut.iter().filter(|it| it.leader == id).count());
+            let summary = match led {
+                0 => format!("it receives no records from {count} leaders"),
+                _ if led == count => format!("{count} followers receive no records from it"),
                 _ => format!("it is on each of {count} stalled links"),
             };
-            broker.reason += &format!("; {first}");
+            broker.status = BrokerStatus::Hung;
+            broker.serves_no_follower = led > 1;
+            broker.reason = format!("{summary}; {}", cut[0]);
         }
     }
 }

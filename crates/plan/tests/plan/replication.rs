@@ -54,6 +54,9 @@ fn measure(previous: &View, excuse: Option<DebtExcuse>, offsets: Offsets<'_>) ->
         let elapsed = Duration::from_secs(second.unsigned_abs());
         debts.update(&view, &Sample(offsets, second), elapsed);
     }
+    if !debts.stalled_leaders().is_empty() {
+        debts.compare_siblings(&partitions, &Sample(offsets, 0), &Sample(offsets, second));
+    }
     debts.conclude(&mut view);
     (view, second)
 }
@@ -91,6 +94,35 @@ fn only_a_shared_broker_is_blamed() {
     assert_eq!(causes(&idle(&[&[1, 2], &[2, 1]])), [hung(3)]);
     assert_eq!(causes(&idle(&[&[1, 2], &[2, 1, 3]])), [link(1, 3)]);
     assert_eq!(causes(&idle(&[&[1, 2], &[3, 2]])), [link(1, 3), link(3, 1)]);
+}
+
+#[test]
+fn one_bad_partition_makes_no_broker_hung() {
+    let offsets = |second, index, id| second * i64::from(index == 1 || id == 1);
+    let first = diagnose(&[&[1], &[1, 2, 3]], &offsets);
+    let (mut next, _) = measure(&first, None, &offsets);
+    assert_eq!(causes(&first), [link(1, 2), link(1, 3)]);
+    assert_eq!(causes(&next), causes(&first));
+    next.retain_topics(|_| false);
+    assert_eq!(next.stalled_links, []);
+}
+
+#[test]
+fn only_blocked_commits_are_critical() {
+    use FindingKind::{BrokerHung, LinkStalled};
+    assert!(diagnose(&[&[1, 2, 3]], &one_behind).is_critical(LinkStalled));
+    assert!(!idle(&[&[1, 2]]).is_critical(LinkStalled));
+    assert!(idle(&[&[1]]).is_critical(BrokerHung));
+    assert!(!idle(&[&[1, 2], &[2, 1]]).is_critical(BrokerHung));
+}
+
+#[test]
+fn idle_partition_needs_its_min_isr() {
+    let view = idle(&[&[1, 2], &[1, 2, 3]]);
+    for (name, _, it) in view.cluster.partitions() {
+        let is_blocked = |min_isr| view.blocking_link(name, it, min_isr).is_some();
+        assert_eq!([2, 3].map(is_blocked), [false, true]);
+    }
 }
 
 #[test]

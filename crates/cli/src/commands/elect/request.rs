@@ -119,6 +119,7 @@ impl Request {
         options.pause = self.pause;
         options.strict = self.strict;
         options.pace = self.pace;
+        options.checks_only_selected = !matches!(self.scope, Scope::All);
         options.excluded_listeners = self.excluded_listeners.iter().cloned().collect();
         if !self.dry_run {
             options.wait = self.wait.unwrap_or_default();

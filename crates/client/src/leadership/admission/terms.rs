@@ -17,6 +17,8 @@ pub(crate) struct Terms {
     pub(crate) failed: BTreeSet<BrokerId>,
     /// The brokers that may lead although they refuse this client's connections.
     pub(crate) firewalled: BTreeSet<BrokerId>,
+    /// Whether the run undoes the election of a refused broker, which no stalled link may prevent.
+    pub(crate) is_take_back: bool,
     /// Whether a take-back may change a replica order.
     pub(crate) may_reorder: bool,
     /// Whether the run ends with a view of the whole cluster.
@@ -52,6 +54,7 @@ impl Default for Terms {
             admitted: BTreeSet::new(),
             failed: BTreeSet::new(),
             firewalled: BTreeSet::new(),
+            is_take_back: false,
             may_reorder: true,
             checks_result: true,
         }

@@ -41,6 +41,9 @@ pub struct WaveOptions {
     /// The listeners that a paced run does not compare in an
     /// [`Admission`](crate::leadership::Admission).
     pub excluded_listeners: BTreeSet<String>,
+    /// Whether the last check of a strict election covers only its own partitions. By default it
+    /// covers all, because a selection of the whole cluster omits those that an earlier run elected.
+    pub checks_only_selected: bool,
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]
     pub clock: fn() -> SystemTime,
@@ -56,6 +59,7 @@ impl Default for WaveOptions {
             pace: false,
             leader_wait: None,
             wait: Duration::ZERO,
+            checks_only_selected: false,
             excluded_listeners: BTreeSet::new(),
             clock: SystemTime::now,
         }

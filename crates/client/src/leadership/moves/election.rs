@@ -131,8 +131,8 @@ impl<'a> Election<'a> {
     /// Elects leaders for `partitions`, in sorted order. An empty list checks authorization.
     ///
     /// A paced run fails if a partition that it or its plan has elected cannot commit in the end, or
-    /// has a dead group coordinator. For a strict run, that holds for every partition, and no faulty
-    /// broker may lead one.
+    /// has a dead group coordinator. For a strict run, that holds for every selected partition, and
+    /// no faulty broker may lead one.
     pub async fn run(
         &mut self,
         partitions: &[TopicPartition],
@@ -146,15 +146,20 @@ impl<'a> Election<'a> {
             self.admissions = self.drained().into_iter().map(refusal).collect();
         }
         let (is_paced, is_strict) = (options.pace, options.strict);
+        let counts_all = is_strict && !options.checks_only_selected;
         self.elect_in_waves(partitions, options, notify).await?;
         require_admitted(&self.admissions)?;
         if is_paced || is_strict {
-            self.verify_result(is_strict).await?;
+            self.verify_result(is_strict, counts_all).await?;
         }
         Ok(())
     }
 
-    async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
+    async fn verify_result(
+        &mut self,
+        is_strict: bool,
+        counts_all: bool,
+    ) -> Result<(), LeadershipError> {
         if self.view.is_none() {
             self.view = Some(self.read_view().await?);
         }
@@ -165,10 +170,13 @@ impl<'a> Election<'a> {
         if let Some(plan) = self.plan_file.as_ref().and_then(PlanFile::plan) {
             elected = plan.elected(&self.view().cluster);
         }
-        let changed = self.outcomes.keys().filter(|id| self.is_elected(id));
+        let changed = self
+            .outcomes
+            .keys()
+            .filter(|id| is_strict || self.is_elected(id));
         elected.extend(changed.map(Self::partition));
         let warnings = postcondition::verify(self.admin, self.view(), |name, it| {
-            is_strict || elected.contains(&(name.clone(), it.index))
+            counts_all || elected.contains(&(name.clone(), it.index))
         });
         let warnings = warnings.await?;
         self.view_mut().unverified.extend(warnings);

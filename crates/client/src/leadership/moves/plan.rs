@@ -113,6 +113,8 @@ pub struct Executor<'a> {
     lagging_leaders: BTreeSet<BrokerId>,
     /// [`Terms::firewalled`] of the current run.
     firewalled: BTreeSet<BrokerId>,
+    /// [`Terms::is_take_back`] of the current run.
+    is_take_back: bool,
     /// Replaces the refusals of `plan` in the result.
     refusals: Refusals,
     admissions: Vec<Admission>,
@@ -157,6 +159,7 @@ impl<'a> Executor<'a> {
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
             firewalled: BTreeSet::new(),
+            is_take_back: false,
             admissions: Vec::new(),
         }
     }
@@ -245,6 +248,7 @@ impl<'a> Executor<'a> {
     ) -> Result<(), LeadershipError> {
         self.admissions.clear();
         self.firewalled.clone_from(&terms.firewalled);
+        self.is_take_back = terms.is_take_back;
         self.verify(&self.view.cluster).await?;
         self.is_verified = true;
         self.wait_for_replicas(options.wait, &mut notify).await?;
@@ -266,7 +270,10 @@ impl<'a> Executor<'a> {
             self.awaits_postcondition = true;
             run_paced(self, &open, waves, gate, terms, notify).await?;
             require_admitted(&self.admissions)?;
-            return self.verify_result(options.strict).await;
+            return match self.is_take_back {
+                true => Ok(()),
+                false => self.verify_result(options.strict).await,
+            };
         }
         let policy = terms
             .policy
@@ -657,6 +664,7 @@ impl Work for Executor<'_> {
             Obstacle::BadAddress(id) if self.firewalled.contains(id) => {
                 self.view.brokers[id].is_misdirected
             }
+            Obstacle::LinkStalled { .. } => !self.is_take_back,
             _ => true,
         });
         match obstacle {

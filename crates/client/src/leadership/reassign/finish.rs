@@ -69,6 +69,7 @@ impl Reassigner<'_> {
         // The brokers have just been compared, also with the topics' configs in ZooKeeper mode.
         let terms = Terms {
             admitted: returning.clone(),
+            is_take_back: !returning.is_empty(),
             ..Default::default()
         };
         let notify_of = |event| notify(ReassignEvent::HandOver(event));

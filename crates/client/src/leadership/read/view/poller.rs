@@ -22,6 +22,8 @@ pub struct ViewPoller {
     pub(crate) options: ViewOptions,
     refresher: Refresher,
     view: Option<View>,
+    /// The view before a reset, if it had stalled links. They need no second wait.
+    stalled: Option<View>,
     is_partial: bool,
 }
 
@@ -32,6 +34,7 @@ impl ViewPoller {
             options,
             refresher: Refresher::default(),
             view: None,
+            stalled: None,
             is_partial: false,
         }
     }
@@ -95,7 +98,7 @@ impl ViewPoller {
         watched: &BTreeSet<BrokerId>,
     ) -> Result<Coverage, LeadershipError> {
         query.options.is_polled = true;
-        let previous = self.view.as_ref();
+        let previous = self.view.as_ref().or(self.stalled.as_ref());
         let focus = previous.map_or(Scope::Everything.into(), |view| Focus {
             scope: Scope::Partitions(partitions_where(&view.cluster, |name, it| {
                 it.isr.len() < it.replicas.len()
@@ -128,7 +131,11 @@ impl ViewPoller {
 
     /// Makes the next poll read everything.
     pub fn reset(&mut self) {
-        *self = Self::new(self.options);
+        let stalled = self.view.take().filter(|it| !it.stalled_links.is_empty());
+        *self = Self {
+            stalled,
+            ..Self::new(self.options)
+        };
     }
 
     /// The pause before the next poll that keeps the download below about 1 MB/s.
@@ -146,7 +153,6 @@ pub(super) fn keep_out_of_sync(before: &Cluster, after: &mut Cluster) {
             && (new.leader, &new.replicas) == (old.leader, &old.replicas)
         {
             new.isr.retain(|id| old.reported_isr.contains(id));
-            new.reported_isr.retain(|id| old.reported_isr.contains(id));
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use klamm_plan::{BrokerState, BrokerStatus, Debts, Partition, Unverified, View};
 use klamm_protocol::{BrokerId, SmallString};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 pub use self::followers::compare_followers;
 
@@ -52,7 +52,7 @@ pub(super) async fn measure(
     topic_configs: bool,
 ) -> Measurement {
     let mut sampler = Sampler::new(Brokers::responding(admin, view));
-    let partitions = scope.select(&view.cluster);
+    let mut partitions = scope.select(&view.cluster);
     let first = sampler.read_partitions(&partitions).await;
     let started = Instant::now();
     let mut debts = Debts::new(view, &partitions, &first, sampler.brokers.timeout);
@@ -61,7 +61,6 @@ pub(super) async fn measure(
     }
     let lags = total_lags(&partitions, &first.log_ends);
     let unapplied = find_unapplied(&partitions, &first.log_ends);
-    drop(first);
     // In-sync replicas are often behind for a moment, so their throttles are read only in the end.
     excuses::apply(&sampler.brokers, &mut debts, topic_configs, |it| {
         !it.is_in_sync
@@ -69,6 +68,15 @@ pub(super) async fn measure(
     .await;
     let window = view.stall_window(sampler.brokers.timeout);
     let has_changed = follow(&mut sampler, view, &mut debts, window).await;
+    let leaders = debts.stalled_leaders();
+    if !leaders.is_empty() {
+        partitions.retain(|(_, it)| it.leader.is_some_and(|id| leaders.contains(&id)));
+        debts.compare_siblings(
+            &partitions,
+            &first,
+            &sampler.read_partitions(&partitions).await,
+        );
+    }
     excuses::apply(&sampler.brokers, &mut debts, topic_configs, |it| {
         it.is_in_sync
     })
@@ -122,7 +130,13 @@ async fn follow(
     let (mut elapsed, mut has_changed) = (Duration::ZERO, false);
     // The last sample must begin after the limit, even if the one before it ended there.
     while debts.undecided().next().is_some() && elapsed < limit {
-        poller.tick().await;
+        // A longer pause could skip the only sample that shows a follower to be lagging.
+        let late_at = started + Debts::MAX_DELAY + Duration::from_millis(1);
+        tokio::select! {
+            biased;
+            () = sleep_until(late_at), if elapsed <= Debts::MAX_DELAY => {}
+            _ = poller.tick() => {}
+        }
         elapsed = started.elapsed();
         if elapsed > METADATA_DELAY {
             let open = debts.iter().count();
