@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         Test("voters::broken_listener_is_named", voters::broken_listener),
     ];
     if is_full() {
+        tests.push(Test("voters::new_disk_votes_again", voters::replaced_disk));
         tests.push(Test("slow::only_a_slow_follower_is_named", slow::follower));
         tests.push(Test(
             "leaders::unserved_partition_is_repaired",

@@ -1,9 +1,11 @@
-//! A voter that keeps up with the quorum leader, but receives no Vote request.
+//! Voters that run, but cannot vote.
 
-use klamm_harness::{Cluster, Program, Spec, binary, free_ports};
+use klamm_harness::{Cluster, Nodes, Program, Spec, binary, free_ports};
 
-use crate::check;
+use crate::{check, klamm};
 
+/// A voter keeps up with the quorum leader, but receives no Vote request.
+///
 /// Starts klamm's own nodes, because the diagnosis does not depend on the server.
 pub(crate) fn broken_listener(_: &mut Cluster) {
     let program = || Program::Klamm(binary().to_owned());
@@ -34,4 +36,27 @@ pub(crate) fn broken_listener(_: &mut Cluster) {
 
     restart_101_at(&nodes.controller(101));
     nodes.wait("the repair", || check(&nodes, &stop_102)["ok"] == true);
+}
+
+/// A combined node of a dynamic quorum returns from a disk replacement only as an observer.
+pub(crate) fn replaced_disk(_: &mut Cluster) {
+    let is_healthy = |nodes: &Nodes| check(nodes, &["--strict"])["ok"] == true;
+    let nodes = Spec::combined(3).dynamic_quorum().start_nodes(is_healthy);
+    nodes.stop(3);
+    nodes.restart_with_empty_disk(3);
+    let mut commands = Vec::<String>::new();
+    nodes.wait("the quorum commands", || {
+        let report = check(&nodes, &[]);
+        let printed = report["causes"][0]["commands"].clone();
+        commands = serde_json::from_value(printed).unwrap_or_default();
+        report["brokers"][2]["state"] == "responding" && commands.len() == 2
+    });
+    for command in commands {
+        let config = nodes.config_file(3);
+        let command = command.replace("NODE_PROPERTIES_FILE", config.to_str().unwrap());
+        let args = Vec::from_iter(command.split(' ').skip(1));
+        let output = klamm(&nodes, &args).output().unwrap();
+        assert!(output.status.success(), "{command}: {output:?}");
+    }
+    nodes.wait("a full quorum", || is_healthy(&nodes));
 }
