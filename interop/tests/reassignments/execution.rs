@@ -108,18 +108,18 @@ impl<'a> Run<'a> {
     }
 
     /// Waits until a partition satisfies a condition, while the command keeps running.
-pub(crate) fn wait_for(&mut self, is_due: impl Fn(&Partition) -> bool) {
-self.site.cluster.wait("a step of the reassignment", || {
+    pub(crate) fn wait_for(&mut self, is_due: impl Fn(&Partition) -> bool) {
+        self.site.cluster.wait("a step of the reassignment", || {
             let status = self.process.0.try_wait().unwrap();
             assert_eq!(status, None, "{}", self.output("stderr"));
             self.site.partitions().iter().any(&is_due)
         });
-        }
+    }
 
-/// Kills the command as soon as a partition satisfies a condition.
-pub(crate) fn kill_at(mut self, is_due: impl Fn(&Partition) -> bool) {
-self.wait_for(is_due);
-self.process.0.kill().unwrap();
+    /// Kills the command as soon as a partition satisfies a condition.
+    pub(crate) fn kill_at(mut self, is_due: impl Fn(&Partition) -> bool) {
+        self.wait_for(is_due);
+        self.process.0.kill().unwrap();
         let status = self.process.0.wait().unwrap();
         assert_eq!(status.code(), None, "{}", self.output("stderr"));
     }
@@ -142,7 +142,7 @@ pub(crate) fn klamm(site: &Site) -> Command {
     let mut command = Process::command(binary().canonicalize().unwrap());
     command.env("KLAMM_BOOTSTRAP_SERVER", site.cluster.bootstrap());
     command.current_dir(site.cluster.dir());
-command.env("XDG_STATE_HOME", site.cluster.dir());
+    command.env("XDG_STATE_HOME", site.cluster.dir());
     command
 }
 

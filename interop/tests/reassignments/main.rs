@@ -25,9 +25,9 @@ fn main() -> ExitCode {
             Test("killed_retiring_is_continued", killed_retiring),
             Test("cordoned_broker_is_retired", cordoned_broker),
             Test("ten_strict_fills_pass", strict_fills),
-Test("guide_retires_a_cordoned_broker", retirement::with_cordon),
-Test("guide_retires_a_broker_of_3_9", retirement::on_3_9),
-Test("zookeeper_broker_is_filled_and_retired", zookeeper),
+            Test("guide_retires_a_cordoned_broker", retirement::with_cordon),
+            Test("guide_retires_a_broker_of_3_9", retirement::on_3_9),
+            Test("zookeeper_broker_is_filled_and_retired", zookeeper),
         ]);
     }
     klamm_harness::run("reassignments", &tests, || start(Spec::separate(1, 4)))

@@ -48,22 +48,40 @@ fn retire(spec: Spec, is_cordoned: bool) {
 
     generate(&site, GENERATE);
     let file = cluster.dir().join(FILE);
-    let verify = format!("--verify --preserve-throttles --reassignment-json-file {}", file.display());
+    let verify = format!(
+        "--verify --preserve-throttles --reassignment-json-file {}",
+        file.display()
+    );
     assert!(tool(cluster, "reassign.ReassignPartitionsCommand", &verify).contains("ledger-0"));
     disturb(&site);
     let (repeats, messages) = finish(&site);
-    assert_eq!(repeats == 0, is_cordoned, "only a cordon keeps new topics away");
+    assert_eq!(
+        repeats == 0,
+        is_cordoned,
+        "only a cordon keeps new topics away"
+    );
     unregister(&site, &messages);
 
     for partition in site.partitions() {
-        let factor = if partition.topic == "other-audit" { 1 } else { 3 };
-        assert_eq!([partition.replicas.len(), partition.isr.len()], [factor; 2], "{partition:?}");
+        let factor = if partition.topic == "other-audit" {
+            1
+        } else {
+            3
+        };
+        assert_eq!(
+            [partition.replicas.len(), partition.isr.len()],
+            [factor; 2],
+            "{partition:?}"
+        );
         assert!(!partition.replicas.contains(&RETIRED), "{partition:?}");
     }
     wait_for_commit(cluster);
     let result = cluster.admin("transactions_stop", json!({}));
     println!("ledger: {result}");
-    assert!(result["missing"] == 0 && result["aborted_seen"] == 0, "{result}");
+    assert!(
+        result["missing"] == 0 && result["aborted_seen"] == 0,
+        "{result}"
+    );
     site.finish();
 }
 
@@ -73,8 +91,16 @@ fn disturb(site: &Site) {
     let args = Vec::from_iter(EXECUTE.split(' ').map(str::to_owned));
     let mut run = Run::start(site, &args, &["--batch-size=1"]);
     run.wait_for(|it| it.topic == "expanded" && it.replicas.contains(&successor));
-    tool(cluster, "TopicCommand", "--alter --topic expanded --partitions 8");
-    tool(cluster, "TopicCommand", "--create --topic created --partitions 5 --replication-factor 3");
+    tool(
+        cluster,
+        "TopicCommand",
+        "--alter --topic expanded --partitions 8",
+    );
+    tool(
+        cluster,
+        "TopicCommand",
+        "--create --topic created --partitions 5 --replication-factor 3",
+    );
     tool(cluster, "TopicCommand", "--delete --topic scratch");
     run.kill_at(|it| it.topic == "ledger" && it.leader == successor);
 }
@@ -116,24 +142,34 @@ fn unregister(site: &Site, messages: &str) {
     cluster.stop(RETIRED.unsigned_abs());
     assert!(run(site, "check --wait 1m").0.status.success());
     let from = cluster.metadata_end();
-    let args = messages.lines().find_map(|it| it.strip_prefix("    kafka-cluster.sh "));
-    let (status, output) = cluster.offline_tool("ClusterTool", &Vec::from_iter(args.unwrap().split(' ')));
+    let args = messages
+        .lines()
+        .find_map(|it| it.strip_prefix("    kafka-cluster.sh "));
+    let (status, output) =
+        cluster.offline_tool("ClusterTool", &Vec::from_iter(args.unwrap().split(' ')));
     assert_eq!(status, 0, "{output}");
     cluster.wait("the end of the registration", || {
         let records = cluster.metadata_since(from);
-        records.iter().any(|it| it.kind == "UNREGISTER_BROKER_RECORD")
+        records
+            .iter()
+            .any(|it| it.kind == "UNREGISTER_BROKER_RECORD")
     });
 }
 
 /// Returns the arguments of the first `--generate` that the messages offer.
 fn offered_file(messages: &str) -> Option<&str> {
-    messages.lines().find_map(|it| Some(it.strip_prefix("    klamm ")?.split_once(" > ")?.0))
+    messages
+        .lines()
+        .find_map(|it| Some(it.strip_prefix("    klamm ")?.split_once(" > ")?.0))
 }
 
 fn run(site: &Site, args: &str) -> (Output, String) {
     let output = klamm(site).args(args.split(' ')).output().unwrap();
     let messages = String::from_utf8_lossy(&output.stderr).into_owned();
-    print!("$ klamm {args}\n{messages}{}", String::from_utf8_lossy(&output.stdout));
+    print!(
+        "$ klamm {args}\n{messages}{}",
+        String::from_utf8_lossy(&output.stdout)
+    );
     (output, messages)
 }
 

@@ -12,6 +12,7 @@ use self::goal::Goal;
 use super::kafka_tool;
 use crate::ui::errors::Problem;
 use crate::ui::input;
+use crate::ui::patterns::check_name;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const EXAMPLE: &str =
@@ -88,9 +89,14 @@ impl File {
         self.goal.clone().unwrap_or_default().into()
     }
 
-    /// Whether klamm has written the file, so that each of its topics has existed.
+    /// Whether klamm has written the file, so that each of its topics has existed. An invalid name
+    /// shows that it was edited since.
     pub(super) fn is_generated(&self) -> bool {
         self.cluster_id.is_some()
+            && self
+                .partitions
+                .iter()
+                .all(|it| check_name(&it.topic).is_ok())
     }
 
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {

@@ -89,6 +89,12 @@ async fn deleted_topic_is_skipped() {
         .await;
     f.expect(&EXECUTE.replace("@journal", "@lost"), 0, SKIPPED)
         .await;
+    fs::write(
+        f.expand("@file"),
+        generated.to_string().replace("\"old\"", "\"t \""),
+    )
+    .unwrap();
+    f.expect(EXECUTE, 1, "does not exist").await;
     let report: Value = serde_json::from_str(&finished.stdout).unwrap();
     f.expect(
         &EXECUTE.replace("@file", report["rollback_file"].as_str().unwrap()),
