@@ -14,6 +14,7 @@ use crate::{set_cordoned, start};
 const SUCCESSOR: u32 = 5;
 const LISTS: [&[i32]; 4] = [&[4, 1, 2], &[4, 2, 3], &[3, 4, 1], &[1, 2, 4]];
 const GENERATE: &str = "reassignments --generate --remove-broker 4";
+const KAFKA_TOOL: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
 const FILE: &str = "remove.json";
 const EXECUTE: &str = "reassignments --execute remove.json --strict";
 
@@ -52,7 +53,7 @@ fn retire(spec: Spec, is_cordoned: bool) {
         "--verify --preserve-throttles --reassignment-json-file {}",
         file.display()
     );
-    assert!(tool(cluster, "reassign.ReassignPartitionsCommand", &verify).contains("ledger-0"));
+    assert!(tool(cluster, KAFKA_TOOL, &verify).contains("ledger-0"));
     disturb(&site);
     let (repeats, messages) = finish(&site);
     assert_eq!(
