@@ -60,6 +60,8 @@ pub struct Reassigner<'a> {
     admin: &'a Admin,
     file: ReassignmentJournalFile,
     view: View,
+    /// The latest view that has measured replication, if it has a stalled link.
+    stalled_view: Option<View>,
     options: ReassignOptions,
     plan: ReassignmentPlan,
     schedule: ReassignmentSchedule,
@@ -210,6 +212,7 @@ impl<'a> Reassigner<'a> {
         Ok(Self {
             admin,
             file,
+            stalled_view: (!view.stalled_links.is_empty()).then(|| view.clone()),
             view,
             options,
             plan: ReassignmentPlan::default(),

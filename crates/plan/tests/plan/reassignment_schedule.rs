@@ -260,8 +260,10 @@ fn unadmitted_leader_hands_its_partition_back() {
     run.prepare(&[4, 2]).unwrap();
     assert_eq!((run.next_leaders(), run.removals()), (list(&[1]), vec![]));
 
+    assert!(run.schedule.stranded(&run.view).is_empty());
     run.partition(0).reported_isr = list(&[4]);
     run.observe(1);
+    assert_eq!(run.schedule.stranded(&run.view), [id(0)].into());
     assert_eq!((run.next_leaders(), run.removals()), (vec![], vec![]));
 }
 

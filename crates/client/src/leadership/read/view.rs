@@ -169,6 +169,23 @@ impl Query<'_> {
     }
 }
 
+/// Like [`read_view`], but the stalled links of `previous` need no second wait.
+pub(crate) async fn reread_view(
+    admin: &Admin,
+    options: ViewOptions,
+    previous: &View,
+) -> Result<View, LeadershipError> {
+    let retested = previous.brokers.keys().copied().collect();
+    read_scope(
+        admin,
+        options.into(),
+        &Scope::Everything,
+        Some(previous),
+        &retested,
+    )
+    .await
+}
+
 /// Tests the brokers again, and reads the metadata in `scope`. The faulty brokers of `previous` keep
 /// their status.
 pub(crate) async fn reread_brokers(

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::{ReassignError, ReassignEvent, Reassigner};
 use crate::leadership::admission::Terms;
+use crate::leadership::postcondition::require_commits;
 use crate::leadership::{
     Admission, AdmissionResult, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
     topic_partition,
@@ -21,7 +22,7 @@ impl Reassigner<'_> {
         if self.schedule.removals(&self.view).is_empty()
             && self.schedule.hand_over(&self.view).is_none()
         {
-            return Ok(false);
+            return Box::pin(self.require_not_stranded()).await.map(|()| false);
         }
         // A broker that has hung is still in the ISRs, and must not keep the only copy.
         self.read(true).await?;
@@ -33,6 +34,19 @@ impl Reassigner<'_> {
             }
             _ => self.remove(removals).await,
         }
+    }
+
+    /// Fails if a partition can neither commit under its new leader, nor return to an old one.
+    async fn require_not_stranded(&mut self) -> Result<(), ReassignError> {
+        if self.schedule.stranded(&self.view).is_empty() {
+            return Ok(());
+        }
+        self.read(true).await?;
+        let stranded = self.schedule.stranded(&self.view);
+        let checked = require_commits(self.admin, &self.view, |name, partition| {
+            stranded.contains(&(name.clone(), partition.index))
+        });
+        Ok(checked.await?)
     }
 
     async fn hand_over(

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Cancellation, ReassignError, ReassignEvent, ReassignReport, Reassigner};
 use crate::ClientError;
-use crate::leadership::read::view::evidence_timeout;
+use crate::leadership::read::view::{evidence_timeout, reread_view};
 use crate::leadership::{
     LeadershipError, Poller, ViewOptions, postcondition, read_view, topic_partition,
 };
@@ -227,7 +227,13 @@ impl Reassigner<'_> {
             replication,
             ..Default::default()
         };
-        let mut view = read_view(self.admin, options).await?;
+        let mut view = match &self.stalled_view {
+            Some(previous) if replication => reread_view(self.admin, options, previous).await?,
+            _ => read_view(self.admin, options).await?,
+        };
+        if replication {
+            self.stalled_view = (!view.stalled_links.is_empty()).then(|| view.clone());
+        }
         let journal = self.file.journal();
         (journal.require_cluster(&view.cluster)).map_err(LeadershipError::Plan)?;
         journal.keep_min_isrs(&self.view.cluster, &mut view.cluster);

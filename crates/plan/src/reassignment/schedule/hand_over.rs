@@ -96,6 +96,16 @@ impl ReassignmentSchedule {
         }))
     }
 
+    /// Returns the copied partitions whose ISR has only a new replica, as after a failed trial that
+    /// was interrupted.
+    pub fn stranded(&self, view: &View) -> BTreeSet<PartitionId> {
+        let stranded = self.in_stage(&Stage::Copied).filter(|it| {
+            let isr = it.partition(view).map(|now| &now.reported_isr[..]);
+            !it.is_undo && matches!(isr, Some([id]) if !it.original.contains(id))
+        });
+        stranded.map(|it| it.id.clone()).collect()
+    }
+
     pub(super) fn note_obstacles_after_copy(&mut self, view: &View) {
         let mut obstacles = BTreeMap::new();
         for (relocation, action) in self.actions(view) {
