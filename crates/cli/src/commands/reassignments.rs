@@ -295,7 +295,7 @@ async fn wait(
             .filter(|id| args.selects(&id.topic, id.partition.0));
         let count = selected.count();
         // Kafka lists nothing between two steps of a running --execute.
-        if count == 0 && !(args.topic.is_empty() && journal::is_in_use(args, cluster_id)) {
+        if count == 0 && !journal::is_in_use(args, cluster_id) {
             break;
         }
         if count > 0 && std::mem::replace(&mut reported, count) != count {

@@ -125,10 +125,12 @@ async fn generated_file_unblocks_a_stop() {
     f.expect(&command.replace('3', "2"), 0, "choose a higher factor")
         .await;
     let generated = klamm(&f.line(command)).await;
+    let cluster = usable_cluster(&f.admin).await;
+    let topic_id = cluster.topics["t"].id.unwrap().to_string();
     expect![[r#"
-        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}],"cluster_id":"ID","goal":{"replication_factor":3,"topics":["t"]}}
+        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}],"cluster_id":"ID","goal":{"replication_factor":3,"topics":["t"]},"topic_ids":{"t":"ID"}}
     "#]]
-    .assert_eq(&generated.stdout.replace(&usable_cluster(&f.admin).await.id, "ID"));
+    .assert_eq(&generated.stdout.replace(&cluster.id, "ID").replace(&topic_id, "ID"));
     let (_, steps) = generated.stderr.split_once("\n\n").unwrap();
     expect![[r#"
         1 partition to reassign; the cluster is unchanged. Save the JSON as reassignment.json, and run:

@@ -106,6 +106,9 @@ pub struct ReassignOptions {
     /// Whether to skip a target whose partition does not exist. Set this if the names have been valid
     /// before. A topic that is deleted during the run is always skipped.
     pub skip_deleted: bool,
+    /// The id that each topic had when the targets were chosen. A topic that has another one was
+    /// recreated, possibly with another replication factor, and is skipped as deleted.
+    pub topic_ids: BTreeMap<String, String>,
     /// The arguments of a command that continues this run. The journal stores them for its readers.
     pub command: Vec<String>,
     /// The wall clock. This field is only for simulations.
@@ -124,6 +127,7 @@ impl Default for ReassignOptions {
             excluded_listeners: BTreeSet::new(),
             goal: ReassignmentGoal::default(),
             skip_deleted: false,
+            topic_ids: BTreeMap::new(),
             command: Vec::new(),
             clock: SystemTime::now,
         }

@@ -179,11 +179,12 @@ impl Relocation {
         (has_survivor && view.first_cordoned(&list).is_none()).then_some(list)
     }
 
-    /// Returns the replica that leads in place of a cordoned one until the hand-over.
-    pub(super) fn stand_in(&self, view: &View, now: &Partition) -> Option<BrokerId> {
-        view.first_cordoned(&now.replicas)?;
-        let mut list = self.copy_list(view, now)?.into_iter();
-        list.find(|id| now.reported_isr.contains(id))
+    /// Returns the replicas that may lead in place of a cordoned one until the hand-over.
+    pub(super) fn stand_ins(&self, view: &View, now: &Partition) -> Vec<BrokerId> {
+        let cordoned = view.first_cordoned(&now.replicas);
+        cordoned
+            .and_then(|_| self.copy_list(view, now))
+            .unwrap_or_default()
     }
 
     /// Whether leadership must move before the target is requested. Otherwise the controller would

@@ -229,6 +229,11 @@ impl ReassignmentSchedule {
         }
     }
 
+    /// Reports further partitions, which are no targets, as deleted.
+    pub fn add_deleted(&mut self, ids: impl IntoIterator<Item = PartitionId>) {
+        self.deleted.extend(ids);
+    }
+
     /// Records that the controller has accepted a partition's list.
     pub fn accept(&mut self, id: &PartitionId, list: &[BrokerId]) {
         if let Some(relocation) = self.relocations.get_mut(id) {

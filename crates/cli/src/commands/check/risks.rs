@@ -67,7 +67,7 @@ impl Risks {
             }
             steps.extend(fill_empty_brokers(unfiltered));
             if unfiltered.reassignments.is_empty() {
-                steps.extend(level_factors(view, &Default::default(), |_| true));
+                steps.extend(level_factors(view, &Default::default(), "", |_| true));
             }
             steps.extend(maintenance_steps(&maintenance));
         }

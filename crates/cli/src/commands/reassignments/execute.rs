@@ -173,12 +173,13 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         };
         let report = reassigner.report();
         warn_of_deleted(&report, &prepared, out);
+        let goal = file.goal();
         let omission = if targets.is_empty() && !reassigner.view().reassignments.is_empty() {
             // --generate omits the partitions that are already on their way.
             let what = "the file has no partitions, but reassignments are still running";
             Some(Problem::failure(what).next("wait with 'klamm reassignments --wait 24h'"))
         } else {
-            lowered
+            lowered.or_else(|| goal::require_filled(&goal, reassigner.view(), args).err())
         };
         summary.add_results(
             &report,
@@ -197,11 +198,11 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             Some(problem) => Err(problem),
             None => require_restored(&report, args.strict.strict),
         });
-        let goal = file.goal();
+
         let result =
             result.and_then(|()| goal::require_empty(&goal, &report, reassigner.throttle(), args));
         if result.is_ok() {
-            goal::show_last_steps(&goal, reassigner.view(), &report, out);
+            goal::show_last_steps(&goal, reassigner.view(), &report, args, out);
         }
         conclude(result.map(|()| Exit::Done), shown, out)
     })
@@ -218,6 +219,7 @@ async fn confirm<'a>(
 ) -> Result<Reassigner<'a>, Problem> {
     let mut options = options(args);
     options.goal = file.goal();
+    options.topic_ids.clone_from(&file.topic_ids);
     options.skip_deleted = file.is_generated() || rollback::exists(targets, journal);
     // A pipe cannot be read again.
     if let Some(path) = path.canonicalize().ok().filter(|it| it.is_file()) {

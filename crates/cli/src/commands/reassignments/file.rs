@@ -5,7 +5,7 @@ mod goal;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use klamm_plan::{Assignment, BrokerId, BrokerState, PartitionId, ReassignmentGoal, View};
+use klamm_plan::{Assignment, BrokerId, BrokerState, Cluster, PartitionId, ReassignmentGoal, View};
 use serde::{Deserialize, Serialize};
 
 use self::goal::Goal;
@@ -18,7 +18,7 @@ pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const EXAMPLE: &str =
     r#"{"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2]}]}"#;
 const VERSION: u8 = 1;
-/// The size limit: enough for 100,000 partitions with the longest topic names.
+/// The size limit: enough for 100,000 partitions of a topic with the longest name.
 pub(super) const MAX_BYTES: u64 = 32 << 20;
 /// The entry of `log_dirs` that leaves the choice to the broker.
 const ANY_DIRECTORY: &str = "any";
@@ -37,6 +37,8 @@ pub(super) struct File {
     cluster_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     goal: Option<Goal>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) topic_ids: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -61,7 +63,7 @@ pub(super) struct Override {
 
 impl File {
     pub(super) fn new(
-        cluster_id: &str,
+        cluster: &Cluster,
         assignments: &[Assignment],
         min_isr_overrides: Vec<Override>,
     ) -> Self {
@@ -71,12 +73,17 @@ impl File {
             replicas: it.replicas.iter().map(|id| id.0).collect(),
             log_dirs: None,
         });
+        let topic_ids = assignments.iter().filter_map(|it| {
+            let name = &it.partition.0;
+            Some((name.to_string(), cluster.topics.get(name)?.id?.to_string()))
+        });
         Self {
             version: Some(VERSION),
-            cluster_id: Some(cluster_id.to_owned()),
+            cluster_id: Some(cluster.id.clone()),
             partitions: entries.collect(),
             min_isr_overrides,
             goal: None,
+            topic_ids: topic_ids.collect(),
         }
     }
 

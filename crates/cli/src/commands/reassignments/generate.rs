@@ -117,7 +117,7 @@ async fn generate(
     let assignments = place(args, &goal, &view, out)?;
     let overrides = min_isr::overrides(&admin, &mut view, &assignments).await?;
     args.strict.enforce(&view.unverified, out)?;
-    let file = File::new(&view.cluster.id, &assignments, overrides).with_goal(goal);
+    let file = File::new(&view.cluster, &assignments, overrides).with_goal(goal);
     if assignments.is_empty() {
         let cause = if args.placement.add_broker.is_empty() {
             "the selected partitions already meet the goal, or are being reassigned to replicas \
@@ -217,7 +217,7 @@ fn place(
     }
     note_higher_factors(view, goal, out);
     let placed = goal.place(view, &journal::read(args, view, out));
-    let filling = placed.map_err(|obstacles| impossible(view, goal, &obstacles))?;
+    let filling = placed.map_err(|obstacles| impossible(args, view, goal, &obstacles))?;
     for id in filling.short_of_space {
         out.warn(&format!(
             "broker {id} may get less than its share, because further replicas would fill one of \
@@ -228,13 +228,16 @@ fn place(
 }
 
 fn impossible(
+    args: &ReassignmentsArgs,
     view: &View,
     goal: &ReassignmentGoal,
     obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>,
 ) -> Problem {
     let extra = obstacles.get(&PlacementObstacle::ExtraReplicas);
     let topics = BTreeSet::from_iter(extra.into_iter().flatten().map(|(name, _)| name.as_str()));
-    let Some(mut remedy) = level_factors(view, goal, |name| topics.contains(name)) else {
+    let Some(mut remedy) =
+        level_factors(view, goal, &args.kept_flags(), |name| topics.contains(name))
+    else {
         return refusal(
             NO_FILE,
             obstacles,

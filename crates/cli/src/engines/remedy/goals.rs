@@ -26,12 +26,13 @@ pub(crate) fn generate_args(goal: &ReassignmentGoal) -> String {
 }
 
 /// Returns the next step for the selected topics whose partitions have different numbers of
-/// replicas. The commands also remove the brokers that `goal` removes.
+/// replicas. The commands also remove the brokers that `goal` removes, and end in `flags`.
 ///
 /// An interrupted move and an interrupted increase leave the same lists, so the operator chooses.
 pub(crate) fn level_factors(
     view: &View,
     goal: &ReassignmentGoal,
+    flags: &str,
     is_selected: impl Fn(&str) -> bool,
 ) -> Option<Remedy> {
     let mut by_counts = BTreeMap::<_, Vec<_>>::new();
@@ -50,7 +51,7 @@ pub(crate) fn level_factors(
         for (from, to) in [(highest, lowest), (lowest, highest)] {
             if to == lowest || to <= brokers {
                 (levelled.replication_factor, levelled.allow_lower) = (Some(to), to < from);
-                let generate = command::klamm(&generate_args(&levelled));
+                let generate = command::klamm(&(generate_args(&levelled) + flags));
                 commands.push(format!("# if the replication factor should be {to}"));
                 commands.push(format!("{generate} > replicas-{from}-to-{to}.json"));
             }

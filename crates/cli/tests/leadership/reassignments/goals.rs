@@ -106,6 +106,20 @@ async fn deleted_topic_is_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn recreated_topic_keeps_its_replicas() {
+    let f = Fixture::new(&[&[1, 2], &[2, 1]]).await;
+    f.generate("--add-broker 3").await;
+    f.delete("t").await;
+    f.create("t", &[&[1, 2], &[2, 1]]).await;
+    f.expect(EXECUTE, 1, "broker 3 is still empty").await;
+    f.delete("t").await;
+    f.create("t", &[&[1, 2, 3][..]; 3]).await;
+    f.expect(EXECUTE, 0, "a new file would move 1 partition")
+        .await;
+    assert!(f.partitions().await.iter().all(|it| it.replicas.len() == 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unfinished_run_is_named_and_continued() {
     let f = Fixture::interrupted_retirement().await;
     f.expect("reassignments --journal @journal", 0, "waits for --execute")

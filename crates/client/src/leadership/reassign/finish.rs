@@ -46,7 +46,8 @@ impl Reassigner<'_> {
         let checked = require_commits(self.admin, &self.view, |name, partition| {
             stranded.contains(&(name.clone(), partition.index))
         });
-        Ok(checked.await?)
+        checked.await?;
+        Ok(())
     }
 
     async fn hand_over(

@@ -51,12 +51,15 @@ impl Reassigner<'_> {
             true => &journal.running_targets(&self.view),
             false => targets,
         };
+        let (recreated, targets): (BTreeMap<_, _>, _) =
+            (targets.clone().into_iter()).partition(|((name, _), _)| self.is_recreated(name));
         let topics = BTreeSet::from_iter(targets.keys().map(|(name, _)| name));
         read_min_isrs(self.admin, &mut self.view, &topics).await?;
         let scheduled_at = Instant::now();
-        let (plan, schedule) =
-            ReassignmentSchedule::new(&self.view, journal, targets, self.schedule_options())
+        let (plan, mut schedule) =
+            ReassignmentSchedule::new(&self.view, journal, &targets, self.schedule_options())
                 .map_err(ReassignError::Refused)?;
+        schedule.add_deleted(recreated.into_keys());
 
         configs::require_visible_rates(self.admin).await?;
         if schedule.open_count() > schedule.copying().count() {
@@ -177,6 +180,12 @@ impl Reassigner<'_> {
         }
         self.add_unverified(items);
         Ok(())
+    }
+
+    fn is_recreated(&self, topic: &str) -> bool {
+        let present = self.view.cluster.topics.get(topic).and_then(|it| it.id);
+        let ids = present.zip(self.options.topic_ids.get(topic));
+        ids.is_some_and(|(new, old)| new.to_string() != *old)
     }
 
     pub(super) fn add_unverified(&mut self, items: Vec<Unverified>) {

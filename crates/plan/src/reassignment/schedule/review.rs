@@ -36,8 +36,9 @@ impl ReassignmentSchedule {
                 || now.is_some_and(|it| relocation.needs_hand_over(it))
             {
                 brokers.extend(target.first());
-                let stand_in = now.and_then(|it| relocation.stand_in(view, it));
-                brokers.extend(stand_in.filter(|_| self.options.pace));
+                if let Some(now) = now.filter(|_| self.options.pace) {
+                    brokers.extend(relocation.stand_ins(view, now));
+                }
             }
             for id in brokers {
                 incoming.entry(id).or_default().push(relocation.id.clone());

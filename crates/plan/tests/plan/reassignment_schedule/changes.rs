@@ -19,7 +19,7 @@ fn survivor_stands_in_for_a_cordoned_leader() {
         run.schedule
             .incoming(&run.view)
             .into_keys()
-            .eq(list(&[1, 4]))
+            .eq(list(&[1, 2, 4]))
     );
     assert_eq!(run.schedule.unverified_hand_overs(&run.view), []);
     assert_eq!(run.start(), [list(&[1, 2, 4])]);

@@ -32,7 +32,7 @@ pub(super) fn require_empty(
     let names = partitions
         .iter()
         .map(|(name, index)| format!("{name}-{index}"));
-    let generate = command::klamm(&(generate_args(goal) + &args.kept_flags()));
+
     let mut execute = super::arguments(NEXT_FILE, args);
     execute.extend(["--throttle".to_owned(), throttle.to_string()]);
     Err(Problem::failure(what)
@@ -42,9 +42,31 @@ pub(super) fn require_empty(
         ))
         .next("keep the broker running, and move them too:")
         .commands(vec![
-            format!("{generate} > {NEXT_FILE}"),
+            generate_again(goal, args),
             super::command_line(&execute),
         ]))
+}
+
+/// Fails if a broker to fill has received nothing, although other partitions could move to it.
+pub(super) fn require_filled(
+    goal: &ReassignmentGoal,
+    view: &View,
+    args: &ReassignmentsArgs,
+) -> Result<(), Problem> {
+    let is_empty = |id: &&BrokerId| {
+        view.cluster
+            .partitions()
+            .all(|(.., it)| !it.replicas.contains(id))
+    };
+    match goal.add_brokers.iter().find(is_empty) {
+        Some(id) if count_moves(goal, view) > 0 => {
+            Err(Problem::failure(format!("broker {id} is still empty"))
+                .because("the topics have changed since the file was generated")
+                .next("generate another file, and execute it:")
+                .commands(vec![generate_again(goal, args)]))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Prints the steps that follow a successful run.
@@ -52,10 +74,19 @@ pub(super) fn show_last_steps(
     goal: &ReassignmentGoal,
     view: &View,
     report: &ReassignReport,
+    args: &ReassignmentsArgs,
     out: &Output,
 ) {
     if *goal != ReassignmentGoal::default() && goal.partitions.is_empty() {
-        warn_of_uneven_topics(view, report, out);
+        warn_of_uneven_topics(view, report, &args.kept_flags(), out);
+    }
+    let may_fall_short = goal.replication_factor.is_some() || report.deleted().next().is_some();
+    if may_fall_short && let count @ 1.. = count_moves(goal, view) {
+        out.warn(&format!(
+            "the topics have changed since the file was generated, and a new file would move {}:",
+            plural(count, "partition")
+        ));
+        out.draw(&command_lines(&[generate_again(goal, args)]));
     }
     let mut everywhere = ReassignmentGoal::default();
     everywhere.remove_brokers.clone_from(&goal.remove_brokers);
@@ -75,10 +106,12 @@ pub(super) fn show_last_steps(
 }
 
 /// Kafka gives a new partition as many replicas as the topic's first one has at that moment.
-fn warn_of_uneven_topics(view: &View, report: &ReassignReport, out: &Output) {
+fn warn_of_uneven_topics(view: &View, report: &ReassignReport, flags: &str, out: &Output) {
     let moved = BTreeSet::from_iter(report.partitions.keys().map(|(name, _)| name.as_str()));
     let uneven = &BTreeSet::from_iter(view.uneven_topics().map(|(name, _)| name.as_str())) & &moved;
-    if let Some(remedy) = level_factors(view, &Default::default(), |name| uneven.contains(name)) {
+    if let Some(remedy) = level_factors(view, &Default::default(), flags, |name| {
+        uneven.contains(name)
+    }) {
         out.warn(&format!(
             "the partitions of {} have different numbers of replicas, as when a topic is expanded \
              during a move. To repair that, generate a file, and execute it:",
@@ -86,6 +119,16 @@ fn warn_of_uneven_topics(view: &View, report: &ReassignReport, out: &Output) {
         ));
         out.draw(&command_lines(&remedy.commands));
     }
+}
+
+fn count_moves(goal: &ReassignmentGoal, view: &View) -> usize {
+    goal.place(view, &Default::default())
+        .map_or(0, |it| it.assignments.len())
+}
+
+fn generate_again(goal: &ReassignmentGoal, args: &ReassignmentsArgs) -> String {
+    let generate = command::klamm(&(generate_args(goal) + &args.kept_flags()));
+    format!("{generate} > {NEXT_FILE}")
 }
 
 fn retirement(view: &View, id: BrokerId) -> Vec<String> {

@@ -32,19 +32,17 @@ pub(super) fn keep(
     let (checksum, originals) = (checksum(targets), prepared.originals());
     let path = |number| numbered(journal, checksum, number);
     let count = (1..).take_while(|&it| path(it).exists()).count();
+    let file = File::new(&prepared.view().cluster, &originals, Vec::new());
     // The same targets may be executed again from other replicas.
     let latest = (count > 0).then(|| path(count));
     if originals.is_empty()
         || latest
             .as_ref()
-            .is_some_and(|it| covers(it, &originals, targets))
+            .is_some_and(|it| covers(it, &originals, targets) && has_same_topics(it, &file))
     {
         return Ok(latest);
     }
-    let (path, file) = (
-        path(count + 1),
-        File::new(&prepared.view().cluster.id, &originals, Vec::new()),
-    );
+    let path = path(count + 1);
     match create(&path, &json_line(&file)) {
         Ok(()) => Ok(Some(path)),
         Err(error) => Err(Problem::failure(NOT_STARTED)
@@ -100,6 +98,13 @@ fn covers(path: &Path, originals: &[Assignment], targets: &Targets) -> bool {
             list == Some(BTreeSet::from_iter(&it.replicas))
         };
         is_in(&stored) || stored.contains_key(&it.partition) && is_in(targets)
+    })
+}
+
+/// Whether none of the topics of `new` has been recreated since the file was written.
+fn has_same_topics(path: &Path, new: &File) -> bool {
+    File::read(path).is_ok_and(|old| {
+        (new.topic_ids.iter()).all(|(name, id)| old.topic_ids.get(name).is_none_or(|it| it == id))
     })
 }
 
