@@ -4,6 +4,8 @@
 
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
+mod log_starts;
+
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -73,7 +75,7 @@ impl Fixture {
         let errors = String::from_utf8_lossy(&output.stderr);
         println!("klamm {args}: {:.1?}\n{errors}", started.elapsed());
         assert_eq!(output.status.code(), Some(status));
-        serde_json::from_slice::<Value>(&output.stdout).unwrap()["admissions"][0].take()
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["admissions"][0].clone()
     }
 
     /// Waits for further records. The last test shows that no partition has rejected one.
@@ -145,6 +147,12 @@ fn missing_user(fixture: &mut Fixture) {
 fn shorter_retention(fixture: &mut Fixture) {
     fixture.restart_with(&[("log.retention.ms", "1000"), ("log.roll.ms", "1000")]);
     fixture.require_refusal("deferred", "settings");
+    if is_full() {
+        let start = || log_starts::log_start(&fixture.cluster, 1, TOPIC);
+        fixture.cluster.wait("the deletion", || start() > 0);
+        fixture.restart_with(&[("log.retention.ms", "604800000")]);
+        fixture.require_refusal("deferred", "logs");
+    }
     let audit = fixture
         .producer
         .call("produce_stop", json!({ "topic": TOPIC }))
@@ -158,9 +166,17 @@ fn shorter_retention(fixture: &mut Fixture) {
 fn main() -> ExitCode {
     let mut tests = vec![Test("healthy_broker_is_admitted", healthy_broker)];
     if is_full() {
-        // Each of these waits for a minute.
+        // Each of these takes a minute or more.
         tests.push(Test("wrong_listener_is_deferred", wrong_listener));
         tests.push(Test("broker_without_the_user_is_drained", missing_user));
+        tests.push(Test(
+            "later_log_start_is_admitted",
+            log_starts::later_log_start,
+        ));
+        tests.push(Test(
+            "roll_shortens_the_retention",
+            log_starts::intended_retention,
+        ));
     }
     tests.push(Test("shorter_retention_is_deferred", shorter_retention));
     klamm_harness::run("admission", &tests, Fixture::start)
