@@ -24,7 +24,7 @@ pub struct Admission {
     /// comparisons that had no result.
     pub warnings: Vec<String>,
     /// The keys of the settings under which the broker would delete or reject records.
-    pub settings: Vec<&'static str>,
+    pub settings: Box<[&'static str]>,
     /// Whether the broker has appended an application's records in its trial. The growth of an
     /// internal or a transactional topic does not show that.
     pub has_accepted_records: bool,
@@ -75,7 +75,7 @@ impl Admission {
             stranded: None,
             step: None,
             warnings: Vec::new(),
-            settings: Vec::new(),
+            settings: Box::default(),
             has_accepted_records: false,
         }
     }
@@ -95,8 +95,8 @@ impl Admission {
         }
         self.warnings.retain(|it| !known.warnings.contains(it));
         known.warnings.append(&mut self.warnings);
-        self.settings.retain(|it| !known.settings.contains(it));
-        known.settings.append(&mut self.settings);
+        let new = (self.settings.iter()).filter(|it| !known.settings.contains(it));
+        known.settings = known.settings.iter().chain(new).copied().collect();
     }
 
     /// Whether one of its [settings](Self::settings) makes the broker delete records even while it

@@ -93,7 +93,7 @@ pub enum StopCause {
     IncompleteReplicas,
     /// A broker was to receive leadership, but would delete or reject records that the present
     /// leaders keep or accept.
-    Refused(Admission),
+    Refused(Box<Admission>),
 }
 
 /// Why a roll cannot continue yet.

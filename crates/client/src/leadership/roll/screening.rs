@@ -51,7 +51,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Err(Setback::Retry(refusal.detail));
         }
         let (broker, detail) = (refusal.broker, refusal.detail.clone());
-        let cause = StopCause::Refused(refusal);
+        let cause = StopCause::Refused(Box::new(refusal));
         let error = match self.roll.plan.node(broker).map(|it| it.state) {
             // It is drained, so that no other election returns its leadership either.
             Some(RollState::Restarted) if stopping.is_none() => self.fail(broker, cause, detail),
