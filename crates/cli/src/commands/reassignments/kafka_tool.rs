@@ -48,7 +48,7 @@ pub(crate) fn translate_kafka_flags(args: &[OsString]) -> Option<clap::Error> {
     let foreign = FLAGS.into_iter().find(|it| flags.has(it))?;
     let (advice, commands) = flags.equivalent();
     let connection = flags.copy("--bootstrap-server") + &flags.copy("--command-config");
-    let complete = |args| format!("klamm reassignments{args}{connection}");
+    let complete = |args| command::klamm(&format!("reassignments{args}{connection}"));
     let commands = command_lines(&Vec::from_iter(commands.iter().map(complete)));
     let text = format!("{foreign} is a flag of {TOOL}\n  next step: {advice}:\n{commands}");
     Some(clap::Error::raw(ErrorKind::UnknownArgument, text))

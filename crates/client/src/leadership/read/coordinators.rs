@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | The load is queued, for which Kafka 3.9 returns the same error | ListGroups reports another load |
 //! | Leadership has moved | The leader epoch has changed |
-//! | The topic has grown, and the brokers still hash with the old count | Another broker serves the id |
+//! | The topic has grown, and brokers hash with the old count | Another broker serves the id |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -105,6 +105,10 @@ impl Reassigner<'_> {
         self.save(journal)
     }
 
+    #[allow(
+        clippy::result_large_err,
+        reason = "released error types cannot be boxed"
+    )]
     pub(super) fn save(&mut self, journal: ReassignmentJournal) -> Result<(), ReassignError> {
         if journal != *self.file.journal() {
             self.file.save(journal).map_err(LeadershipError::Journal)?;
