@@ -39,7 +39,7 @@ impl Site {
         cause.clone()
     }
 
-    /// Runs the commands in `steps` that start with `verb`. There must be one, and all must succeed.
+    /// Runs the commands in `steps` that start with `verb`. They must exist, and succeed.
     #[track_caller]
     pub(crate) fn follow(&self, steps: &Value, verb: &str) {
         let text = steps.to_string();

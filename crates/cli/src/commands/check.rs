@@ -33,9 +33,9 @@ use crate::ui::unverified::{self, StrictArgs};
 /// Check that the cluster is healthy, or that nodes can be stopped.
 ///
 /// A cluster is healthy if every partition has a leader, every replica is in sync, every broker
-/// responds and replicates, every group coordinator serves its groups, and every controller keeps up
-/// with the quorum leader. Problems are grouped by cause, each with the next step. Risks, such as a
-/// slow follower or a topic that would block a roll, are listed too, but do not fail the check.
+/// responds and replicates, every group coordinator serves its groups, and every controller keeps
+/// up with the quorum leader. Problems are grouped by cause, each with the next step. Risks, such as
+/// a slow follower or a topic that would block a roll, are listed too, but do not fail the check.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Example:

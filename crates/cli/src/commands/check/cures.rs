@@ -42,9 +42,9 @@ pub(super) fn replace_leader(
              start the broker again, repair {suspects}"
         ),
         Cure::Restart(id) => format!(
-            "repair {suspects}. Or, {NO_UNCLEAN_ELECTION}, restart broker {id} gracefully. No other \
-             replica can take over some of its partitions, which are unavailable until it returns. \
-             The others can lose their latest acks=1 writes"
+            "repair {suspects}. Or, {NO_UNCLEAN_ELECTION}, restart broker {id} gracefully. No \
+             other replica can take over some of its partitions, which are unavailable until it \
+             returns. The others can lose their latest acks=1 writes"
         ),
         _ if matches!(cause, Cause::IsrStuck(_)) => format!(
             "check {suspects}. If other leaders leave out the same follower, suspect that follower \

@@ -1,13 +1,13 @@
 //! Probes the group coordinators. A leader of `__consumer_offsets` that fails to load a partition
 //! keeps leading and replicating it, so only a request about one of its groups shows the fault.
 //!
-//! The probe sends DescribeGroups for one invented id of each partition. That is a lookup in memory:
+//! The probe sends DescribeGroups for one invented id of each partition. That only reads memory:
 //! it creates no group and, unlike FindCoordinator, no topic. A partition is dead if its leader
 //! returns NOT_COORDINATOR for a whole window, and none of these explains that:
 //!
 //! | Explanation | Evidence |
 //! | --- | --- |
-//! | The load is queued, for which Kafka 3.9 returns the same error | ListGroups reports another load |
+//! | The load is queued, which Kafka 3.9 reports alike | ListGroups reports another load |
 //! | Leadership has moved | The leader epoch has changed |
 //! | The topic has grown, and brokers hash with the old count | Another broker serves the id |
 

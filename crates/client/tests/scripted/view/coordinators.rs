@@ -15,8 +15,8 @@ const REJECTED: ErrorCode = ErrorCode::NOT_COORDINATOR;
 const LOADING: ErrorCode = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
 const LEADERS: [i32; 3] = [1, 2, 1];
 
-/// `code` maps a broker, a group id's hash and the elapsed seconds to an error. ListGroups reports a
-/// load for `load_seconds`. Also returns the number of ids in each DescribeGroups request.
+/// `code` maps a broker, a group id's hash and the elapsed seconds to an error. ListGroups reports
+/// a load for `load_seconds`. Also returns the number of ids in each DescribeGroups request.
 fn coordinated(
     load_seconds: u64,
     code: impl Fn(i32, usize, u64) -> ErrorCode + Copy + Send + 'static,
