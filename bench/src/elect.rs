@@ -12,6 +12,8 @@
 //!
 //! The `skewed` scenario measures both directions, as a drain and its restore. With 50 ms, their
 //! longest send may be a fifth of the unpaced commands', and they may take half the baseline's time.
+//! The `drain` scenario moves only written partitions. With 50 ms, its longest send may be 1.5
+//! times that of klamm 0.7.0. Up to 5 ms per fsync, it may take 0.65 of that release's time.
 
 mod clients;
 mod cluster;
@@ -61,7 +63,15 @@ pub(crate) struct Options {
     /// The number of leaders in the `skewed` scenario, a multiple of 100 [default: 1000]
     #[arg(long, value_parser = parse_leaders)]
     leaders: Option<u16>,
-    /// An earlier klamm, which the `skewed` scenario also measures
+    /// The delays of an fsync in the `drain` scenario [default: 5,20]
+    #[arg(
+        long,
+        value_name = "MS",
+        value_delimiter = ',',
+        conflicts_with = "real_disk"
+    )]
+    fsync: Vec<u16>,
+    /// An earlier klamm, which the `drain` and `skewed` scenarios also measure
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Samples of each method
@@ -92,6 +102,8 @@ enum Scenario {
     Roll,
     /// `klamm roll --drain` on evenly loaded brokers; the peer is a plain restart script
     EvenRoll,
+    /// A paced drain and restore of 200 written leaders; the peer is --baseline
+    Drain,
     /// A paced drain and restore of mostly quiet partitions; the peers are the unpaced commands
     /// for the sends, and --baseline for the time
     Skewed,
@@ -115,6 +127,7 @@ impl Options {
             Scenario::Tools => (Unpaced, &[Unpaced, Paced], &[Apache, Idle]),
             Scenario::Roll => (UnpacedRoll, &[UnpacedRoll, PacedRoll, DrainedRoll], &[]),
             Scenario::EvenRoll => (Script, &[Script, DrainedRoll], &[PacedRoll, UnpacedRoll]),
+            Scenario::Drain => (BaselineDrain, &[PacedDrain], &[Idle, UnpacedDrain]),
             // The control comes first, because it shows whether the load alone delays sends.
             Scenario::Skewed => (UnpacedDrain, &[Idle, UnpacedDrain, PacedDrain], &[]),
             Scenario::Rebalancer => (Unpaced, &[Unpaced, Rebalancer], &[]),
@@ -134,16 +147,32 @@ impl Options {
     }
 
     fn sizes(&self) -> Result<Vec<Size>> {
-        let is_skewed = self.baseline.is_some() || self.leaders.is_some() || !self.quiet.is_empty();
+        let is_skewed = self.leaders.is_some() || !self.quiet.is_empty();
         if is_skewed && self.scenario != Scenario::Skewed {
-            return Err("--baseline, --leaders and --quiet need the `skewed` scenario".into());
+            return Err("--leaders and --quiet need the `skewed` scenario".into());
+        }
+        if self.baseline.is_some() && !matches!(self.scenario, Scenario::Drain | Scenario::Skewed) {
+            return Err("--baseline needs the `drain` or `skewed` scenario".into());
+        }
+        if !self.fsync.is_empty() && self.scenario != Scenario::Drain {
+            return Err("--fsync needs the `drain` scenario".into());
         }
         let leaders = self.leaders.unwrap_or(1_000);
         match self.scenario {
-            Scenario::EvenRoll | Scenario::Skewed if !self.size.is_empty() => {
+            Scenario::EvenRoll | Scenario::Drain | Scenario::Skewed if !self.size.is_empty() => {
                 Err("--size: this scenario has its own load".into())
             }
             Scenario::EvenRoll => Ok(vec![Size::Even]),
+            Scenario::Drain => {
+                let delays: &[u16] = match &self.fsync[..] {
+                    [] if self.real_disk => &[0],
+                    [] => &[5, 20],
+                    delays => delays,
+                };
+                Ok(Vec::from_iter(
+                    delays.iter().map(|&fsync_ms| Size::Written { fsync_ms }),
+                ))
+            }
             Scenario::Skewed => Ok(selected(&self.quiet)
                 .map(|quiet| Size::Skewed { leaders, quiet })
                 .collect()),
@@ -207,6 +236,7 @@ fn compare(
         for &method in methods {
             let load = match setup.size {
                 Size::Skewed { quiet, .. } => format!("{quiet:?}"),
+                Size::Written { fsync_ms } => format!("written-{fsync_ms}"),
                 size => format!("{size:?}"),
             };
             let name = format!("{load}-{}-{method:?}-{turn}", setup.backoff.ms());

@@ -86,7 +86,7 @@ impl Figure {
     fn target(self, method: Method, setup: Setup) -> Target {
         use Backoff::{Default, Short};
         use Method::{DrainedRoll, Paced, PacedDrain, Unpaced};
-        use Size::{Even, Large};
+        use Size::{Even, Large, Skewed, Written};
 
         match (method, self, setup.backoff, setup.size) {
             (_, Self::Skipped, ..) => Target::most(0.0),
@@ -100,8 +100,12 @@ impl Figure {
             (DrainedRoll, Self::LongestOutsideStart, Short, Large) => Target::ratio(3.0),
             (DrainedRoll, Self::Longest, Short, Even) => Target::ratio(5.0),
             (DrainedRoll, Self::Time, Short, Even) => Target::most(250_000.0),
-            (PacedDrain, Self::Longest, Short, _) => Target::ratio(5.0),
-            (PacedDrain, Self::Time, Short, _) => Target::ratio(2.0),
+            (PacedDrain, Self::Longest, Short, Skewed { .. }) => Target::ratio(5.0),
+            (PacedDrain, Self::Time, Short, Skewed { .. }) => Target::ratio(2.0),
+            (PacedDrain, Self::Longest, Short, Written { .. }) => Target::ratio(1.0 / 1.5),
+            (PacedDrain, Self::Time, Short, Written { fsync_ms: ..=5 }) => {
+                Target::ratio(1.0 / 0.65)
+            }
             _ => Target::NONE,
         }
     }

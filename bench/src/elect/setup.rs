@@ -45,6 +45,9 @@ pub(super) enum Size {
     /// A tenth of the leaders get a record a second, with 5 ms per fsync
     #[value(skip)]
     Skewed { leaders: u16, quiet: Quiet },
+    /// 200 leaders, 600 records/s
+    #[value(skip)]
+    Written { fsync_ms: u16 },
 }
 
 /// The traffic of the other nine tenths of a skewed load.
@@ -96,6 +99,9 @@ impl fmt::Display for Setup {
             };
             write!(f, ", {} {traffic}", leaders - self.size.written())?;
         }
+        if let Size::Written { fsync_ms } = self.size {
+            write!(f, ", {fsync_ms} ms per fsync")?;
+        }
         write!(f, ", {} ms backoff", self.backoff.ms())?;
         if let Some(millis) = self.fetch_wait_ms {
             write!(f, ", {millis} ms fetch wait")?;
@@ -114,6 +120,7 @@ impl Size {
             Self::Large => 400,
             Self::Even => 600,
             Self::Skewed { leaders, .. } => leaders,
+            Self::Written { .. } => 200,
         }
     }
 
@@ -140,18 +147,18 @@ impl Size {
         match self {
             Self::Small => 500,
             Self::Large => 800,
-            Self::Even => 600,
+            Self::Even | Self::Written { .. } => 600,
             Self::Skewed { .. } => self.written(),
         }
     }
 
     /// The partitions and the records per second of the background application, if there is one. In
-    /// a skewed load, it only proves that each broker works as a leader, so that none needs a trial.
+    /// a drain, it only proves that each broker works as a leader, so that none needs a trial.
     pub(super) fn background_load(self) -> Option<[u16; 2]> {
         match self {
             Self::Small | Self::Large => Some([1, 250]),
             Self::Even => None,
-            Self::Skewed { .. } => Some([3, 3]),
+            Self::Skewed { .. } | Self::Written { .. } => Some([3, 3]),
         }
     }
 
@@ -159,6 +166,7 @@ impl Size {
         Duration::from_millis(match self {
             Self::Small => 2,
             Self::Large | Self::Even | Self::Skewed { .. } => 5,
+            Self::Written { fsync_ms } => fsync_ms.into(),
         })
     }
 }

@@ -38,7 +38,9 @@ impl Testbed {
         let [background, _] = setup.size.background_load().unwrap_or([1, 0]);
         let fixed_topics = [(BACKGROUND_TOPIC, background), ("__transaction_state", 1)];
         let layout = match setup.size {
-            Size::Small | Size::Large | Size::Skewed { .. } => Direction::Back,
+            Size::Small | Size::Large | Size::Skewed { .. } | Size::Written { .. } => {
+                Direction::Back
+            }
             Size::Even => Direction::Spread,
         };
         let cluster = Cluster::start(setup.spec(), setup.size.leaders(), layout, &fixed_topics)?;
