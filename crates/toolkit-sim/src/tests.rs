@@ -1,5 +1,6 @@
 mod admissions;
 mod drains;
+mod removals;
 mod roll_admission;
 mod roll_settings;
 mod rolls;

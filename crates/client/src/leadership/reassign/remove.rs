@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use klamm_plan::Removal;
 use klamm_protocol::LeaderEpoch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{ReassignError, Reassigner};
 use crate::leadership::moves::find;
@@ -73,7 +73,8 @@ impl Reassigner<'_> {
                 sleep(pacing.backoff).await;
                 continue;
             }
-            sleep(MIN_GAP).await;
+            // The request has already waited for the metadata of every broker.
+            sleep_until(started + MIN_GAP).await;
             let is_measured = self.wait_for_new_epochs(&lists).await;
             let pause = rounds.pause_after_small(pacing, &round, started.elapsed());
             if is_measured {
