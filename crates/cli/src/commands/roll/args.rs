@@ -46,7 +46,7 @@ const WHOLE_ROLL: [&str; 8] = [
     mut_arg("strict", describe_strict),
     after_long_help = "\
 Examples:
-  klamm roll --expect none --dry-run --bootstrap-server kafka-1:9092,kafka-2:9092
+  klamm roll --expect none --dry-run --bootstrap-server kafka-1:9092
   klamm roll --plan roll.json --expect message.max.bytes=4000000 \\
       --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka' \\
       --bootstrap-server kafka-1:9092,kafka-2:9092
