@@ -194,6 +194,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// Like [`Self::may_lead`], but the links of the brokers that are being drained do not count.
+    /// The exception is the only follower of a partition, which its min ISR may need.
     pub(crate) fn may_succeed(
         self,
         topic: &SmallString,
@@ -217,7 +218,10 @@ impl<'a> Evidence<'a> {
         if self.has_bad_address(broker) && is_reached {
             return Err(Obstacle::BadAddress(broker));
         }
-        let mut links = self.links().filter(|it| !it.ends().any(&is_drained));
+        let mut links = self.links().filter(|link| {
+            let is_only_link = link.leader == broker && partition.reported_isr.len() == 2;
+            is_only_link || !link.ends().any(&is_drained)
+        });
         if let Some(link) = links.find(|it| self.would_stall(it, partition, broker)) {
             return Err(link.obstacle());
         }

@@ -359,6 +359,16 @@ impl Debt {
         end >= self.target
     }
 
+    /// Turns the debt of a high watermark into that of a `follower` which has left the ISR.
+    pub(super) fn assigned_to(&self, follower: BrokerId) -> Self {
+        Self {
+            follower: Some(follower),
+            is_in_sync: false,
+            offset: Ok(self.leader_end),
+            ..self.clone()
+        }
+    }
+
     pub(super) fn locate<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
         cluster.partition(&self.partition.0, self.partition.1)
     }

@@ -21,6 +21,7 @@ impl Debts {
     pub fn conclude(mut self, view: &mut View) {
         self.review(&view.cluster);
         self.open.retain(|debt| debt.counts_in(view));
+        self.name_dropped_followers(view);
         self.record_followers(view);
         view.stalled_links = self.stalled_links(view);
         self.record_doubts(view);
@@ -31,6 +32,27 @@ impl Debts {
         }
         self.open.retain(Debt::is_settled);
         view.debts = self.open;
+    }
+
+    /// An ISR that has shrunk during the samples shows which followers held up the high watermark.
+    fn name_dropped_followers(&mut self, view: &View) {
+        let named = self.iter().filter(|it| it.follower.is_some());
+        let named = BTreeSet::from_iter(named.map(|it| (&it.partition, it.follower)));
+        let mut dropped = Vec::new();
+        for debt in self
+            .iter()
+            .filter(|it| it.follower.is_none() && it.is_stalled())
+        {
+            let Some(partition) = debt.locate(&view.cluster) else {
+                continue;
+            };
+            let missing = partition.replicas.iter().filter(|&&id| {
+                !partition.reported_isr.contains(&id)
+                    && !named.contains(&(&debt.partition, Some(id)))
+            });
+            dropped.extend(missing.map(|&id| debt.assigned_to(id)));
+        }
+        self.open.append(&mut dropped);
     }
 
     /// Records the brokers that are lagging, throttled or slow.
@@ -125,8 +147,8 @@ impl Debts {
             }
             (_, Err(code)) => format!("ListOffsets for {name}-{index} failed with {code}"),
             (_, Ok(end)) if end == debt.leader_end => format!(
-                "its replica of {name}-{index} stayed outside the ISR for {seconds} s, at the \
-                 leader's offset {end}"
+                "its replica of {name}-{index} is outside the ISR, and stayed at the leader's \
+                 offset {end} for {seconds} s"
             ),
             (_, Ok(end)) => format!(
                 "its replica of {name}-{index} stayed at offset {end} for {seconds} s, while the \

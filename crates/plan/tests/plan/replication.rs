@@ -234,6 +234,25 @@ fn drain_avoids_its_link_but_is_not_blocked() {
 }
 
 #[test]
+fn drain_keeps_the_only_follower() {
+    let mut before = with_isrs(&[&[1, 2], &[3, 1]]);
+    before.cluster.partition_mut("t", 1).unwrap().replicas.pop();
+    let cluster = measure(&before, None, &|_, _, _| 100).0.usable_cluster();
+    let plan = klamm_plan::drain(&cluster, &ids(&[3]), &ids(&[]), None).unwrap();
+    let change = plan.moves().iter().find(|it| it.partition == 1).unwrap();
+    let obstacle = plan.reason_to_wait(change, &cluster);
+    assert!(matches!(obstacle, Some(Obstacle::LinkStalled { .. })));
+}
+
+#[test]
+fn shrunk_isr_names_the_unknown_followers() {
+    let before = diagnose(&[&[1, 2, 3]], &|_, _, id| 100 - i64::from(id == 0));
+    let mut after = with_isrs(&[&[1]]);
+    Debts::carried(&before, &after).conclude(&mut after);
+    assert_eq!(causes(&after), [hung(1)]);
+}
+
+#[test]
 fn stop_behind_a_link_is_refused() {
     let is_safe = |view: &View, id| view.check_stop(&ids(&[id])).verdict() == Verdict::Safe;
     // A failover to broker 1, and an idle partition that has kept the follower in its ISR.

@@ -38,7 +38,8 @@ fn describe(correction: &Correction) -> Option<(&'static str, Option<String>)> {
         ),
         Correction::Reorder => (
             "if a roll or a reassignment was interrupted, repeat its command, and do not balance. \
-             If a broker was drained, restore its plan file with --pace --strict once it is ready. \
+             If a broker was drained, restore its plan file with --pace --strict once it is ready, \
+             because only that file knows whether it has deleted records. \
              Otherwise, preview a balance, with --exclude-broker for brokers that are being \
              retired or must stay drained, and then replace --dry-run with --plan FILE:",
             command::planned("balance --dry-run"),

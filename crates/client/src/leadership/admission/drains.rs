@@ -11,6 +11,7 @@ use klamm_plan::{
 };
 use tokio::time::Instant;
 
+use super::Terms;
 use crate::leadership::{
     BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, PlanFile, RollFile,
     ViewOptions, read_view,
@@ -147,8 +148,12 @@ impl Evacuation {
             recovery_wait: Duration::ZERO,
             ..Default::default()
         };
+        let terms = Terms {
+            is_take_back: true,
+            ..Default::default()
+        };
         Box::pin(async move {
-            executor.run(options, |_| {}).await?;
+            executor.run_with(options, terms, |_| {}).await?;
             Ok(executor.finish())
         })
     }

@@ -197,6 +197,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     Obstacle::NoOtherReplica
                     | Obstacle::NotInSync(_)
                     | Obstacle::Offline
+                    | Obstacle::LinkStalled { .. }
                     | Obstacle::Reassigning,
                 ) if is_drain => {}
                 // Another tool's later change takes precedence.
