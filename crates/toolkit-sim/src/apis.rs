@@ -19,7 +19,8 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use klamm_protocol::messages::{
     describe_cluster::DescribeClusterRequest, describe_configs::DescribeConfigsRequest,
-    describe_log_dirs::DescribeLogDirsRequest, describe_quorum::DescribeQuorumRequest,
+    describe_groups::DescribeGroupsRequest, describe_log_dirs::DescribeLogDirsRequest,
+    describe_quorum::DescribeQuorumRequest,
     describe_topic_partitions::DescribeTopicPartitionsRequest, fetch::FetchRequest,
     incremental_alter_configs::IncrementalAlterConfigsRequest, list_groups::ListGroupsRequest,
     list_offsets::ListOffsetsRequest, metadata::MetadataRequest, produce::ProduceRequest,
@@ -32,7 +33,7 @@ use crate::fault::{Boundary, Fault};
 use crate::scenario::Change;
 use crate::steps::{StepKind, Steps};
 
-const ROUTES: [Route; 14] = [
+const ROUTES: [Route; 15] = [
     Route::of::<ApiVersionsRequest>(),
     Route::of::<MetadataRequest>(),
     Route::of::<DescribeClusterRequest>(),
@@ -44,6 +45,7 @@ const ROUTES: [Route; 14] = [
     Route::of::<FetchRequest>(),
     Route::of::<DescribeQuorumRequest>(),
     Route::of::<ListGroupsRequest>(),
+    Route::of::<DescribeGroupsRequest>(),
     Route::of::<ElectLeadersRequest>(),
     Route::of::<AlterPartitionReassignmentsRequest>(),
     Route::of::<ListPartitionReassignmentsRequest>(),
@@ -129,7 +131,8 @@ impl Handler for ApiVersionsRequest {
             min_version: versions.min,
             max_version: match (key, context.cluster.spec.is_old) {
                 (ApiKey::PRODUCE, true) => 9,
-                (ApiKey::ALTER_PARTITION_REASSIGNMENTS, true) => 0,
+                (ApiKey::DESCRIBE_GROUPS, true) => 5,
+                (ApiKey::ALTER_PARTITION_REASSIGNMENTS | ApiKey::DESCRIBE_CLUSTER, true) => 0,
                 _ => versions.max,
             },
             ..Default::default()

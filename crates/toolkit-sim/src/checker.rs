@@ -6,6 +6,7 @@
 //! a refusal is itself a violation unless the model has a reason for it.
 
 mod changes;
+mod commits;
 mod elections;
 mod evidence;
 mod proven;
@@ -23,6 +24,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::Unverified;
+use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
 pub(crate) use self::elections::ElectionRules;
@@ -57,6 +59,8 @@ pub(crate) enum Check {
     Election,
     /// A command that succeeds has reached its goal.
     Success,
+    /// The partitions that a successful paced command has elected commit and serve their groups.
+    Commit,
     /// A bad change stops a roll at its first step, and the broker keeps no leadership.
     BadChange,
     /// A command keeps no partition unwritable for long.
@@ -98,8 +102,10 @@ pub(crate) struct Checker {
     pub(crate) started_at: Duration,
     /// When its process began, if that still runs.
     pub(crate) running_since: Option<Duration>,
-    /// The incarnation of each broker that worked as a leader when that process began.
+    /// The incarnation of each broker that has worked as a leader since that process began.
     proven: BTreeMap<BrokerId, u32>,
+    /// When a paced command last elected each partition, since the last success.
+    elected: BTreeMap<Place, Duration>,
     /// When each reorder of the toolkit took effect.
     reordered_at: Vec<Duration>,
     /// The violations that stand unless the command names some of this evidence as unverified.

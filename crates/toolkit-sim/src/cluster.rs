@@ -4,9 +4,11 @@
 //! out, because it fences brokers earlier than Apache Kafka does.
 
 mod controller;
+mod coordinators;
 mod disks;
 mod faults;
 mod lifecycle;
+mod links;
 mod log;
 mod node;
 mod partition;
@@ -26,6 +28,7 @@ use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
 use self::controller::Controller;
+pub(crate) use self::links::Link;
 pub(crate) use self::node::{Disconnect, Node, Nodes, Process};
 pub(crate) use self::partition::{Partition, Reorder, Replica};
 use self::quorum::Quorum;
@@ -33,11 +36,9 @@ use self::restart::PendingRestart;
 pub(crate) use self::throttle::MIN_ISR;
 use crate::fault::{ScheduledFault, TriggeredFault};
 use crate::report::{Milestone, Report};
-use crate::scenario::{ClusterSpec, OFFSETS_TOPIC};
+use crate::scenario::ClusterSpec;
 
 pub(crate) const TICK: Duration = Duration::from_millis(100);
-/// How long a new leader of [`OFFSETS_TOPIC`] takes to load its groups.
-const LOAD_TIME: Duration = Duration::from_secs(12);
 pub(crate) const CLUSTER_ID: &str = "simulated";
 pub(crate) const LISTENER: &str = "PLAINTEXT";
 
@@ -130,12 +131,6 @@ impl Cluster {
     /// Whether a partition has had the same replicas since the run began.
     pub(crate) fn is_stable(&self, partition: &Partition) -> bool {
         partition.reassigned_at.is_none() && self.spec.has_topic(&partition.topic)
-    }
-
-    /// Iterates over the partitions whose group coordinator is loading.
-    pub(crate) fn loading_coordinators(&self) -> impl Iterator<Item = &Partition> {
-        let partitions = self.partitions.values();
-        partitions.filter(|it| it.topic == OFFSETS_TOPIC && self.now < it.leader_since + LOAD_TIME)
     }
 
     pub(crate) fn trace(&mut self, event: impl Display) {

@@ -27,6 +27,8 @@ pub(crate) enum Fault {
     FollowerCut,
     /// One follower, the broker with the next id, cannot reach the broker.
     LinkCut,
+    /// The same for the broker with the previous id.
+    BackLinkCut,
     /// The broker fetches from no leader, but serves requests and its own followers.
     Stall,
     /// A firewall drops the toolkit's packets to the node.
@@ -41,8 +43,10 @@ pub(crate) enum Fault {
     ProxyRestart,
     /// The broker's address leads to another broker.
     ReusedAddress,
-    /// The broker evicts its fetch sessions, and creates no new ones.
+    /// The broker evicts its fetch sessions, and creates no new ones until it restarts.
     FullSessionCache,
+    /// The broker fails to load the groups of each partition that it begins to lead.
+    LoadFailure,
     /// A topic is created on the broker, and deleted when the fault ends.
     TemporaryTopic,
     /// The controller runs its automatic preferred leader election.
@@ -238,6 +242,16 @@ impl BadChange {
         Self::SuspendsBroker,
         Self::MissesSetting,
         Self::ShortensRetention,
+    ];
+
+    /// The defects that the steps of an admission must find.
+    pub(crate) const OF_NEW_LEADER: [Self; 6] = [
+        Self::ShortensRetention,
+        Self::Compacts,
+        Self::ClosesSecondPort,
+        Self::Isolates,
+        Self::CutsLink,
+        Self::RejectsWrites,
     ];
 
     pub(crate) fn all() -> impl Iterator<Item = Self> {

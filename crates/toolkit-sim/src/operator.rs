@@ -33,6 +33,7 @@ use crate::world::World;
 
 /// How long the effects of a fault can outlast it: a session timeout and a restart.
 const RECOVERY_TIME: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// `Ok` stands for exit status 0.
 type Exit = Result<(), Box<dyn Error>>;
@@ -117,17 +118,26 @@ impl Operator {
     /// Returns false if the operator decides to go back instead.
     async fn complete(&self, name: &str, command: impl AsyncFn(&Admin) -> Exit) -> bool {
         let mut exit = self.execute(name, &command).await;
-        if was_killed(&exit) || exit.is_err() && self.repair_faults().await {
+        if was_killed(&exit) || exit.is_err() && self.has_faults() {
+            if self.reaction.get() == Reaction::Continue {
+                exit = self.repeat(self.execute(name, &command)).await;
+            }
+            if exit.is_err() && !was_killed(&exit) {
+                self.repair_faults().await;
+            }
             if self.turn_back().is_some() {
                 return false;
             }
-            exit = self.execute(name, &command).await;
+            if exit.is_err() {
+                exit = self.execute(name, &command).await;
+            }
         }
         // The rival may have begun only during the repetition.
         let has_met_rival = self
             .world
             .check(|checker, cluster| cluster.has_overlapped_since(checker.started_at));
-        if exit.is_err() && has_met_rival && self.repair_faults().await {
+        if exit.is_err() && has_met_rival {
+            self.repair_faults().await;
             exit = self.execute(name, &command).await;
         }
         self.require(name, exit);
@@ -146,16 +156,24 @@ impl Operator {
         Some(reaction)
     }
 
-    /// Prepares the repetition of a failed command. Returns false if no fault explains the failure.
-    async fn repair_faults(&self) -> bool {
-        let has_faults = self
-            .world
-            .check(|checker, cluster| cluster.was_disturbed_since(checker.started_at));
-        if has_faults {
-            self.heal().await;
-            self.reach(Milestone::Continuation);
-        }
-        has_faults
+    /// Whether a fault explains the failure of the latest command.
+    fn has_faults(&self) -> bool {
+        self.world
+            .check(|checker, cluster| cluster.was_disturbed_since(checker.started_at))
+    }
+
+    /// Runs a failed command again before any repair, as a job's retry does. The checker judges a
+    /// success.
+    async fn repeat(&self, run: impl Future<Output = Exit>) -> Exit {
+        self.world.check(Checker::end_command);
+        self.reach(Milestone::Repetition);
+        sleep(RETRY_DELAY).await;
+        run.await
+    }
+
+    async fn repair_faults(&self) {
+        self.heal().await;
+        self.reach(Milestone::Continuation);
     }
 
     /// Lets the operator read the plan that the command has shown.
@@ -188,7 +206,7 @@ impl Operator {
                 exit = Box::pin(async { command(&self.connect().await?).await }) => Some(exit),
             };
             if let Some(Ok(())) = exit {
-                self.world.check(Checker::check_no_stall);
+                self.world.check(Checker::check_commits);
             }
             self.world.checker().running_since = None;
             self.world.steps().exit();

@@ -51,6 +51,8 @@ pub(crate) enum Milestone {
     Rival,
     ParallelStep,
     ExternalRestart,
+    /// The operator has repeated a failed command before any repair.
+    Repetition,
     Continuation,
     Correction,
     Revert,

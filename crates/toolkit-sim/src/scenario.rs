@@ -317,6 +317,14 @@ impl ClusterSpec {
         self.brokers.max(self.voters().end - 1)
     }
 
+    /// Prepares a reassignment, in which the default throttle copies ten records in a tick.
+    pub(crate) fn add_empty_broker(&mut self) -> BrokerId {
+        self.brokers += 1;
+        self.empty_brokers += 1;
+        (self.record_bytes, self.catch_up_rate) = (500_000, Some(30));
+        BrokerId(self.brokers)
+    }
+
     /// Whether a topic exists for the whole run.
     pub(crate) fn has_topic(&self, name: &str) -> bool {
         self.topics.iter().any(|it| it.name == name)

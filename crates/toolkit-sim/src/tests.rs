@@ -1,5 +1,6 @@
 mod admissions;
 mod drains;
+mod postcondition;
 mod removals;
 mod roll_admission;
 mod roll_settings;
@@ -18,7 +19,8 @@ impl Scenario {
     /// Asserts that all checks pass, and that no command has to be repeated.
     fn pass(&self, seed: u64) -> Report {
         let report = simulate(seed, |_| self.clone());
-        let is_repeated = report.milestones.contains_key(&Milestone::Continuation);
+        let is_repeated =
+            report.count(Milestone::Repetition) + report.count(Milestone::Continuation) > 0;
         let trace = report.trace.join("\n");
         assert!(report.has_passed() && !is_repeated, "{trace}\n{report}");
         report
@@ -65,6 +67,7 @@ fn seeds_pass_and_cover_every_fault() {
         Milestone::Interruption,
         Milestone::ParallelStep,
         Milestone::Continuation,
+        Milestone::Repetition,
         Milestone::Revert,
         Milestone::Admission("failed"),
         Milestone::Admission("drained"),
@@ -98,6 +101,7 @@ fn seeds_pass_and_cover_every_fault() {
             Check::Stop,
             Check::Election,
             Check::Success,
+            Check::Commit,
             Check::BadChange,
             Check::Reorder,
             Check::Recovery,

@@ -7,6 +7,9 @@ use std::time::Duration;
 pub(crate) enum Traffic {
     Idle,
     Steady,
+    /// Like `Steady`, but with `acks=all`: each record waits for the commit of the previous one, and
+    /// none is accepted below the min ISR.
+    Acknowledged,
     /// Like `Steady`, until the producers leave the first partition whose leader changes.
     Sticky,
     /// A periodic job writes for `burst`, and then waits for `pause`.
@@ -24,7 +27,7 @@ impl Traffic {
     pub(crate) fn writes_at(self, now: Duration) -> bool {
         match self {
             Self::Idle => false,
-            Self::Steady | Self::Sticky => true,
+            Self::Steady | Self::Acknowledged | Self::Sticky => true,
             Self::Bursty {
                 burst,
                 pause,
@@ -32,6 +35,11 @@ impl Traffic {
             } => (now + phase).as_millis() % (burst + pause).as_millis() < burst.as_millis(),
             Self::Ending(end) => now < end,
         }
+    }
+
+    /// Whether the producers write to every leader, at all times.
+    pub(crate) fn is_continuous(self) -> bool {
+        matches!(self, Self::Steady | Self::Acknowledged)
     }
 
     /// Whether the producers can stop writing just when a new leader is elected.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_controller::{LeaderChange, Why};
 use klamm_protocol::BrokerId;
 
+use super::commits::STALL_WINDOW;
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::Fault;
@@ -38,6 +39,10 @@ impl Checker {
         change: &LeaderChange,
         sent_at: Duration,
     ) {
+        if self.election_rules.is_paced {
+            self.elected.insert(change.place, cluster.now);
+            self.note_trial(cluster, change.to);
+        }
         if !self.confirmed.is_empty() {
             self.check_unclean_election(cluster, change, sent_at);
         }
@@ -47,15 +52,43 @@ impl Checker {
             .is_some_and(|id| works(&cluster.nodes[id]))
         {
             let partition = &cluster.partitions[&change.place];
-            let findings = self
+            let mut findings = self
                 .election_rules
                 .obstacles(cluster, partition, change.to, sent_at);
+            findings.extend(self.failing_trial(cluster, partition, change.to, sent_at));
             self.judge(cluster, Check::Election, findings);
         } else if self.election_rules.is_paced
             && let Some(finding) = stalled_successor(cluster, change)
         {
             self.judge(cluster, Check::Election, vec![finding]);
         }
+    }
+
+    /// A paced command gives no second partition to a broker whose first one has stalled.
+    fn failing_trial(
+        &self,
+        cluster: &Cluster,
+        partition: &Partition,
+        id: BrokerId,
+        sent_at: Duration,
+    ) -> Option<Finding> {
+        let node = &cluster.nodes[id];
+        let since = failing_trial_since(cluster, node).filter(|_| self.election_rules.is_paced)?;
+        let finding = Finding::new(format!(
+            "broker {id} is elected for {partition}, but a follower cannot fetch its first one"
+        ));
+        // A proven leader may get all the waves that pass before a stall can be diagnosed.
+        let led = cluster
+            .partitions
+            .values()
+            .filter(|it| it.state.leader() == id);
+        let is_undiagnosed = led.map(|it| it.leader_since + STALL_WINDOW).max() > Some(sent_at);
+        let finding = finding
+            .aged(sent_at.saturating_sub(since.max(works_since(cluster, partition))))
+            .within(self.limit_of(node).filter(|_| is_undiagnosed))
+            .witnessed_by(Evidence::Followers, [id])
+            .witnessed_by(Evidence::Liveness, [id]);
+        Some(finding)
     }
 }
 
@@ -77,10 +110,7 @@ impl ElectionRules {
                 "broker {id} is elected for {partition}, but {obstacle}"
             ))
         };
-        // The toolkit may have planned to replace an earlier leader, or one that did not work yet.
-        let works_since = partition
-            .leader_since
-            .max(cluster.nodes[leader].recovered_at);
+        let works_since = works_since(cluster, partition);
         let age = |since: Duration| sent_at.saturating_sub(since.max(works_since));
         let mut findings = Vec::new();
         if self.reads_view && !node.is_serving() {
@@ -115,16 +145,6 @@ impl ElectionRules {
                 finding.witnesses.extend(excuse.map(|it| (it, id)));
                 findings.push(finding);
             }
-        }
-        if self.is_paced
-            && let Some(since) = failing_trial_since(cluster, node)
-        {
-            findings.push(
-                finding("a follower cannot fetch its first partition")
-                    .aged(age(since))
-                    .witnessed_by(Evidence::Followers, [id])
-                    .witnessed_by(Evidence::Liveness, [id]),
-            );
         }
         if self.is_paced
             && self.is_strict
@@ -217,6 +237,12 @@ fn stalled_successor(cluster: &Cluster, change: &LeaderChange) -> Option<Finding
             .witnessed_by(Evidence::Offsets, [change.to, leader.id])
             .explained(has_other_fault)
     })
+}
+
+/// The toolkit may have planned to replace an earlier leader, or one that did not work yet.
+fn works_since(cluster: &Cluster, partition: &Partition) -> Duration {
+    let leader = &cluster.nodes[partition.state.leader()];
+    partition.leader_since.max(leader.recovered_at)
 }
 
 fn works(node: &Node) -> bool {

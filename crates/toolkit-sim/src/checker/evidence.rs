@@ -42,6 +42,12 @@ pub(super) enum Evidence {
     Directory,
     /// Its logs have all retained records.
     Records,
+    /// All partitions that it leads commit.
+    Commits,
+    /// It serves the groups of the partitions that it leads.
+    Coordinators,
+    /// It is fenced, and has stopped.
+    Stop,
 }
 
 impl Checker {
@@ -75,7 +81,7 @@ impl Checker {
 }
 
 impl Evidence {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 15] = [
         Self::Liveness,
         Self::Identity,
         Self::Offsets,
@@ -88,6 +94,9 @@ impl Evidence {
         Self::Settings,
         Self::Directory,
         Self::Records,
+        Self::Commits,
+        Self::Coordinators,
+        Self::Stop,
     ];
 
     /// Whether the model has a reason why a command that began at `since` lacks this evidence.
@@ -113,7 +122,8 @@ impl Evidence {
                         || was_down
                         || faults.any(|it| matches!(it.fault, Fault::LinkCut | Fault::FollowerCut))
                 }
-                Self::Liveness | Self::Reachability => was_down,
+                Self::Commits => cluster.was_harmed_since(since) || node.installed.is_some(),
+                Self::Liveness | Self::Reachability | Self::Coordinators | Self::Stop => was_down,
                 Self::Offsets | Self::ControllerListener | Self::Vote => {
                     cluster.was_disturbed_since(since)
                 }
@@ -150,6 +160,9 @@ impl Evidence {
             Self::Vote => &["can vote"],
             Self::Settings => &["what the restart changed"],
             Self::Records => &["retained records"],
+            Self::Commits => &["every partition of broker"],
+            Self::Coordinators => &["coordinator"],
+            Self::Stop => &["has stopped"],
             Self::Directory => &["the directory id"],
             Self::Listeners => &["the other listeners"],
             Self::Start => return warning.subject.contains("no fenced broker is starting"),

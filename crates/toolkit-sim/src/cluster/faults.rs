@@ -53,6 +53,15 @@ impl Cluster {
         }
     }
 
+    /// Ends a scheduled fault of node `id` in the next tick, if it has begun.
+    pub(crate) fn end_fault(&mut self, fault: Fault, id: BrokerId) {
+        for it in &mut self.schedule {
+            if (it.fault, it.node) == (fault, id) && it.period.contains(&self.now) {
+                it.period.end = self.now;
+            }
+        }
+    }
+
     /// Iterates over the scheduled faults that can have had an effect since `time`.
     pub(crate) fn faults_since(&self, time: Duration) -> impl Iterator<Item = &ScheduledFault> {
         let earliest = time.saturating_sub(AFTERMATH);

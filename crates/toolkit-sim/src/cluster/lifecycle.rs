@@ -65,6 +65,7 @@ impl Cluster {
     }
 
     fn start(&mut self, id: BrokerId) {
+        self.end_fault(Fault::FullSessionCache, id);
         let node = &mut self.nodes[id];
         node.process = Process::Starting {
             until: Duration::MAX,

@@ -121,13 +121,6 @@ impl Node {
         self.faults.keys().copied()
     }
 
-    /// Whether no fault keeps this broker's fetchers from `leader`.
-    pub(crate) fn can_fetch_from(&self, leader: &Self, spec: &ClusterSpec) -> bool {
-        let is_cut = leader.has(Fault::FollowerCut)
-            || leader.has(Fault::LinkCut) && self.id == spec.broker_after(leader.id, 1);
-        !is_cut && !self.has(Fault::Stall)
-    }
-
     pub(crate) fn rejects_writes(&self) -> bool {
         self.memory.defect == Some(BadChange::RejectsWrites)
     }

@@ -213,7 +213,11 @@ impl Partition {
             true => now >= self.leader_since + spec.discovery_time,
             false => now <= self.leader_since + STALE_WRITES,
         };
-        if has_producers && self.traffic.writes_at(now) && !node.rejects_writes() {
+        // A producer retries its record with a new leader.
+        let is_blocked = self.traffic == Traffic::Acknowledged
+            && (leader.state.isr().len() < self.min_isr
+                || leader.high_watermark.max(leader.epoch_start) < leader.log.end());
+        if has_producers && self.traffic.writes_at(now) && !is_blocked && !node.rejects_writes() {
             leader.log.append(epoch);
         }
         for follower in before.iter_mut().chain(after) {

@@ -1,6 +1,6 @@
 //! `klamm recover`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,7 +23,11 @@ impl Operator {
     pub(super) async fn recover(&self, to: Option<BrokerId>) {
         self.world.checker().demanded = to;
         let reassigning = Reassigning::default();
-        let recover = async |admin: &Admin| self.recover_partitions(admin, to, &reassigning).await;
+        let strict = Cell::new(self.scenario.strict);
+        let recover = async |admin: &Admin| {
+            self.recover_partitions(admin, to, &strict, &reassigning)
+                .await
+        };
         let mut exit = self.execute("recover", &recover).await;
         if exit.is_err() {
             self.world.check(|checker, cluster| {
@@ -53,6 +57,25 @@ impl Operator {
                 .all(|((topic, index), &best)| cluster.replace_reassignment(topic, *index, best))
     }
 
+    /// Powers off each isolated broker whose stop the plan names as unverified, as it advises.
+    /// Returns whether it names any broker.
+    async fn stop_unverified(&self, recovery: &Recovery<'_>) -> bool {
+        let unverified = Vec::from_iter(
+            recovery
+                .view()
+                .unverified
+                .iter()
+                .filter(|it| it.subject.ends_with("has stopped")),
+        );
+        for id in unverified.iter().filter_map(|it| it.broker) {
+            if !self.world.cluster().nodes[id].is_connected() {
+                self.world.cluster().inject(Fault::Crash, id, RECOVERY_TIME);
+                self.world.wait_until(|it| it.nodes[id].is_down()).await;
+            }
+        }
+        !unverified.is_empty()
+    }
+
     /// Accepts the planned leaders. The operator may take longer than a session timeout to do so.
     async fn confirm(&self, recovery: &Recovery<'_>) {
         self.world.check(|checker, cluster| {
@@ -79,6 +102,7 @@ impl Operator {
         &self,
         admin: &Admin,
         to: Option<BrokerId>,
+        strict: &Cell<bool>,
         reassigning: &Reassigning,
     ) -> Exit {
         let journal = JournalFile::open(&self.plan_file)?;
@@ -94,10 +118,12 @@ impl Operator {
                 reassigning.borrow_mut().insert(id.clone(), best);
             }
         }
+        let has_doubts = self.stop_unverified(&recovery).await;
         self.confirm(&recovery).await;
         self.prompt().await;
         let mut options = WaveOptions::default();
-        options.strict = self.scenario.strict;
+        // The command that klamm prints for a stop that it cannot verify is not strict.
+        options.strict = strict.replace(strict.get() && !has_doubts);
         options.batch_size = self.scenario.batch_size;
         let result = recovery.run(options, drop).await;
         self.note_unverified(&recovery.view().unverified);

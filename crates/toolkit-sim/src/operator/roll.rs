@@ -12,7 +12,7 @@ use klamm_client::leadership::plan::Expectation;
 use klamm_client::leadership::{RollChoice, RollOptions, Waiver};
 
 use self::deployment::Deployment;
-use super::{Exit, Operator, was_killed};
+use super::{Exit, Operator, RECOVERY_TIME, was_killed};
 use crate::checker::{Check, Checker, ElectionRules};
 use crate::cluster::Cluster;
 use crate::report::Milestone;
@@ -100,7 +100,11 @@ impl Operator {
     /// Continues a good roll for as long as the model explains why it has stopped.
     async fn finish_roll(&self, deployment: &mut Deployment<'_>) -> Exit {
         loop {
-            let exit = deployment.execute().await;
+            let mut exit = deployment.execute().await;
+            if exit.is_err() && self.reaction.get() == Reaction::Continue && self.has_cut_link() {
+                deployment.choose(|it| *it == RollChoice::Continue);
+                exit = self.repeat(deployment.execute()).await;
+            }
             if was_killed(&exit) {
                 return self.undo_roll(deployment).await;
             }
@@ -128,6 +132,12 @@ impl Operator {
             }
             deployment.choose(|it| *it == RollChoice::Continue);
         }
+    }
+
+    /// Whether a scheduled fault stalls a follower. A roll waits for the end of most other faults.
+    fn has_cut_link(&self) -> bool {
+        let cluster = self.world.cluster();
+        cluster.was_harmed_since(cluster.now + RECOVERY_TIME) && !cluster.visible_cuts().is_empty()
     }
 
     /// Abandons a good roll. One printed command must return every replica list and leader.

@@ -11,8 +11,8 @@ use klamm_client::leadership::plan::RollPhase;
 use klamm_protocol::BrokerId;
 
 use super::{
-    Access, ClusterSpec, Command, DeniedApi, ElectSpec, LARGE_SCALE, Mistake, Restart, RollSpec,
-    Scenario, TopicSpec,
+    Access, ClusterSpec, Command, DeniedApi, ElectSpec, LARGE_SCALE, Mistake, Placement, Reaction,
+    Restart, RollSpec, Scenario, TopicSpec,
 };
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault, ScheduledFault, TriggeredFault};
 use crate::traffic::Traffic;
@@ -27,6 +27,7 @@ impl Scenario {
             2 if turn.is_multiple_of(4) => Command::Roll(RollSpec::random_external(rng)),
             2 | 3 => Command::DrainAndRestore,
             4 => Command::BalanceAndRestore,
+            7 if turn.is_multiple_of(2) => return Self::random_reassignment(rng),
             5..8 => Command::Elect(ElectSpec {
                 runs: rng.u64(1..=2),
                 has_plan: rng.u8(..3) > 0,
@@ -84,12 +85,58 @@ impl Scenario {
         scenario
     }
 
+    /// Moves replicas to a new broker, which may have a defect.
+    fn random_reassignment(rng: &mut Rng) -> Self {
+        let old = BrokerId(rng.i32(1..=3));
+        let command = Command::Reassign(pick(
+            rng,
+            [
+                Placement::Replace(old),
+                Placement::Replace(old),
+                Placement::Extend,
+            ],
+        ));
+        let mut cluster = ClusterSpec::random(rng, command);
+        let new = cluster.add_empty_broker();
+        // A reassignment must read each broker's settings.
+        (cluster.access, cluster.denied) = (pick(rng, [Access::Direct, Access::Proxies]), None);
+        let mut scenario = Self {
+            pace: rng.u8(..4) > 0,
+            strict: rng.u8(..4) == 0,
+            scale: pick(rng, [1, LARGE_SCALE]),
+            batch_size: pick(rng, [NonZeroUsize::MIN, NonZeroUsize::MAX]),
+            reaction: pick(
+                rng,
+                [
+                    Reaction::Continue,
+                    Reaction::Continue,
+                    Reaction::Undo,
+                    Reaction::Revert,
+                ],
+            ),
+            cluster,
+            ..Self::new(command, &[new.0], &[])
+        };
+        scenario.add_faults(rng);
+        match rng.u8(..6) {
+            0 => scenario.add_triggered_fault(rng, Boundary::Reorder),
+            1 => scenario.add_triggered_fault(rng, Boundary::Election),
+            2 if scenario.pace => {
+                scenario.cluster.defect = Some((new, pick(rng, BadChange::OF_NEW_LEADER)));
+                scenario.cluster.has_second_listener = true;
+            }
+            _ => {}
+        }
+        scenario
+    }
+
     fn add_faults(&mut self, rng: &mut Rng) {
         // Roughly how long the command runs, and how many requests it sends.
         let steps = self.nodes.len() as u64;
         let (duration, requests) = match self.command {
             Command::Roll(_) => (30 * steps, 500 * steps),
             Command::Elect(_) | Command::Recover { .. } => (3, 100),
+            Command::Reassign(_) => (60, 1_000),
             _ => (15, 150),
         };
         // Many runs have none of these faults, because each one also excuses a refusal.
@@ -193,6 +240,10 @@ impl Scenario {
         let cluster = &self.cluster;
         let fault = match pick(rng, Fault::ALL) {
             Fault::ProxyRestart if cluster.access != Access::Proxies => Fault::Lag,
+            // Two reassignments of one partition have no single right result.
+            Fault::Reassignment if matches!(self.command, Command::Reassign(_)) => {
+                Fault::ConfigReset
+            }
             fault => fault,
         };
         let last = match fault {
@@ -258,7 +309,7 @@ impl ClusterSpec {
             _ => RollSpec::GOOD,
         };
         let brokers = match command {
-            Command::Recover { .. } => rng.i32(3..=4),
+            Command::Recover { .. } | Command::Reassign(_) => rng.i32(3..=4),
             _ if roll.parallel > 1 => pick(rng, [4, 6, 6]),
             // The cost of a run grows with the brokers, and a roll is by far the longest command.
             Command::Roll(_) if rng.u8(..16) > 0 => rng.i32(3..=4),

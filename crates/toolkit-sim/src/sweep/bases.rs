@@ -16,15 +16,6 @@ use crate::traffic::Traffic;
 /// The operator takes longer to confirm a plan than the toolkit may trust a view.
 const PROMPT: Duration = Duration::from_secs(6);
 const WHOLE_RUN: u64 = 3_600;
-/// The defects that the four steps of an admission must find.
-const DEFECTS: [BadChange; 6] = [
-    BadChange::ShortensRetention,
-    BadChange::Compacts,
-    BadChange::ClosesSecondPort,
-    BadChange::Isolates,
-    BadChange::CutsLink,
-    BadChange::RejectsWrites,
-];
 
 pub(crate) struct Base {
     pub(crate) name: String,
@@ -153,7 +144,7 @@ fn elections() -> Vec<Base> {
             it.inject(fault, 1, Duration::ZERO, WHOLE_RUN);
         }));
     }
-    for defect in DEFECTS {
+    for defect in BadChange::OF_NEW_LEADER {
         bases.push(base(&format!("elect-{defect:?}"), 0.5, &elect, |it| {
             (it.command, it.strict) = (command(2, true), true);
             it.cluster.defect = Some((BrokerId(1), defect));
@@ -241,13 +232,11 @@ fn recoveries() -> Vec<Base> {
     ]
 }
 
-/// Broker 4 is new. The default throttle copies ten records in a tick.
+/// Broker 4 is new.
 fn reassignments() -> Vec<Base> {
-    let (old, new) = (BrokerId(1), BrokerId(4));
+    let old = BrokerId(1);
     let mut replace = Scenario::new(Command::Reassign(Placement::Replace(old)), &[4], &[3, 1]);
-    (replace.cluster.brokers, replace.cluster.empty_brokers) = (4, 1);
-    replace.cluster.record_bytes = 500_000;
-    replace.cluster.catch_up_rate = Some(30);
+    let new = replace.cluster.add_empty_broker();
     replace.cluster.topics[0].partitions = 2;
     // Kafka caps this min ISR at the number of replicas, which a reassignment raises.
     (
@@ -295,7 +284,10 @@ fn reassignments() -> Vec<Base> {
             it.cluster.small_disk = Some((new, 200_000_000));
         }),
     ];
-    for defect in DEFECTS.into_iter().chain([BadChange::ClosesPort]) {
+    for defect in BadChange::OF_NEW_LEADER
+        .into_iter()
+        .chain([BadChange::ClosesPort])
+    {
         // Only a trial finds this defect, and a kill must not end that trial in the broker's favour.
         let density = if defect == BadChange::RejectsWrites {
             1.0

@@ -293,6 +293,8 @@ impl<'a> Deployment<'a> {
             .nodes()
             .iter()
             .filter(|it| it.state == RollState::Restarted);
+        // A repaired broker leads again, but counts as failed until its deferred verification.
+        let restarted = restarted.filter(|it| it.phase() != RollPhase::Leading);
         let failed = &failed & &restarted.map(|it| it.id).collect();
         self.operator
             .world

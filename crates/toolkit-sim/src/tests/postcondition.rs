@@ -1,0 +1,87 @@
+//! No paced command succeeds while a partition that it has elected does not work.
+
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use crate::fault::Fault;
+use crate::scenario::{Command, ElectSpec, OFFSETS_TOPIC, Placement, RollSpec, START, Scenario};
+use crate::simulate;
+use crate::traffic::Traffic;
+
+/// Returns strict commands, each with a broker to which it gives a partition of each topic.
+fn commands() -> [(Scenario, i32); 4] {
+    let scenario = |command| {
+        let mut scenario = Scenario::new(command, &[1], &[3, 2]);
+        scenario.strict = true;
+        scenario.cluster.topics[1].name = OFFSETS_TOPIC.to_owned();
+        scenario
+    };
+    let mut elect = scenario(Command::Elect(ElectSpec {
+        runs: 1,
+        has_plan: true,
+    }));
+    elect.cluster.returned = Some(BrokerId(1));
+    let mut reassign = scenario(Command::Reassign(Placement::Replace(BrokerId(1))));
+    let new = reassign.cluster.add_empty_broker();
+    [
+        (elect, 1),
+        (scenario(Command::DrainAndRestore), 2),
+        (scenario(Command::Roll(RollSpec::GOOD)), 1),
+        (reassign, new.0),
+    ]
+}
+
+/// Asserts that the first run fails with `cause`, and that none succeeds before the repair.
+fn fails_until_repaired(scenario: Scenario, cause: &str) {
+    let report = simulate(0, |_| scenario);
+    let trace = report.trace.join("\n");
+    assert!(report.has_passed(), "{trace}\n{report}");
+    let failure = report.trace.iter().find(|it| it.contains("klamm fails"));
+    assert!(failure.is_some_and(|it| it.contains(cause)), "{trace}");
+    assert!(
+        report.time_of("klamm succeeds") > report.time_of("ends on node"),
+        "{trace}"
+    );
+}
+
+#[test]
+fn dead_coordinator_fails_every_command() {
+    for (mut scenario, broker) in commands() {
+        scenario.inject(Fault::LoadFailure, broker, START, 3_600);
+        fails_until_repaired(scenario, "coordinator");
+    }
+}
+
+#[test]
+fn slow_load_fails_no_command() {
+    for is_old in [false, true] {
+        for (mut scenario, _) in commands() {
+            scenario.cluster.is_old = is_old;
+            scenario.cluster.topics[1].partitions = 6;
+            scenario.pass(0);
+        }
+    }
+}
+
+#[test]
+fn stall_after_the_last_election_fails_every_command() {
+    for traffic in [Traffic::Steady, Traffic::Acknowledged] {
+        for (mut scenario, broker) in commands() {
+            scenario.cluster.topics[1].name = "t1".to_owned();
+            scenario.cluster.max_lag = Duration::from_secs(600);
+            for topic in &mut scenario.cluster.topics {
+                topic.traffic = traffic;
+            }
+            let report = scenario.pass(0);
+            let first_run = report
+                .trace
+                .iter()
+                .take_while(|it| !it.contains("succeeds"));
+            let last = first_run.filter(|it| it.contains("ElectLeaders")).last();
+            let elected_at = report.time_of(last.unwrap()).unwrap();
+            scenario.inject(Fault::FollowerCut, broker, elected_at, 3_600);
+            fails_until_repaired(scenario, &format!("broker {broker}"));
+        }
+    }
+}
