@@ -9,7 +9,7 @@ use std::thread;
 use fastrand::Rng;
 
 use crate::scenario::Scenario;
-use crate::sweep::{Base, Case, bases};
+use crate::sweep::{Base, Case, bases, link_cases};
 use crate::{Report, simulate};
 
 /// A set of runs.
@@ -27,7 +27,7 @@ pub enum Cases {
     /// No case.
     #[default]
     None,
-    /// Every base, and the sample of its cases that this seed draws.
+    /// Every base, every set of cut links, and the sample of the other cases that this seed draws.
     Sample(u64),
     /// Every case whose name matches. A name is `BASE` or `BASE/STEP/DISRUPTION`, and each part of
     /// the pattern may end with `*`.
@@ -44,6 +44,10 @@ impl Campaign {
     /// end the campaign.
     pub fn run(&self, mut observe: impl FnMut(&Report) -> ControlFlow<()>) -> Report {
         let mut jobs = Vec::from_iter(self.seeds.clone().map(Job::Seed));
+        let links = link_cases()
+            .into_iter()
+            .filter(|it| self.cases.includes(&it.name));
+        jobs.extend(links.map(|it| Job::Case(it.into())));
         let mut total = Report::default();
         for base in bases().iter().filter(|it| self.cases.concerns(it)) {
             let listing = Job::Case(base.case().into()).run();
@@ -52,7 +56,7 @@ impl Campaign {
                 let cases = self.cases.select(base, &listing).into_iter();
                 jobs.extend(cases.map(|it| Job::Case(it.into())));
             }
-            if self.cases.includes_base(base) || !listing.has_passed() {
+            if self.cases.includes(&base.name) || !listing.has_passed() {
                 let flow = observe(&listing);
                 total.add(listing);
                 if flow.is_break() {
@@ -78,10 +82,11 @@ impl Cases {
         }
     }
 
-    fn includes_base(&self, base: &Base) -> bool {
+    fn includes(&self, name: &str) -> bool {
         match self {
-            Self::Matching(pattern) => matches(pattern, &base.name),
-            _ => true,
+            Self::None => false,
+            Self::Sample(_) => true,
+            Self::Matching(pattern) => matches(pattern, name),
         }
     }
 

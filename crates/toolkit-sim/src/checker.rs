@@ -7,6 +7,7 @@
 
 mod changes;
 mod commits;
+mod diagnosis;
 mod elections;
 mod evidence;
 mod proven;
@@ -27,6 +28,7 @@ use klamm_client::leadership::plan::Unverified;
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
+pub(crate) use self::diagnosis::Symptoms;
 pub(crate) use self::elections::ElectionRules;
 use self::evidence::Evidence;
 pub(crate) use self::relocations::{RelocationRules, Targets};
@@ -75,6 +77,8 @@ pub(crate) enum Check {
     /// Before a restart, the plan is saved without a secret, the host is known, and `--drain` has
     /// drained the broker.
     Preparation,
+    /// `check` names the links that are cut, and its advice does no harm.
+    Diagnosis,
     /// A refusal has a cause in the model.
     Refusal,
     /// So does a warning about missing evidence.
@@ -104,6 +108,8 @@ pub(crate) struct Checker {
     pub(crate) running_since: Option<Duration>,
     /// The incarnation of each broker that has worked as a leader since that process began.
     proven: BTreeMap<BrokerId, u32>,
+    /// The brokers with which it has replaced a leader that did not respond to it.
+    rescuers: BTreeSet<BrokerId>,
     /// When a paced command last elected each partition, since the last success.
     elected: BTreeMap<Place, Duration>,
     /// When each reorder of the toolkit took effect.
@@ -119,6 +125,7 @@ impl Checker {
             let detail = format!("{partition} has lost a committed record");
             self.fail(cluster, Check::Durability, detail);
         }
+        self.note_failovers(cluster);
         self.check_outages(cluster);
         self.check_retention(cluster);
         self.check_copies(cluster);

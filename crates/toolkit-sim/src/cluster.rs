@@ -28,6 +28,7 @@ use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
 use self::controller::Controller;
+pub(crate) use self::coordinators::LOAD_TIME;
 pub(crate) use self::links::Link;
 pub(crate) use self::node::{Disconnect, Node, Nodes, Process};
 pub(crate) use self::partition::{Partition, Reorder, Replica};
@@ -56,6 +57,8 @@ pub(crate) struct Cluster {
     pub(crate) triggered: Vec<TriggeredFault>,
     /// Whether the rival is to undo its command.
     pub(crate) is_rival_recalled: bool,
+    /// Whether a reassignment's journal has been lost.
+    pub(crate) has_lost_journal: bool,
     /// The period in which a second command may have affected the scenario's.
     overlap: Option<Range<Duration>>,
     /// The past, present and future faults.
@@ -77,6 +80,7 @@ impl Cluster {
             triggered: Vec::new(),
             pending_restarts: Vec::new(),
             overlap: None,
+            has_lost_journal: false,
             is_rival_recalled: false,
             spec,
             schedule,

@@ -56,6 +56,10 @@ pub(crate) enum Fault {
     Reassignment,
     /// Another tool resets the topics' configs to their original values.
     ConfigReset,
+    /// A topic is created on the broker, unless that is cordoned, and stays.
+    TopicCreation,
+    /// One of the scenario's topics is deleted. The broker's id selects it.
+    TopicDeletion,
 }
 
 impl Fault {
@@ -82,6 +86,11 @@ impl Fault {
         Self::Rebalance,
         Self::Reassignment,
     ];
+
+    /// These replace [`Self::Reassignment`] beside klamm's own, because two reassignments of one
+    /// partition have no single right result.
+    pub(crate) const BESIDE_REASSIGNMENT: [Self; 3] =
+        [Self::ConfigReset, Self::TopicCreation, Self::TopicDeletion];
 
     /// Whether the broker, as a leader, fails its clients or followers, or appears to.
     pub(crate) fn impairs_leader(self) -> bool {
@@ -111,6 +120,8 @@ impl Fault {
                 | Self::Rebalance
                 | Self::ProxyRestart
                 | Self::ConfigReset
+                | Self::TopicCreation
+                | Self::TopicDeletion
         );
         is_event.then_some(Duration::from_millis(500))
     }
@@ -124,6 +135,8 @@ impl Fault {
                 | Self::ProxyRestart
                 | Self::FullSessionCache
                 | Self::TemporaryTopic
+                | Self::TopicCreation
+                | Self::TopicDeletion
                 | Self::Rebalance
         )
     }

@@ -3,9 +3,11 @@
 
 mod check;
 mod elect;
+mod incident;
 mod moves;
 mod reassign;
 mod recover;
+mod retire;
 mod rival;
 mod roll;
 
@@ -108,6 +110,7 @@ impl Operator {
             Command::Elect(spec) => self.elect(spec).await,
             Command::BalanceAndRestore => self.balance_and_restore().await,
             Command::Check { waits } => self.check_all(waits).await,
+            Command::Diagnose => self.diagnose().await,
             Command::Reassign(placement) => self.reassign(placement).await,
             Command::Recover { to } => self.recover(to).await,
         }
@@ -132,11 +135,11 @@ impl Operator {
                 exit = self.execute(name, &command).await;
             }
         }
-        // The rival may have begun only during the repetition.
+        // The rival may have begun, or the journal been lost, only during the repetition.
         let has_met_rival = self
             .world
             .check(|checker, cluster| cluster.has_overlapped_since(checker.started_at));
-        if exit.is_err() && has_met_rival {
+        if exit.is_err() && (has_met_rival || self.world.cluster().has_lost_journal) {
             self.repair_faults().await;
             exit = self.execute(name, &command).await;
         }
@@ -220,6 +223,7 @@ impl Operator {
             self.interruptions.borrow_mut().pop();
             self.trace("klamm is killed");
             self.reach(Milestone::Interruption);
+            self.note_killed_reassignment();
             let pause = self.world.cluster().rng.u64(100..10_000);
             sleep(Duration::from_millis(pause)).await;
             if self.reaction.get() != Reaction::Continue {

@@ -61,8 +61,14 @@ pub(crate) enum Milestone {
     FailedVerification,
     /// The operator has had a broker copy its incomplete replicas again.
     Recopy,
+    /// A reassignment has been repeated without its journal.
+    LostJournal,
+    /// The operator has stated the replication factor of a topic with uneven replica counts.
+    StatedFactor,
     /// A paced command has decided about a new leader, with this result.
     Admission(&'static str),
+    /// The operator has followed this advice of `check`.
+    Cure(&'static str),
     Checked(Check),
     /// A violation was excused, because its cause was too recent to observe.
     TooRecent(Check),
@@ -74,13 +80,20 @@ pub(crate) enum Milestone {
     Limit(Limit),
 }
 
-/// A limit of the admission, from `docs/reference/admission.md`.
+/// A limit that the manual states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Limit {
     /// A proven leader has no trial, even if a new follower cannot reach it.
     ProvenLeader,
+    /// After `kill -9` during a failing trial, the ISR can shrink before the next run acts.
+    KilledTrial,
+    /// A lost connection looks like a hung leader, which is replaced without a trial.
+    UnresponsiveLeader,
     /// A follower whose own fault ends just after a take-back makes the broker fail.
     ResumedFollower,
+    /// Without its journal, klamm takes its throttles for another tool's, and the length of a
+    /// uniformly lengthened topic for its replication factor.
+    LostJournal,
 }
 
 impl Report {

@@ -51,6 +51,8 @@ pub(crate) struct Scenario {
     pub(crate) fatal_step: Option<usize>,
     /// What the operator does when a good command is first killed, or fails.
     pub(crate) reaction: Reaction,
+    /// Whether a reassignment's journal is lost when klamm is killed.
+    pub(crate) loses_journal: bool,
     pub(crate) rival: Option<Rival>,
 }
 
@@ -122,6 +124,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) record_bytes: u64,
     /// A broker with a second log directory, and the capacity of that.
     pub(crate) small_disk: Option<(BrokerId, u64)>,
+    /// A broker that accepts no new replica until the operator goes back.
+    pub(crate) cordoned: Option<BrokerId>,
     pub(crate) change: Change,
     /// The defect that a broker has until the operator repairs it.
     pub(crate) defect: Option<(BrokerId, BadChange)>,
@@ -168,6 +172,8 @@ pub(crate) enum Command {
         /// `--wait`.
         waits: bool,
     },
+    /// `check`, and the cures that it advises.
+    Diagnose,
     Reassign(Placement),
     /// The scenario's node is lost.
     Recover {
@@ -181,6 +187,8 @@ pub(crate) enum Command {
 pub(crate) enum Placement {
     /// The new broker takes the place of this one.
     Replace(BrokerId),
+    /// `--generate` chooses the brokers that take the place of this one.
+    Retire(BrokerId),
     /// Every partition gets a replica on the new broker, and on the one before it.
     Extend,
 }
@@ -270,6 +278,7 @@ impl Scenario {
             prompt: Duration::ZERO,
             fatal_step: None,
             reaction: Reaction::Continue,
+            loses_journal: false,
             rival: None,
         }
     }
@@ -290,6 +299,7 @@ impl Default for ClusterSpec {
             empty_brokers: 0,
             record_bytes: 1,
             small_disk: None,
+            cordoned: None,
             has_racks: false,
             voter_count: 3,
             is_combined: false,
@@ -323,6 +333,10 @@ impl ClusterSpec {
         self.empty_brokers += 1;
         (self.record_bytes, self.catch_up_rate) = (500_000, Some(30));
         BrokerId(self.brokers)
+    }
+
+    pub(crate) fn is_cordoned(&self, id: BrokerId) -> bool {
+        self.cordoned == Some(id) && !self.is_old
     }
 
     /// Whether a topic exists for the whole run.
@@ -366,6 +380,8 @@ impl Placement {
             Self::Replace(old) => {
                 Vec::from_iter(replicas.iter().map(|&id| if id == old { new } else { id }))
             }
+            // Each run generates its own targets.
+            Self::Retire(_) => replicas.to_vec(),
             Self::Extend => {
                 let added = [BrokerId(new.0 - 1), new].into_iter();
                 let added = added.filter(|id| !replicas.contains(id));

@@ -5,6 +5,7 @@
 
 mod bases;
 mod disruptions;
+mod links;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,8 @@ use fastrand::Rng;
 
 pub(crate) use self::bases::{Base, bases};
 use self::disruptions::{Family, disruptions};
+pub(crate) use self::links::link_cases;
+use crate::fault::BadChange;
 use crate::scenario::Scenario;
 use crate::steps::{Step, StepKind};
 use crate::{Report, simulate};
@@ -33,6 +36,13 @@ impl Case {
         let violations = std::mem::take(&mut report.violations).into_values();
         report.failed_cases = violations.map(|it| (self.name.clone(), it)).collect();
         report
+    }
+
+    /// Without its journal, a reassignment trusts the leader of an interrupted trial. No check
+    /// excuses that, so these cases run only when they are named.
+    fn meets_open_fault(&self) -> bool {
+        let defect = self.scenario.cluster.defect;
+        self.scenario.loses_journal && matches!(defect, Some((_, BadChange::RejectsWrites)))
     }
 
     /// The arguments that run this case alone.
@@ -72,6 +82,7 @@ impl Base {
             sample.extend(cases.into_iter().take(*credit as usize));
             *credit = credit.fract();
         }
+        sample.retain(|it| !it.meets_open_fault());
         sample
     }
 

@@ -121,6 +121,7 @@ impl Handler for DescribeLogDirsRequest {
             DescribeLogDirsResult {
                 log_dir: disk.path.into(),
                 topics: topics.collect(),
+                is_cordoned: context.cluster.spec.is_cordoned(context.node),
                 total_bytes: disk.capacity as i64,
                 usable_bytes: disk.free_bytes() as i64,
                 ..Default::default()

@@ -69,13 +69,16 @@ impl Checker {
     /// A roll has stopped. A running broker with a bad change must lead no partition that another
     /// replica can take over, or could have if the roll had acted on its traffic in time.
     pub(crate) fn check_contained(&mut self, cluster: &mut Cluster) {
-        self.check_contained_since(cluster, self.started_at);
+        self.check_contained_since(cluster, self.started_at, true);
     }
 
-    fn check_contained_since(&mut self, cluster: &mut Cluster, since: Duration) {
+    fn check_contained_since(&mut self, cluster: &mut Cluster, since: Duration, tests_idle: bool) {
         let findings = cluster.partitions.values().filter_map(|it| {
             let leader = &cluster.nodes[it.state.leader().known()?];
             let change = leader.memory.defect?;
+            if it.traffic == Traffic::Idle && !tests_idle && !change.shows_in_comparison() {
+                return None;
+            }
             let could_move =
                 it.state.isr().len() > 1 || it.replicas.len() > 1 && it.traffic == Traffic::Steady;
             let finding =
@@ -95,7 +98,7 @@ impl Checker {
         if !self.election_rules.takes_back {
             return;
         }
-        self.check_contained_since(cluster, self.running_since.unwrap_or_default());
+        self.check_contained_since(cluster, self.running_since.unwrap_or_default(), false);
         let findings = cluster.partitions.values().filter_map(|it| {
             let tested = tested_fault(cluster, it).filter(|it| it.period.contains(&cluster.now))?;
             let leader = &cluster.nodes[tested.node];

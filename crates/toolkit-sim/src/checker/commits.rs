@@ -10,7 +10,8 @@ pub(super) const STALL_WINDOW: Duration = Duration::from_secs(10);
 
 impl Checker {
     /// A command has succeeded. Each written partition that it has elected, in this run or in an
-    /// earlier one, must commit. A warning suffices only for an earlier run's, without `--strict`.
+    /// earlier one, must commit. A warning suffices for an earlier run's without `--strict`, and for
+    /// a follower that is known to be faulty, because its drain must be able to finish.
     pub(crate) fn check_commits(&mut self, cluster: &mut Cluster) {
         let elected = std::mem::take(&mut self.elected);
         let partitions = elected.iter().filter_map(|(place, &at)| {
@@ -46,6 +47,7 @@ fn stall(cluster: &Cluster, partition: &Partition) -> Option<Finding> {
     partition.traffic.is_continuous().then(|| {
         Finding::new(format!("{partition} cannot commit behind {link:?}"))
             .aged(age)
+            .witnessed_by(Evidence::Fetches, [link.follower])
             .witnessed_by(Evidence::Offsets, [link.leader, link.follower])
     })
 }

@@ -8,7 +8,7 @@ use klamm_protocol::BrokerId;
 
 use super::commits::STALL_WINDOW;
 use super::{Check, Checker, Evidence, Finding};
-use crate::cluster::{Cluster, Node, Partition};
+use crate::cluster::{Cluster, Link, Node, Partition};
 use crate::fault::Fault;
 use crate::scenario::Access;
 use crate::traffic::Traffic;
@@ -41,7 +41,7 @@ impl Checker {
     ) {
         if self.election_rules.is_paced {
             self.elected.insert(change.place, cluster.now);
-            self.note_trial(cluster, change.to);
+            self.note_election(cluster, change);
         }
         if !self.confirmed.is_empty() {
             self.check_unclean_election(cluster, change, sent_at);
@@ -74,6 +74,11 @@ impl Checker {
     ) -> Option<Finding> {
         let node = &cluster.nodes[id];
         let since = failing_trial_since(cluster, node).filter(|_| self.election_rules.is_paced)?;
+        // A stall from a failover rules out only the partitions with the same follower.
+        let is_needed = |it: &Link| it.leader == id && partition.state.isr().contains(&it.follower);
+        if !since.is_zero() && !cluster.visible_cuts().iter().any(is_needed) {
+            return None;
+        }
         let finding = Finding::new(format!(
             "broker {id} is elected for {partition}, but a follower cannot fetch its first one"
         ));
@@ -174,8 +179,10 @@ impl ElectionRules {
         let leader = partition.state.leader();
         let is_better =
             |&id: &BrokerId| id != leader && lags(id).is_none() && works(&cluster.nodes[id]);
-        let is_last_resort =
-            self.drained.contains(&leader) && !partition.state.isr().iter().any(is_better);
+        let is_take_back = partition.elected_by == Some(Why::PreferredRequested)
+            && partition.committed_at <= partition.leader_since;
+        let is_last_resort = (is_take_back || self.drained.contains(&leader))
+            && !partition.state.isr().iter().any(is_better);
         if is_last_resort { None } else { lags(id) }
     }
 }

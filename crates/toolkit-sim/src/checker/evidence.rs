@@ -7,10 +7,10 @@ use klamm_client::leadership::plan::Unverified;
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LOAD_TIME};
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
-use crate::scenario::{Access, DeniedApi, SECRET_KEY};
+use crate::scenario::{Access, DeniedApi, OFFSETS_TOPIC, SECRET_KEY};
 use crate::traffic::Traffic;
 
 /// A fact about a node that the toolkit may be unable to verify.
@@ -44,10 +44,14 @@ pub(super) enum Evidence {
     Records,
     /// All partitions that it leads commit.
     Commits,
+    /// The elected partitions commit, although this faulty broker follows them.
+    Fetches,
     /// It serves the groups of the partitions that it leads.
     Coordinators,
     /// It is fenced, and has stopped.
     Stop,
+    /// The successors of this cordoned broker work as leaders.
+    HandOver,
 }
 
 impl Checker {
@@ -81,7 +85,7 @@ impl Checker {
 }
 
 impl Evidence {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 17] = [
         Self::Liveness,
         Self::Identity,
         Self::Offsets,
@@ -95,8 +99,10 @@ impl Evidence {
         Self::Directory,
         Self::Records,
         Self::Commits,
+        Self::Fetches,
         Self::Coordinators,
         Self::Stop,
+        Self::HandOver,
     ];
 
     /// Whether the model has a reason why a command that began at `since` lacks this evidence.
@@ -122,17 +128,31 @@ impl Evidence {
                         || was_down
                         || faults.any(|it| matches!(it.fault, Fault::LinkCut | Fault::FollowerCut))
                 }
-                Self::Commits => cluster.was_harmed_since(since) || node.installed.is_some(),
-                Self::Liveness | Self::Reachability | Self::Coordinators | Self::Stop => was_down,
-                Self::Offsets | Self::ControllerListener | Self::Vote => {
-                    cluster.was_disturbed_since(since)
+                Self::Commits | Self::Fetches => {
+                    cluster.was_harmed_since(since) || node.installed.is_some()
                 }
+                Self::Liveness | Self::Reachability | Self::Stop => was_down,
+                // The plan file keeps the result of the roll's first run.
+                Self::ControllerListener => {
+                    cluster.was_disturbed_since(since)
+                        || cluster.faults_since(Duration::ZERO).any(|it| it.node == id)
+                }
+                Self::Offsets | Self::Vote => cluster.was_disturbed_since(since),
                 Self::Followers => {
                     cluster.was_harmed_since(since)
                         || cluster.has_overlapped_since(since)
                         || !has_trial_partition(cluster, id)
                 }
+                Self::Coordinators => {
+                    was_down
+                        || cluster.partitions.values().any(|it| {
+                            it.topic == OFFSETS_TOPIC
+                                && it.state.leader() == id
+                                && it.leader_since + LOAD_TIME > since
+                        })
+                }
                 Self::Restart => false,
+                Self::HandOver => cluster.spec.is_cordoned(id),
                 Self::Settings => {
                     is_denied
                         || cluster.faults_since(Duration::ZERO).next().is_some()
@@ -161,10 +181,14 @@ impl Evidence {
             Self::Settings => &["what the restart changed"],
             Self::Records => &["retained records"],
             Self::Commits => &["every partition of broker"],
+            Self::Fetches => &["commits records"],
             Self::Coordinators => &["coordinator"],
             Self::Stop => &["has stopped"],
             Self::Directory => &["the directory id"],
             Self::Listeners => &["the other listeners"],
+            Self::HandOver => {
+                return warning.broker == Some(id) && warning.reason.contains("cordoned");
+            }
             Self::Start => return warning.subject.contains("no fenced broker is starting"),
             Self::Restart => &["the process of node", "has a new process"],
         };

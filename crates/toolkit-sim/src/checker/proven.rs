@@ -1,17 +1,23 @@
-//! A broker that already works as a leader has no trial. A command may therefore give it a partition
-//! whose follower cannot reach it, but must not succeed then.
+//! The new leaders that have no trial. A command may give such a broker a partition whose follower
+//! cannot reach it, but must not succeed then.
 
-use klamm_protocol::BrokerId;
+use std::time::Duration;
+
+use klamm_controller::{LeaderChange, Why};
 
 use super::Checker;
 use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::Fault;
 use crate::report::Limit;
 
+/// After a timeout, the client sends a broker no ListOffsets request for this long.
+const BLOCKED_TIME: Duration = Duration::from_secs(30);
+
 impl Checker {
     /// A klamm process has started.
     pub(crate) fn begin_process(&mut self, cluster: &mut Cluster) {
         self.running_since = Some(cluster.now);
+        self.rescuers.clear();
         let proven = cluster
             .nodes
             .iter()
@@ -19,9 +25,28 @@ impl Checker {
         self.proven = proven.map(|it| (it.id, it.incarnation)).collect();
     }
 
-    /// Broker `id` is about to be elected. A trial without the cut follower has proven it too.
-    pub(super) fn note_trial(&mut self, cluster: &Cluster, id: BrokerId) {
-        let node = &cluster.nodes[id];
+    /// A failover or a new topic can prove a broker while the command runs.
+    pub(super) fn note_failovers(&mut self, cluster: &Cluster) {
+        for node in cluster.nodes.iter().filter(|it| it.has(Fault::LinkCut)) {
+            if working_partitions(cluster, node)
+                .any(|it| it.elected_by != Some(Why::PreferredRequested))
+            {
+                self.proven.insert(node.id, node.incarnation);
+            }
+        }
+    }
+
+    /// The command is about to make `change`.
+    pub(super) fn note_election(&mut self, cluster: &Cluster, change: &LeaderChange) {
+        let (id, node) = (change.to, &cluster.nodes[change.to]);
+        let mut faults = cluster.faults_since(cluster.now.saturating_sub(BLOCKED_TIME));
+        if faults.any(|it| {
+            (it.fault, it.node) == (Fault::Vanish, change.from)
+                && Some(it.period.end) > self.running_since
+        }) {
+            self.rescuers.insert(id);
+        }
+        // A trial without the cut follower proves a broker too.
         let mut working = working_partitions(cluster, node);
         if working.any(|it| it.committed_at > it.leader_since) {
             self.proven.insert(id, node.incarnation);
@@ -34,6 +59,9 @@ impl Checker {
     }
 
     pub(super) fn limit_of(&self, leader: &Node) -> Option<Limit> {
+        if self.rescuers.contains(&leader.id) {
+            return Some(Limit::UnresponsiveLeader);
+        }
         let is_proven = self.proven.get(&leader.id) == Some(&leader.incarnation);
         (is_proven && leader.has(Fault::LinkCut)).then_some(Limit::ProvenLeader)
     }

@@ -78,11 +78,20 @@ impl Checker {
                         it.replicas.len() > 1 && followers.all(|it| was_faulty(it.broker))
                     })
             }
-            AdmissionResult::Deferred => cluster.was_disturbed_since(since),
-            // The command may have had only idle partitions to give to the broker.
+            // No offset shows that a compacted log has been copied again.
+            AdmissionResult::Deferred => {
+                cluster.was_disturbed_since(since)
+                    || cluster.spec.defect == Some((id, BadChange::Compacts))
+            }
+            // The command may have had only idle partitions to give to the broker, or those of a
+            // leader that accepts no record.
             AdmissionResult::Untested => {
                 Evidence::Followers.can_be_missing(cluster, id, since)
                     || hosted.any(|it| it.traffic != Traffic::Steady)
+                    || cluster
+                        .nodes
+                        .iter()
+                        .any(|it| it.id != id && it.rejects_writes())
             }
             AdmissionResult::Drained => return self.check_stays_drained(cluster, id),
             _ => return,

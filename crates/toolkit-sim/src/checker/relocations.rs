@@ -10,8 +10,9 @@ use klamm_protocol::BrokerId;
 
 use super::changes::has_other_fault;
 use super::{Check, Checker, Evidence, Finding};
-use crate::cluster::{Cluster, Partition, Reorder, TICK};
+use crate::cluster::{Cluster, MIN_ISR, Partition, Reorder, TICK};
 use crate::fault::BadChange;
+use crate::report::Limit;
 use crate::traffic::Traffic;
 
 /// A shorter copy may finish without a throttle.
@@ -20,6 +21,10 @@ const MAX_UNTHROTTLED_RECORDS: usize = 50;
 const MAX_BURST_BYTES: u64 = 11 * 50_000_000;
 /// The rounds of removals share a view for this long.
 const MAX_VIEW_AGE: Duration = Duration::from_secs(3);
+/// The time that a restarted broker takes to rejoin an ISR.
+const JOIN_TIME: Duration = Duration::from_secs(3);
+/// The time that a new run takes to diagnose a stall, and to take the partition back.
+const RESCUE_TIME: Duration = Duration::from_secs(15);
 
 pub(crate) type Targets = BTreeMap<PartitionId, Vec<BrokerId>>;
 
@@ -28,6 +33,9 @@ pub(crate) struct RelocationRules {
     pub(crate) targets: Targets,
     pub(crate) is_paced: bool,
     pub(crate) batch_size: NonZeroUsize,
+    /// When each run opened the journal.
+    pub(crate) starts: Vec<Duration>,
+    pub(crate) kills: Vec<Duration>,
 }
 
 impl Checker {
@@ -66,16 +74,42 @@ impl Checker {
         });
     }
 
+    /// Broker `id` must be empty, and every partition must have its replication factor.
+    pub(crate) fn check_retired(&mut self, cluster: &mut Cluster, id: BrokerId) {
+        let findings = cluster.partitions.values().filter_map(|it| {
+            if it.replica(id).is_some() {
+                let finding = Finding::new(format!("{it} remains on broker {id}"));
+                return Some(finding.aged(cluster.now - it.created_at));
+            }
+            let mut siblings = cluster
+                .partitions
+                .values()
+                .filter(|other| other.topic == it.topic);
+            let is_uniform = siblings.all(|other| other.replicas.len() == it.replicas.len());
+            (it.replicas.len() != it.assignment.len()).then(|| {
+                Finding::new(format!("{it} has another replication factor"))
+                    .within((is_uniform && cluster.has_lost_journal).then_some(Limit::LostJournal))
+            })
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+
     pub(crate) fn check_rolled_back(&mut self, cluster: &mut Cluster) {
         self.check_lists(cluster, |it| has(it, &it.assignment));
     }
 
-    /// A cancellation has succeeded, so no partition may be between its two lists.
-    pub(crate) fn check_cancelled(&mut self, cluster: &mut Cluster) {
+    /// A cancellation has ended, so no partition may be between its two lists. One that has lost its
+    /// `cordoned` replica keeps its new ones, without the hand-over.
+    pub(crate) fn check_cancelled(&mut self, cluster: &mut Cluster, cordoned: Option<BrokerId>) {
         let rules = self.relocation.as_ref().expect("a reassignment has run");
         let targets = rules.targets.clone();
         self.check_lists(cluster, |it| {
-            has(it, &it.assignment) || target_of(&targets, it).is_some_and(|target| has(it, target))
+            has(it, &it.assignment)
+                || target_of(&targets, it).is_some_and(|target| {
+                    has(it, target)
+                        || Some(it.assignment[0]) == cordoned && has_in_any_order(it, target)
+                })
         });
     }
 
@@ -88,6 +122,9 @@ impl Checker {
                 "{} of {} is not restored",
                 it.name, it.resource_name
             ))
+            .within(
+                (cluster.has_lost_journal && *it.name != *MIN_ISR).then_some(Limit::LostJournal),
+            )
         });
         let findings = lists.chain(configs).collect();
         self.judge(cluster, Check::Success, findings);
@@ -142,13 +179,34 @@ impl RelocationRules {
                 let age = sent_at.saturating_sub(node.served_at + MAX_VIEW_AGE);
                 return Some(finding.aged(age).witnessed_by(Evidence::Liveness, [id]));
             }
-            // A trial can miss a cut link, if its partition lacks that follower.
+            // A trial needs records, and can miss a cut link if its partition lacks that follower.
             let is_unfit = matches!(
                 node.memory.defect,
                 Some(BadChange::Isolates | BadChange::RejectsWrites)
             );
-            (is_unfit && partition.state.leader() == id).then_some(finding)
+            (is_unfit && partition.traffic != Traffic::Idle && partition.state.leader() == id)
+                .then_some(finding)
         })
+    }
+
+    /// Whether klamm was killed while a faulty broker led `partition` on trial, and the ISR shrank
+    /// before the next run could act.
+    fn is_abandoned(&self, cluster: &Cluster, partition: &Partition) -> bool {
+        let (leader, since) = (partition.state.leader(), partition.leader_since);
+        let followers = partition.replicas.iter().filter(|it| it.broker != leader);
+        let shrunk_at = followers
+            .map(|it| it.available_at)
+            .max()
+            .unwrap_or_default();
+        let killed_at = self
+            .kills
+            .iter()
+            .rfind(|&&at| (since..shrunk_at).contains(&at));
+        cluster.defective_broker() == Some(leader)
+            && killed_at.is_some_and(|killed_at| {
+                let next = self.starts.iter().find(|&at| at > killed_at);
+                next.is_none_or(|&at| shrunk_at < at + RESCUE_TIME)
+            })
     }
 
     fn harm(&self, cluster: &Cluster, partition: &Partition) -> Option<Finding> {
@@ -178,13 +236,20 @@ impl RelocationRules {
         } else {
             return None;
         };
-        let finding = Finding::new(format!("{partition} {harm}"));
+        let finding = Finding::new(format!("{partition} {harm}")).within(
+            self.is_abandoned(cluster, partition)
+                .then_some(Limit::KilledTrial),
+        );
         // The restart that causes or repairs a defect lasts until the broker has rejoined the ISRs.
         let is_restarting = cluster.spec.defect.is_some_and(|(id, _)| {
             let is_joining = partition.replica(id).is_some()
-                && cluster.nodes[id].unavailable_at + TICK >= cluster.now;
+                && cluster.nodes[id].unavailable_at + JOIN_TIME >= cluster.now;
             cluster.is_restarting(id) || is_joining
         });
+        let finding = finding.witnessed_by(
+            Evidence::HandOver,
+            cluster.spec.cordoned.filter(|_| is_untested),
+        );
         Some(finding.explained(is_restarting || has_other_fault(cluster, since)))
     }
 }
@@ -196,9 +261,12 @@ fn target_of<'a>(targets: &'a Targets, partition: &Partition) -> Option<&'a [Bro
 
 /// Whether a partition has these replicas, in this order unless the rival has reordered them.
 fn has(partition: &Partition, replicas: &[BrokerId]) -> bool {
-    let actual = &partition.state.replicas()[..];
     match partition.reorders.iter().any(|it| it.is_rivals) {
-        true => BTreeSet::from_iter(actual) == BTreeSet::from_iter(replicas),
-        false => actual == replicas,
+        true => has_in_any_order(partition, replicas),
+        false => partition.state.replicas()[..] == *replicas,
     }
+}
+
+fn has_in_any_order(partition: &Partition, replicas: &[BrokerId]) -> bool {
+    BTreeSet::from_iter(&partition.state.replicas()[..]) == BTreeSet::from_iter(replicas)
 }

@@ -5,10 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::TopicPartition;
 use klamm_protocol::BrokerId;
 
-use super::{Check, Checker, Evidence, Finding};
+use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Partition};
+use crate::fault::Fault;
+use crate::report::Milestone;
 
 impl Checker {
+    /// Returns the process that a restart command must replace. A restart just before the command
+    /// cannot be told from its effect.
+    pub(crate) fn observed_incarnation(cluster: &mut Cluster, id: BrokerId) -> u32 {
+        let node = &cluster.nodes[id];
+        let has_bounced = node.is_serving()
+            && (node.last_crashed.iter()).any(|it| it.end + OBSERVATION_TIME >= cluster.now);
+        if has_bounced {
+            cluster.reach(Milestone::TooRecent(Check::Success));
+        }
+        cluster.nodes[id].incarnation - u32::from(has_bounced)
+    }
+
     /// Each of `nodes` must run a later process than the one `replaced`, and be in sync.
     pub(crate) fn check_rolled(
         &mut self,
@@ -22,8 +36,13 @@ impl Checker {
                 .get(&id)
                 .is_none_or(|&old| old == cluster.nodes[id].incarnation)
             {
+                // Another broker at its address lacks the fetch session too.
+                let is_misdirected = cluster
+                    .faults_since(self.started_at)
+                    .any(|it| it.node == id && it.fault == Fault::ReusedAddress);
                 findings.push(
                     Finding::new(format!("node {id} was not restarted"))
+                        .witnessed_by(Evidence::Identity, is_misdirected.then_some(id))
                         .witnessed_by(Evidence::Restart, [id]),
                 );
             }

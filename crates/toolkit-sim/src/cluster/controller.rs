@@ -127,7 +127,7 @@ impl Cluster {
     }
 
     /// Another tool, such as a topic operator, resets the topics' configs.
-    pub(super) fn reset_configs(&mut self) {
+    pub(crate) fn reset_configs(&mut self) {
         for record in self.changed_configs() {
             if record.resource_type == ConfigResourceKind::TOPIC.0 {
                 self.controller.append(record);
@@ -176,7 +176,7 @@ impl Cluster {
                 .spec
                 .has_racks
                 .then(|| format!("rack-{}", id.0 % 3).into()),
-            log_dirs: vec![uuid(id.0.into())],
+            log_dirs: vec![directory_id(id)],
             previous_broker_epoch: node.clean_shutdown_epoch.unwrap_or(-1),
             ..Default::default()
         };
@@ -272,10 +272,18 @@ impl Cluster {
             value: self.spec.own_min_isr(topic).map(Into::into),
             ..Default::default()
         });
-        let hosts = self.spec.brokers - self.spec.empty_brokers;
+        let mut hosts = Vec::from_iter((1..=self.spec.brokers).map(BrokerId));
+        // The scenario's topics are older than its cordon.
+        match self.spec.cordoned.filter(|&id| self.spec.is_cordoned(id)) {
+            Some(id) if !self.spec.has_topic(name) => hosts.retain(|it| *it != id),
+            _ => hosts.truncate(hosts.len() - self.spec.empty_brokers as usize),
+        }
         for index in 0..topic.partitions {
-            let ring =
-                (index..).map(|steps| BrokerId((topic.first_broker.0 - 1 + steps) % hosts + 1));
+            let ring = hosts
+                .iter()
+                .copied()
+                .cycle()
+                .skip((topic.first_broker.0 - 1 + index) as usize);
             let replicas = Replicas::from_iter(ring.take(topic.replication_factor));
             let isr =
                 replicas.filtered(|id| self.controller.metadata.image.cluster().is_active(id));
@@ -327,6 +335,10 @@ fn new_sessions(metadata: &Snapshot, now: Duration) -> Sessions {
         Offset(metadata.offset),
         Now(now),
     )
+}
+
+pub(super) fn directory_id(broker: BrokerId) -> Uuid {
+    uuid(broker.0.into())
 }
 
 /// Returns an id outside the range that Kafka reserves.

@@ -6,14 +6,22 @@ use super::{Cluster, Partition};
 use crate::fault::Fault;
 use crate::scenario::OFFSETS_TOPIC;
 
-/// How long a new leader takes to load its groups, or to fail at that.
-const LOAD_TIME: Duration = Duration::from_secs(12);
+/// How long a new leader takes to load its groups. The toolkit does not wait that long.
+pub(crate) const LOAD_TIME: Duration = Duration::from_secs(12);
+/// How long it takes to fail at that.
+const FAILURE_TIME: Duration = Duration::from_secs(4);
 
 impl Cluster {
     /// Iterates over the partitions whose group coordinator is loading.
     pub(crate) fn loading_coordinators(&self) -> impl Iterator<Item = &Partition> {
-        self.coordinators()
-            .filter(|it| self.now < it.leader_since + LOAD_TIME)
+        self.coordinators().filter(|it| {
+            let time = if self.fails_to_load(it) {
+                FAILURE_TIME
+            } else {
+                LOAD_TIME
+            };
+            self.now < it.leader_since + time
+        })
     }
 
     /// Whether the leader of `partition` will serve none of its groups. An old broker serves them

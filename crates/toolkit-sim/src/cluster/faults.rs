@@ -83,6 +83,7 @@ impl Cluster {
             || self.has_overlapped_since(time)
             || self.defective_broker().is_some()
             || self.spec.small_disk.is_some()
+            || self.has_lost_journal
     }
 
     pub(crate) fn begin_overlap(&mut self) {
@@ -146,6 +147,23 @@ impl Cluster {
             Fault::FullSessionCache => node.memory.fetch_sessions.clear(),
             Fault::TemporaryTopic if has_controller => {
                 self.create_topic(&temporary_topic(id), None)
+            }
+            Fault::TopicCreation if has_controller => {
+                let name = format!("created{}", self.controller.metadata.offset);
+                self.create_topic(
+                    &TopicSpec {
+                        name,
+                        ..temporary_topic(id)
+                    },
+                    None,
+                );
+            }
+            Fault::TopicDeletion if has_controller && !self.spec.topics.is_empty() => {
+                let topic = self
+                    .spec
+                    .topics
+                    .remove(id.0 as usize % self.spec.topics.len());
+                self.delete_topic(&topic.name);
             }
             Fault::Reassignment if has_controller => self.begin_reassignment(id),
             Fault::ConfigReset if has_controller => self.reset_configs(),

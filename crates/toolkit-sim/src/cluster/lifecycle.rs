@@ -5,6 +5,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
+use super::controller::directory_id;
 use super::{Cluster, Disconnect, Process};
 use crate::fault::{BadChange, Fault};
 
@@ -106,6 +107,9 @@ impl Cluster {
             broker_epoch,
             current_metadata_offset: node.memory.metadata.offset,
             want_fence: matches!(process, Process::Starting { until } if is_recovering(until)),
+            cordoned_log_dirs: Some(Vec::from_iter(
+                self.spec.is_cordoned(id).then(|| directory_id(id)),
+            )),
             want_shut_down: matches!(process, Process::Stopping { .. }),
             ..Default::default()
         };

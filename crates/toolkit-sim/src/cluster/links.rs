@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_client::leadership::plan::StalledLink;
 use klamm_protocol::BrokerId;
 
 use super::{Cluster, Node, Partition};
@@ -16,6 +17,10 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    pub(crate) fn is_named_by(self, named: &StalledLink) -> bool {
+        self.leader == named.leader && named.follower.is_none_or(|id| id == self.follower)
+    }
+
     /// Returns the leader's fault that cuts only this link, if the brokers are neighbours.
     pub(crate) fn fault(self, spec: &ClusterSpec) -> Option<Fault> {
         if self.follower == spec.broker_after(self.leader, 1) {
@@ -52,6 +57,22 @@ impl Cluster {
         let since = follower.cut_off_since(leader, &self.spec)?;
         let served_since = leader.unavailable_at.max(follower.unavailable_at);
         (leader.is_serving() && follower.is_serving()).then_some(since.max(served_since))
+    }
+
+    /// Returns all cut links, including those that no partition uses.
+    pub(crate) fn cuts(&self) -> Vec<Link> {
+        let brokers = || (1..=self.spec.brokers).map(BrokerId);
+        let links =
+            brokers().flat_map(|leader| brokers().map(move |follower| Link { leader, follower }));
+        Vec::from_iter(links.filter(|&it| it.leader != it.follower && self.cut_since(it).is_some()))
+    }
+
+    pub(crate) fn repair_link(&mut self, named: &StalledLink) {
+        for link in self.cuts().into_iter().filter(|it| it.is_named_by(named)) {
+            if let Some(fault) = link.fault(&self.spec) {
+                self.end_fault(fault, link.leader);
+            }
+        }
     }
 
     /// Iterates over the cut links that keep `partition` from committing: the follower is in the

@@ -58,7 +58,9 @@ impl Operator {
         self.world.checker().election_rules = Default::default();
         let elect = async |admin: &Admin| {
             let mut election = Election::new(admin, ElectionType::Preferred);
-            election.elect(&WholeCluster, WaveOptions::default(), drop).await?;
+            election
+                .elect(&WholeCluster, WaveOptions::default(), drop)
+                .await?;
             self.world
                 .check(|checker, cluster| checker.check_elected(cluster, |_, _| true));
             Ok(())

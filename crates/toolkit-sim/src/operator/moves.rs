@@ -1,10 +1,12 @@
-//! `klamm drain`, `klamm balance` and `klamm restore`.
+//! `klamm drain`, `klamm balance`, `klamm transfer` and `klamm restore`.
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{Move, Plan, State, View, balance, drain_selected};
+use klamm_client::leadership::plan::{
+    Move, PartitionId, Plan, State, View, balance, drain_selected, transfer,
+};
 use klamm_client::leadership::{ExecuteOptions, Execution, Executor, PlanFile, read_view};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::{Instant, sleep};
@@ -82,7 +84,11 @@ impl Operator {
     }
 
     async fn drain(&self, admin: &Admin) -> Exit {
-        let (file, brokers) = (PlanFile::open(&self.plan_file)?, &self.scenario.nodes);
+        self.drain_brokers(admin, &self.scenario.nodes).await
+    }
+
+    pub(super) async fn drain_brokers(&self, admin: &Admin, brokers: &BTreeSet<BrokerId>) -> Exit {
+        let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
         let plan = drain_selected(
             &view.cluster,
@@ -95,6 +101,18 @@ impl Operator {
         self.world
             .check(|checker, cluster| checker.check_drained(cluster, brokers));
         Ok(())
+    }
+
+    pub(super) async fn transfer(
+        &self,
+        admin: &Admin,
+        (topic, index): &PartitionId,
+        leader: BrokerId,
+    ) -> Exit {
+        let file = PlanFile::open(&self.plan_file)?;
+        let view = self.read_for_moves(admin).await?;
+        let plan = transfer(&view.cluster, topic, *index, leader)?;
+        self.apply_new(admin, file, plan, view).await
     }
 
     async fn balance(&self, admin: &Admin) -> Exit {

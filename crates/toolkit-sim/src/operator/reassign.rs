@@ -6,18 +6,29 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_client::Admin;
+use klamm_client::leadership::plan::{PlacementObstacle, ReassignmentGoal, ReassignmentState};
 use klamm_client::leadership::{
-    ReassignEvent, ReassignOptions, Reassigner, ReassignmentJournalFile,
+    ReassignError, ReassignEvent, ReassignOptions, ReassignReport, Reassigner,
+    ReassignmentJournalFile,
 };
+use tokio::time::sleep;
 
 use super::{Exit, Operator};
 use crate::checker::{Checker, RelocationRules, Targets};
+use crate::fault::BadChange;
+use crate::report::Milestone;
 use crate::scenario::{Placement, Reaction};
+use crate::world::wall_clock;
 
 /// `--wait`. It outlasts every scheduled fault, and a short copy after it.
 const WAIT: Duration = Duration::from_secs(120);
 /// The further time for each partition, which grows while the others are copied.
 const COPY_TIME: Duration = Duration::from_secs(40);
+/// The time until a heartbeat has reported the end of a cordon.
+const UNCORDON_TIME: Duration = Duration::from_secs(3);
+
+/// The rollback files. The first one that lists a partition has its original replicas.
+pub(super) type Rollback = RefCell<Targets>;
 
 impl Operator {
     /// Executes a file, and then the rollback file. The way back from an unfinished run is to
@@ -33,22 +44,60 @@ impl Operator {
                 targets: targets.clone(),
                 is_paced: self.scenario.pace,
                 batch_size: self.scenario.batch_size,
+                starts: Vec::new(),
+                kills: Vec::new(),
             });
         }
         let rollback = RefCell::default();
         let cancels = self.reaction.get() == Reaction::Undo;
-        let execute = async |admin: &Admin| self.relocate(admin, &targets, &rollback).await;
-        if !self.complete("reassignments --execute", execute).await && cancels {
+        let execute = async |admin: &Admin| match placement {
+            Placement::Retire(id) => self.retire(admin, id, &rollback).await,
+            _ => {
+                self.relocate(admin, &targets, Default::default(), &rollback)
+                    .await
+            }
+        };
+        let has_finished = self.complete("reassignments --execute", execute).await;
+        if self.world.cluster().spec.cordoned.take().is_some() {
+            self.trace("the operator ends the cordon");
+            sleep(UNCORDON_TIME).await;
+        }
+        if !has_finished && cancels {
             let cancel = async |admin: &Admin| self.cancel(admin).await;
             self.complete("reassignments --cancel", cancel).await;
         }
-        let (originals, unused) = (rollback.take().unwrap_or_default(), RefCell::default());
+        let (originals, unused) = (rollback.take(), RefCell::default());
         // A rollback has no other way back than its completion.
         self.reaction.take();
-        let roll_back = async |admin: &Admin| self.relocate(admin, &originals, &unused).await;
+        let roll_back = async |admin: &Admin| {
+            self.relocate(admin, &originals, Default::default(), &unused)
+                .await
+        };
         self.complete("reassignments --execute ROLLBACK", roll_back)
             .await;
         self.world.check(Checker::check_rolled_back);
+    }
+
+    pub(super) fn note_killed_reassignment(&self) {
+        if let Some(rules) = &mut self.world.checker().relocation {
+            rules.kills.push(self.world.cluster().now);
+        }
+        if self.scenario.loses_journal && std::fs::remove_file(&self.plan_file).is_ok() {
+            self.trace("the journal is lost");
+            self.reach(Milestone::LostJournal);
+            self.world.cluster().has_lost_journal = true;
+        }
+    }
+
+    /// Only the journal knew that a topic had fewer replicas than its min ISR before the run too.
+    fn lower_min_isrs(&self) {
+        let mut cluster = self.world.cluster();
+        if cluster.has_lost_journal {
+            for topic in &mut cluster.spec.topics {
+                topic.min_isr = topic.min_isr.min(topic.replication_factor);
+            }
+            cluster.reset_configs();
+        }
     }
 
     fn targets(&self, placement: Placement) -> Targets {
@@ -64,24 +113,44 @@ impl Operator {
         targets.collect()
     }
 
-    /// The first run stores the `rollback` file, before it changes anything.
-    async fn relocate(
+    /// A run stores its `rollback` file before it changes anything.
+    pub(super) async fn relocate(
         &self,
         admin: &Admin,
         targets: &Targets,
-        rollback: &RefCell<Option<Targets>>,
+        goal: ReassignmentGoal,
+        rollback: &Rollback,
     ) -> Exit {
         let mut options = ReassignOptions::default();
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
         options.batch_size = Some(self.scenario.batch_size).filter(|&it| it < NonZeroUsize::MAX);
+        options.clock = wall_clock;
+        // No offset shows that a compacted log has been copied again, so the operator says so.
+        if matches!(self.scenario.cluster.defect, Some((_, BadChange::Compacts)))
+            && self.world.cluster().defective_broker().is_none()
+        {
+            options
+                .expected_keys
+                .insert("log.cleanup.policy".to_owned());
+        }
+        (options.goal, options.skip_deleted) = (goal, true);
         let mut reassigner = self.open_journal(admin).await?;
-        reassigner.prepare_with(targets, options).await?;
+        let prepared = reassigner.prepare_with(targets, options).await;
+        if let Err(ReassignError::Refused(obstacles)) = &prepared {
+            self.trace(format_args!("klamm finds {obstacles:?}"));
+            if obstacles.contains_key(&PlacementObstacle::TooFewReplicas) {
+                self.lower_min_isrs();
+            }
+        }
+        prepared?;
         self.note_unverified(&reassigner.view().unverified);
         self.prompt().await;
-        let originals = reassigner.originals().into_iter();
-        rollback
-            .borrow_mut()
-            .get_or_insert_with(|| originals.map(|it| (it.partition, it.replicas)).collect());
+        for it in reassigner.originals() {
+            rollback
+                .borrow_mut()
+                .entry(it.partition)
+                .or_insert(it.replicas);
+        }
         reassigner.start().await?;
         let wait = WAIT + COPY_TIME * targets.len() as u32;
         let result = reassigner.run(wait, |event| match event {
@@ -93,7 +162,11 @@ impl Operator {
         self.note_admissions(reassigner.admissions());
         self.world.check(Checker::check_taken_back);
         result?;
-        require_complete(&reassigner)?;
+        if !reassigner.report().unrecorded.is_empty() && self.world.cluster().has_lost_journal {
+            self.trace("the operator restores the min ISR that klamm has named");
+            self.world.cluster().reset_configs();
+        }
+        require_complete(&reassigner.report())?;
         self.world
             .check(|checker, cluster| checker.check_relocated(cluster, targets));
         Ok(())
@@ -102,20 +175,29 @@ impl Operator {
     async fn cancel(&self, admin: &Admin) -> Exit {
         let mut reassigner = self.open_journal(admin).await?;
         reassigner.back_out(|_| true).await?;
-        require_complete(&reassigner)?;
-        self.world.check(Checker::check_cancelled);
+        let (mut report, cordoned) = (reassigner.report(), self.scenario.cluster.cordoned);
+        // Only the rollback file returns a replica to the broker that was cordoned.
+        report.partitions.retain(|_, state| {
+            cordoned.is_none()
+                || !matches!(state, ReassignmentState::Failed(why) if why.contains("cordoned"))
+        });
+        require_complete(&report)?;
+        self.world
+            .check(|checker, cluster| checker.check_cancelled(cluster, cordoned));
         Ok(())
     }
 
     async fn open_journal<'a>(&self, admin: &'a Admin) -> Result<Reassigner<'a>, Box<dyn Error>> {
+        if let Some(rules) = &mut self.world.checker().relocation {
+            rules.starts.push(self.world.cluster().now);
+        }
         let journal = ReassignmentJournalFile::open(&self.plan_file)?;
         Ok(Reassigner::new(admin, journal).await?)
     }
 }
 
 /// The operator also repeats a run that has named a throttle which it could not remove.
-fn require_complete(reassigner: &Reassigner<'_>) -> Exit {
-    let report = reassigner.report();
+fn require_complete(report: &ReassignReport) -> Exit {
     match report.is_complete() && report.unrestored.is_empty() {
         true => Ok(()),
         false => Err(format!("the result is {report:?}").into()),

@@ -24,9 +24,14 @@ impl Operator {
         self.world.checker().demanded = to;
         let reassigning = Reassigning::default();
         let strict = Cell::new(self.scenario.strict);
-        let recover = async |admin: &Admin| {
-            self.recover_partitions(admin, to, &strict, &reassigning)
-                .await
+        let recover = async |admin: &Admin| loop {
+            let was_strict = strict.get();
+            let exit = self
+                .recover_partitions(admin, to, &strict, &reassigning)
+                .await;
+            if exit.is_ok() || strict.get() == was_strict {
+                break exit;
+            }
         };
         let mut exit = self.execute("recover", &recover).await;
         if exit.is_err() {
@@ -60,13 +65,7 @@ impl Operator {
     /// Powers off each isolated broker whose stop the plan names as unverified, as it advises.
     /// Returns whether it names any broker.
     async fn stop_unverified(&self, recovery: &Recovery<'_>) -> bool {
-        let unverified = Vec::from_iter(
-            recovery
-                .view()
-                .unverified
-                .iter()
-                .filter(|it| it.subject.ends_with("has stopped")),
-        );
+        let unverified = recovery.unverified_stops();
         for id in unverified.iter().filter_map(|it| it.broker) {
             if !self.world.cluster().nodes[id].is_connected() {
                 self.world.cluster().inject(Fault::Crash, id, RECOVERY_TIME);

@@ -121,11 +121,22 @@ impl Operator {
                     return self.undo_roll(deployment).await;
                 }
                 self.reach(Milestone::Continuation);
+            } else if deployment.has_missed_change() {
+                deployment.choose(|it| matches!(it, RollChoice::Correct(_)));
+                continue;
             } else if deployment.is_correction_stuck() {
                 deployment.choose(|it| matches!(it, RollChoice::Revert(_)));
                 continue;
             } else if !self.exclude_topics(deployment).await {
                 return Err(error);
+            }
+            let is_recheck = |it: &RollChoice| matches!(it, RollChoice::Recheck(_));
+            if deployment.offers(is_recheck) {
+                let part = deployment.part();
+                deployment.choose(is_recheck);
+                Box::pin(self.finish_roll(deployment)).await?;
+                deployment.select(part);
+                continue;
             }
             if let Some(drained) = deployment.restorable() {
                 self.restore(&drained).await;

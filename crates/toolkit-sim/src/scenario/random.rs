@@ -91,18 +91,24 @@ impl Scenario {
         let command = Command::Reassign(pick(
             rng,
             [
-                Placement::Replace(old),
+                Placement::Retire(old),
                 Placement::Replace(old),
                 Placement::Extend,
             ],
         ));
         let mut cluster = ClusterSpec::random(rng, command);
         let new = cluster.add_empty_broker();
+        if let Command::Reassign(Placement::Retire(_)) = command {
+            cluster.cordoned = rng.bool().then_some(old);
+        }
+        // Without a surviving replica, a cordon rules out the trial that `--strict` requires.
+        let is_testable =
+            cluster.cordoned.is_none() || cluster.topics.iter().all(|it| it.replication_factor > 1);
         // A reassignment must read each broker's settings.
         (cluster.access, cluster.denied) = (pick(rng, [Access::Direct, Access::Proxies]), None);
         let mut scenario = Self {
             pace: rng.u8(..4) > 0,
-            strict: rng.u8(..4) == 0,
+            strict: rng.u8(..4) == 0 && is_testable,
             scale: pick(rng, [1, LARGE_SCALE]),
             batch_size: pick(rng, [NonZeroUsize::MIN, NonZeroUsize::MAX]),
             reaction: pick(
@@ -117,11 +123,15 @@ impl Scenario {
             cluster,
             ..Self::new(command, &[new.0], &[])
         };
+        if !scenario.pace {
+            // All copies run at once, so the throttle must exceed the writes of all partitions.
+            scenario.cluster.record_bytes /= 4;
+        }
         scenario.add_faults(rng);
         match rng.u8(..6) {
             0 => scenario.add_triggered_fault(rng, Boundary::Reorder),
             1 => scenario.add_triggered_fault(rng, Boundary::Election),
-            2 if scenario.pace => {
+            2 if scenario.pace && is_testable => {
                 scenario.cluster.defect = Some((new, pick(rng, BadChange::OF_NEW_LEADER)));
                 scenario.cluster.has_second_listener = true;
             }
@@ -240,9 +250,8 @@ impl Scenario {
         let cluster = &self.cluster;
         let fault = match pick(rng, Fault::ALL) {
             Fault::ProxyRestart if cluster.access != Access::Proxies => Fault::Lag,
-            // Two reassignments of one partition have no single right result.
             Fault::Reassignment if matches!(self.command, Command::Reassign(_)) => {
-                Fault::ConfigReset
+                pick(rng, Fault::BESIDE_REASSIGNMENT)
             }
             fault => fault,
         };

@@ -48,6 +48,7 @@ pub(crate) fn bases() -> Vec<Base> {
         checks(),
         recoveries(),
         reassignments(),
+        retirements(),
     ];
     let mut bases = Vec::new();
     for original in groups.into_iter().flatten() {
@@ -305,6 +306,24 @@ fn reassignments() -> Vec<Base> {
         ));
     }
     bases
+}
+
+/// Broker 1 is to be emptied, and broker 4 is new. One partition has no replica to move.
+fn retirements() -> Vec<Base> {
+    let old = BrokerId(1);
+    let mut retire = Scenario::new(Command::Reassign(Placement::Retire(old)), &[4], &[3, 2]);
+    let new = retire.cluster.add_empty_broker();
+    retire.cluster.topics[0].partitions = 2;
+    vec![
+        base("retire", 0.3, &retire, |_| {}),
+        base("retire-cordoned", 0.5, &retire, |it| {
+            (it.cluster.cordoned, it.strict) = (Some(old), true);
+        }),
+        base("retire-cordoned-Isolates", 0.1, &retire, |it| {
+            it.cluster.cordoned = Some(old);
+            it.cluster.defect = Some((new, BadChange::Isolates));
+        }),
+    ]
 }
 
 fn roll(nodes: &[i32], vary: impl FnOnce(&mut RollSpec)) -> Scenario {

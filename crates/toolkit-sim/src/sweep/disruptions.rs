@@ -29,21 +29,24 @@ pub(super) enum Family {
     Fault,
     /// A second command begins.
     Rival,
+    /// During a reassignment, a topic is created or deleted, or klamm is killed and its journal lost.
+    Churn,
 }
 
 impl Family {
-    pub(super) const ALL: [Self; 5] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::Kill,
         Self::Undo,
         Self::Outage,
         Self::Fault,
         Self::Rival,
+        Self::Churn,
     ];
 
     /// The cases that a sample has at such a step, for a base of density 1.
     pub(super) fn weight(self, step: StepKind) -> f32 {
         match (self, step) {
-            (Self::Kill | Self::Undo, _) => 1.0,
+            (Self::Kill | Self::Undo | Self::Churn, _) => 1.0,
             (Self::Outage, StepKind::Restart) => 4.0,
             (Self::Outage | Self::Fault, StepKind::Restart | StepKind::Prompt) => 2.0,
             (Self::Outage | Self::Fault, StepKind::Start | StepKind::Verification) => 1.0,
@@ -83,6 +86,16 @@ pub(super) fn disruptions(
             }
             faults(base, step, &others, &brokers)
         }
+        Family::Churn if matches!(base.command, Command::Reassign(_)) => {
+            let topics = [Fault::TopicCreation, Fault::TopicDeletion];
+            let mut variants = faults(base, step, &topics, &brokers);
+            for (_, mut scenario) in kills(base, index, step, &[Reaction::Continue]) {
+                scenario.loses_journal = true;
+                variants.push(("LostJournal".to_owned(), scenario));
+            }
+            variants
+        }
+        Family::Churn => Vec::new(),
         Family::Rival if matches!(base.command, Command::Check { .. }) => Vec::new(),
         Family::Rival => rivals(base, step, brokers),
     }

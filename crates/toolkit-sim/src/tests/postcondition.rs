@@ -24,6 +24,7 @@ fn commands() -> [(Scenario, i32); 4] {
     elect.cluster.returned = Some(BrokerId(1));
     let mut reassign = scenario(Command::Reassign(Placement::Replace(BrokerId(1))));
     let new = reassign.cluster.add_empty_broker();
+    reassign.cluster.record_bytes = 1;
     [
         (elect, 1),
         (scenario(Command::DrainAndRestore), 2),
@@ -37,7 +38,11 @@ fn fails_until_repaired(scenario: Scenario, cause: &str) {
     let report = simulate(0, |_| scenario);
     let trace = report.trace.join("\n");
     assert!(report.has_passed(), "{trace}\n{report}");
-    let failure = report.trace.iter().find(|it| it.contains("klamm fails"));
+    // A reassignment reports the error, and retries until its wait ends.
+    let failure = report
+        .trace
+        .iter()
+        .find(|it| it.contains("klamm fails") || it.contains("Retrying"));
     assert!(failure.is_some_and(|it| it.contains(cause)), "{trace}");
     assert!(
         report.time_of("klamm succeeds") > report.time_of("ends on node"),

@@ -223,8 +223,9 @@ fn rerun_drains_the_leader_of_an_interrupted_trial_at_once() {
     });
     let report = reports.find(is_in_trial).unwrap().since("is killed");
     let [rerun, drain] = ["$ klamm roll", "Draining"].map(|it| report.time_of(it).unwrap());
-    // Each view waits five seconds for the followers.
-    assert!(drain.abs_diff(rerun) < Duration::from_secs(10));
+    // Only one view may wait the ten seconds for the followers.
+    let delay = drain.abs_diff(rerun);
+    assert!(delay < Duration::from_secs(15), "{delay:?}");
 }
 
 #[test]

@@ -66,10 +66,11 @@ fn sticky_producer_fails_no_trial() {
 
 #[test]
 fn broker_that_rejects_writes_fails_its_trial() {
-    for name in ["elect-RejectsWrites", "restore-RejectsWrites"] {
+    // The election records its drain, whereas the repeated restore tests the broker again.
+    for (name, trials) in [("elect-RejectsWrites", 1), ("restore-RejectsWrites", 2)] {
         assert_eq!(
             pass(name).count(Milestone::Admission("failed")),
-            1,
+            trials,
             "{name}"
         );
     }
@@ -86,7 +87,8 @@ fn strict_election_defers_a_broker_that_differs() {
         let report = pass(&format!("elect-{defect}"));
         assert_eq!(
             report.count(Milestone::Admission("deferred")),
-            2,
+            // The record of a compaction outlasts the repair.
+            2 + u64::from(defect == "Compacts"),
             "{defect}"
         );
         assert!(report.time_of("(leader 1,") > report.time_of("node 1 exits"));
@@ -120,4 +122,18 @@ fn regression_cases_pass() {
 #[test]
 fn faulty_follower_fails_no_proven_leader() {
     assert_eq!(pass("drain-Stall").count(Milestone::Admission("failed")), 0);
+}
+
+/// The default run has the other kinds of traffic too.
+#[test]
+fn advice_cures_every_set_of_cut_links() {
+    let campaign = Campaign {
+        seeds: 0..0,
+        cases: Cases::Matching("links/*/acksall-shrunk-2".to_owned()),
+    };
+    let report = campaign.run(|_| ControlFlow::Continue(()));
+    assert!(report.runs() == 64 && report.has_passed(), "{report}");
+    for cure in ["repair", "transfer", "stop"] {
+        assert!(report.count(Milestone::Cure(cure)) > 0, "{report}");
+    }
 }

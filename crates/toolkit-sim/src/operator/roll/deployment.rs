@@ -119,6 +119,10 @@ impl<'a> Deployment<'a> {
             .await
     }
 
+    pub(super) fn part(&self) -> RollPart {
+        self.options.part
+    }
+
     pub(super) fn select(&mut self, part: RollPart) {
         self.options.part = part;
     }
@@ -216,6 +220,13 @@ impl<'a> Deployment<'a> {
         let mut unsuspected = nodes.iter().filter(|it| !self.failed.contains(&it.id));
         !self.is_revert
             && unsuspected.any(|leader| nodes.iter().any(|it| !it.can_fetch_from(leader, spec)))
+    }
+
+    /// Whether a node has crashed after a restart command that did nothing, and so lacks the change.
+    pub(super) fn has_missed_change(&self) -> bool {
+        let (history, cluster) = (self.history.borrow(), self.operator.world.cluster());
+        let mut rebooted = history.seemingly_rebooted.iter();
+        self.spec.expects && rebooted.any(|(&id, &old)| cluster.nodes[id].incarnation > old)
     }
 
     /// A good roll may stop at a harmful fault, at a failed or hidden restart, when its producers
@@ -413,7 +424,7 @@ impl<'a> Deployment<'a> {
                     .run
                     .restarted_at
                     .insert(id, cluster.now + spec.delay);
-                cluster.nodes[id].incarnation
+                Checker::observed_incarnation(cluster, id)
             });
             let hides_session = |it| {
                 matches!(
