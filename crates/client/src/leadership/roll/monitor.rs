@@ -90,8 +90,10 @@ impl Monitor {
 
     /// Records the failure of a restarted node, if `view` shows one.
     pub(super) fn inspect(&self, node: &RollNode, view: &View) {
-        let is_stuck = (view.brokers.get(&node.id))
-            .is_some_and(|it| it.status == BrokerStatus::Hung && !it.is_unconfirmed);
+        let isolation = isolation(node.id, view);
+        let is_stuck = isolation.is_some()
+            || (view.brokers.get(&node.id))
+                .is_some_and(|it| it.status == BrokerStatus::Hung && !it.is_unconfirmed);
         // An interrupted run or the automatic rebalancer may have elected the broker already.
         let has_followers = || {
             view.cluster
@@ -99,7 +101,8 @@ impl Monitor {
                 .any(|(_, _, it)| it.leader == Some(node.id) && it.isr.len() > 1)
         };
         let was_in_sync = self.running.contains(&node.id) || is_stuck && has_followers();
-        let Some(fault) = node.fault(view, was_in_sync) else {
+        let fault = node.fault(view, was_in_sync);
+        let Some(fault) = fault.or(isolation.filter(|_| was_in_sync)) else {
             return;
         };
         let cause = if is_stuck {
@@ -110,6 +113,16 @@ impl Monitor {
         let detail = format!("after its restart, {fault}");
         record(&self.failures, node.id, cause, detail);
     }
+}
+
+/// Describes a leader that several followers cannot reach, and that serves no other. The view calls
+/// it hung only if it is on every stalled link, but all brokers of a step can have the same fault.
+fn isolation(id: BrokerId, view: &View) -> Option<String> {
+    let links = view.stalled_links.iter();
+    let mut cut = links.filter(|it| it.leader == id && it.follower.is_some() && !it.is_partial);
+    let first = cut.next()?;
+    let is_isolated = cut.next().is_some() && !view.proven_leaders(|_, _| true).contains(&id);
+    is_isolated.then(|| format!("broker {id} serves no follower; {first}"))
 }
 
 /// Whether this client no longer reaches a broker that leads or has caught up. Until then, a load
