@@ -54,7 +54,7 @@ fn fails_until_repaired(scenario: Scenario, cause: &str) {
 fn dead_coordinator_fails_every_command() {
     for (mut scenario, broker) in commands() {
         scenario.inject(Fault::LoadFailure, broker, START, 3_600);
-        fails_until_repaired(scenario, "coordinator");
+        fails_until_repaired(scenario, "NOT_COORDINATOR");
     }
 }
 
