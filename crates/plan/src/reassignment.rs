@@ -52,7 +52,17 @@ impl Reassignment {
         let original = partition.replicas.iter().copied().filter(|id| !is_new(id));
         let min_isr = (view.cluster.topics[topic].min_isr).min(original.clone().count());
         let in_sync = original.filter(|id| partition.reported_isr.contains(id));
-        let faults: Vec<_> = in_sync.map(|id| fault(view, partition, id)).collect();
+        // A leader that the new replicas cannot reach counts as hung, but has the only whole log.
+        let is_cut_off = |id| {
+            partition.reported_isr == [id]
+                && view
+                    .brokers
+                    .get(&id)
+                    .is_some_and(|it| it.serves_no_follower)
+        };
+        let faults = Vec::from_iter(
+            in_sync.map(|id| fault(view, partition, id).filter(|_| !is_cut_off(id))),
+        );
         let working = faults.iter().filter(|fault| fault.is_none()).count();
         Some(match &faults[..] {
             [] => "no original replica is in sync, so cancelling could lose records".into(),
