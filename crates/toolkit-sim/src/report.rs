@@ -85,6 +85,8 @@ pub(crate) enum Milestone {
 pub(crate) enum Limit {
     /// A proven leader has no trial, even if a new follower cannot reach it.
     ProvenLeader,
+    /// An idle partition cannot test its new leader, and the command says so.
+    IdlePartition,
     /// After `kill -9` during a failing trial, the ISR can shrink before the next run acts.
     KilledTrial,
     /// A lost connection looks like a hung leader, which is replaced without a trial.

@@ -15,7 +15,7 @@ pub(crate) use self::bases::{Base, bases};
 use self::disruptions::{Family, disruptions};
 pub(crate) use self::links::link_cases;
 use crate::fault::BadChange;
-use crate::scenario::Scenario;
+use crate::scenario::{Reaction, Scenario};
 use crate::steps::{Step, StepKind};
 use crate::{Report, simulate};
 
@@ -38,11 +38,21 @@ impl Case {
         report
     }
 
-    /// Without its journal, a reassignment trusts the leader of an interrupted trial. No check
-    /// excuses that, so these cases run only when they are named.
+    /// A reassignment that was killed during a trial keeps that leader if the journal is lost, or if
+    /// a cordoned retirement is undone. No check excuses that, so these cases run only when named.
     fn meets_open_fault(&self) -> bool {
-        let defect = self.scenario.cluster.defect;
-        self.scenario.loses_journal && matches!(defect, Some((_, BadChange::RejectsWrites)))
+        let Scenario {
+            cluster,
+            fatal_step,
+            reaction,
+            loses_journal,
+            ..
+        } = &self.scenario;
+        let is_undone = fatal_step.is_some() && *reaction != Reaction::Continue;
+        cluster.defect.is_some_and(|(_, defect)| {
+            *loses_journal && defect == BadChange::RejectsWrites
+                || is_undone && cluster.cordoned.is_some()
+        })
     }
 
     /// The arguments that run this case alone.

@@ -236,10 +236,16 @@ impl RelocationRules {
         } else {
             return None;
         };
-        let finding = Finding::new(format!("{partition} {harm}")).within(
-            self.is_abandoned(cluster, partition)
+        let is_untestable = partition.traffic == Traffic::Idle
+            && partition.elected_by == Some(Why::PreferredRequested)
+            && cluster.defective_broker() == Some(leader.broker);
+        let excuse = match is_untestable {
+            true => Some(Limit::IdlePartition),
+            false => self
+                .is_abandoned(cluster, partition)
                 .then_some(Limit::KilledTrial),
-        );
+        };
+        let finding = Finding::new(format!("{partition} {harm}")).within(excuse);
         // The restart that causes or repairs a defect lasts until the broker has rejoined the ISRs.
         let is_restarting = cluster.spec.defect.is_some_and(|(id, _)| {
             let is_joining = partition.replica(id).is_some()
