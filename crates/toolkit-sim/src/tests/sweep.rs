@@ -103,6 +103,7 @@ fn regression_cases_pass() {
         "restore-FollowerCut/9/ControllerCut-2-late",
         "roll-combined/2/Bounce-1-late",
         "recover/6/Drain-1-late",
+        "reassign-CutsLink/42/Kill-Continue",
         "reassign-batch/24/Pause-2-late",
         "reassign-RejectsWrites/20/Crash-1-early",
         "restore-RejectsWrites+combined/15/ControllerCut-3-late",

@@ -232,6 +232,8 @@ impl ReassignmentSchedule {
             // The present order has any drained broker last.
             let mut running = now.replicas.clone();
             running.retain(|id| old.contains(id) && view.cluster.is_online(now, *id));
+            // A stalled follower lacks the latest records that were written with `acks=1`.
+            running.sort_by_key(|&id| view.evidence().is_stalled(leader, id));
             if let Some(&id) = running.iter().find(|id| obstacle(id).is_none()) {
                 return Action::HandBack(id);
             }
