@@ -128,6 +128,7 @@ impl Evidence {
                         || was_down
                         || faults.any(|it| matches!(it.fault, Fault::LinkCut | Fault::FollowerCut))
                 }
+                Self::Fetches if was_down => true,
                 Self::Commits | Self::Fetches => {
                     cluster.was_harmed_since(since) || node.installed.is_some()
                 }
