@@ -268,10 +268,11 @@ impl View {
         let (mut failing_over, mut links) = (BTreeSet::new(), BTreeMap::new());
         let unlisted = &self.cluster.unlisted_brokers() & nodes;
         for (name, topic, partition) in self.cluster.partitions() {
-            // A replica that has only just joined is in the reported ISR alone.
-            let is_stopped = |&id: &BrokerId| {
-                unlisted.contains(&id)
-                    || nodes.contains(&id) && self.cluster.is_online(partition, id)
+            // A replica that joined while its offsets were sampled is only in the reported ISR.
+            let is_stopped = |id: &BrokerId| {
+                let is_sampled = || self.brokers.get(id).is_some_and(|it| it.lag.is_some());
+                unlisted.contains(id)
+                    || nodes.contains(id) && is_sampled() && !partition.offline.contains(id)
             };
             if is_exposed(partition, nodes) || partition.reported_isr.iter().any(is_stopped) {
                 topics.insert(name);

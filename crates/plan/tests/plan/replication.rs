@@ -266,6 +266,15 @@ fn stop_behind_a_link_is_refused() {
 }
 
 #[test]
+fn replica_that_has_just_joined_is_needed() {
+    let mut view = with_isrs(&[&[1, 3]]);
+    view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
+    view.brokers.get_mut(&BrokerId(3)).unwrap().lag = Some(0);
+    assert_eq!(view.check_stop(&ids(&[3])).verdict(), Verdict::Unsafe);
+}
+
+#[test]
 fn new_stall_is_a_regression() {
     let (before, after) = (idle(&[&[1, 2, 3]]), diagnose(&[&[1, 2, 3]], &one_behind));
     let kind = |before, ignored| after.regression(before, &ids(ignored)).map(|it| it.kind);
