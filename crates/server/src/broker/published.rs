@@ -80,6 +80,9 @@ impl MetadataDelta {
             | Record::FenceBroker(_)
             | Record::UnfenceBroker(_)
             | Record::BrokerRegistrationChange(_) => changes.brokers = true,
+            // This raises the epochs of partitions that it does not list. A leader with the old epoch
+            // could not change its ISR.
+            Record::ClearElr(_) => *self = Self::All,
             Record::NoOp(_) => {}
             _ => changes.others = true,
         }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use klamm_protocol::ErrorCode;
+use klamm_protocol::data::metadata::{ClearElrRecord, PartitionChangeRecord};
 use klamm_testkit::eventually;
 
 use super::clients::{batch, batch_from, fetch, produce, values};
-use super::cluster::{Cluster, TOPIC};
+use super::cluster::{Cluster, TOPIC, place};
 
 /// Followers that are slow leave the ISR soon.
 const SOON: &str = "replica.lag.time.max.ms=300\n";
@@ -80,6 +81,29 @@ async fn stopped_follower_leaves_and_rejoins_the_isr() {
     cluster.start_broker(3).await;
     isr(&cluster, &[1, 2, 3]).await;
     equal(&cluster, 0, &[1, 2, 3], 100).await;
+}
+
+#[tokio::test]
+async fn follower_rejoins_after_the_elr_is_cleared() {
+    let mut cluster = Cluster::start(2, "").await;
+    cluster.create(&[&[1, 2]]);
+    settled(&cluster, 0, &[1, 2]).await;
+    cluster.stop(2).await;
+    let shrink = PartitionChangeRecord {
+        topic_id: place(0).topic,
+        partition_id: 0,
+        isr: Some([1].as_slice().into()),
+        eligible_leader_replicas: Some([2].as_slice().into()),
+        ..Default::default()
+    };
+    cluster.controller.write(&[shrink.into()]);
+    // This write succeeds only once the leader has applied the change.
+    produce(cluster.replicas(1), 0, -1, batch(&["a"])).await;
+    cluster
+        .controller
+        .write(&[ClearElrRecord::default().into()]);
+    cluster.start_broker(2).await;
+    isr(&cluster, &[1, 2]).await;
 }
 
 /// The checksum does not cover the base offset, and the corrupt offset also exists on the leader.
