@@ -310,6 +310,16 @@ impl View {
         problems.extend(self.unreadable(|name| topics.contains(name)));
         let matters = |id| nodes.contains(&id) || needed.contains(&id) && self.is_usable(id);
         let mut unverified = self.unverified_about(matters);
+        for &id in &failing_over {
+            if let Some(broker) = self.brokers.get(&id)
+                && broker.status == BrokerStatus::Hung
+                && broker.is_unconfirmed
+            {
+                let subject =
+                    format!("that broker {id}'s followers have its latest acks=1 records");
+                unverified.push(Unverified::new(Some(id), subject, &broker.reason));
+            }
+        }
         unverified.extend(unlisted.into_iter().map(|id| {
             let subject = format!("that broker {id} has no hidden partition");
             let reason = "it lacks the listener to which this client is connected";

@@ -125,8 +125,8 @@ impl Debts {
         let mut debts = Self::default();
         debts.open.clone_from(&previous.debts);
         debts.open.retain(|debt| {
-            let epoch = |view: &View| debt.locate(&view.cluster).map(|it| it.leader_epoch);
-            epoch(previous) == epoch(view)
+            let states = (debt.locate(&previous.cluster)).zip(debt.locate(&view.cluster));
+            states.is_some_and(|(old, new)| has_kept_leader(old, new))
         });
         debts.review(&view.cluster);
         debts
@@ -403,6 +403,17 @@ impl Debt {
     pub(super) fn is_stalled(&self) -> bool {
         matches!(self.state, State::Stalled(_)) && self.excuse.is_none() && !self.is_unreadable()
     }
+}
+
+/// Whether the leader epochs rule out an election in between. Before Kafka 3.6, each follower that
+/// leaves the ISR can start an epoch too.
+fn has_kept_leader(old: &Partition, new: &Partition) -> bool {
+    let dropped = old
+        .reported_isr
+        .len()
+        .saturating_sub(new.reported_isr.len());
+    let epochs = old.leader_epoch.zip(new.leader_epoch);
+    epochs.is_none_or(|(old, new)| new.0.abs_diff(old.0) as usize <= dropped)
 }
 
 /// Returns a high watermark that must rise. It need not if the ISR may be below its minimum, or has

@@ -24,6 +24,7 @@ mod starting;
 mod unserved;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use klamm_plan::{
     BrokerState, BrokerStatus, Controllers, Debts, Quorum, Reassignment, Unverified, View,
@@ -51,6 +52,9 @@ use self::metadata::MetadataReader;
 use crate::leadership::read::metadata::require_complete;
 use crate::leadership::{LeadershipError, boxed};
 use crate::{Admin, BrokerId, ClientError, QuorumReplica};
+
+/// Half of the time after which the voters replace a failed leader by default.
+const MIN_FAILOVER_TIME: Duration = Duration::from_secs(1);
 
 /// Selects the evidence that [`read_view`] collects in addition to every broker's metadata.
 #[derive(Clone, Copy, Debug)]
@@ -205,6 +209,21 @@ async fn read_scope(
     previous: Option<&View>,
     retested: &BTreeSet<BrokerId>,
 ) -> Result<View, LeadershipError> {
+    if let (view, false) = read_once(admin, query, scope, previous, retested).await? {
+        return Ok(view);
+    }
+    Ok(read_once(admin, query, scope, previous, retested).await?.0)
+}
+
+/// Also returns whether the last requests have waited for a new active controller. The view then
+/// lacks the failure of the old one, which may be a broker too.
+async fn read_once(
+    admin: &Admin,
+    query: Query<'_>,
+    scope: &Scope,
+    previous: Option<&View>,
+    retested: &BTreeSet<BrokerId>,
+) -> Result<(View, bool), LeadershipError> {
     let options = query.options;
     let known = previous.into_iter().flat_map(|view| &view.brokers);
     let known = Vec::from_iter(known.filter(|(id, _)| !retested.contains(id)));
@@ -217,8 +236,10 @@ async fn read_scope(
     let mut view = boxed(evidence).await?;
     if options.is_unprivileged {
         require_current(&mut view, &reader)?;
-        return Ok(view);
+        return Ok((view, false));
     }
+    let epoch = reader.description().map(|it| it.leader_epoch);
+    let started = Instant::now();
     if view.cluster.id.is_empty() || !options.health {
         require_complete(&view.cluster)?;
     }
@@ -253,7 +274,11 @@ async fn read_scope(
     } else {
         read_reassignments(admin, &mut view).await?;
     }
-    Ok(view)
+    let has_failed_over = epoch.is_some()
+        && started.elapsed() > MIN_FAILOVER_TIME
+        && !matches!(view.controllers, Controllers::Unavailable(_))
+        && (forwarder(admin).describe_quorum().await).is_ok_and(|it| Some(it.leader_epoch) > epoch);
+    Ok((view, has_failed_over))
 }
 
 /// Reads the metadata, and finds the brokers that are stale or do not respond.
@@ -264,7 +289,9 @@ async fn read_metadata<'a>(
 ) -> Result<(View, MetadataReader<'a>), ClientError> {
     let mut reader = MetadataReader::new(admin, scope.topics());
     for &(&id, broker) in known {
-        if !broker.status.is_usable() {
+        // A proxy may have refused the connection, and another attempt costs no timeout.
+        let is_retried = broker.is_refusing && broker.is_unconfirmed;
+        if !broker.status.is_usable() && !is_retried {
             let mut fault = BrokerState::new(broker.status, &broker.reason);
             fault.is_unconfirmed = broker.is_unconfirmed;
             fault.serves_no_follower = broker.serves_no_follower;

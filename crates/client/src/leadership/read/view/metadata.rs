@@ -222,7 +222,7 @@ impl<'a> MetadataReader<'a> {
         }
     }
 
-    fn description(&self) -> Option<&QuorumDescription> {
+    pub(super) fn description(&self) -> Option<&QuorumDescription> {
         self.quorum.as_ref()?.as_ref().ok()
     }
 
