@@ -1,16 +1,20 @@
 //! Keeps the restarted nodes under watch until the run ends.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use klamm_plan::{BrokerStatus, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::exit_proof::Watch;
 use super::{Roll, StopCause};
 use crate::leadership::read::listeners::LISTENER_TIMEOUT;
+
+/// The result of a run must not wait for a broker that has just hung, and become outdated.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The nodes whose new processes have failed, each with the evidence.
 pub(super) type Failures = BTreeMap<BrokerId, (StopCause, String)>;
@@ -20,6 +24,8 @@ pub(super) type Failures = BTreeMap<BrokerId, (StopCause, String)>;
 #[derive(Default)]
 pub(super) struct Monitor {
     failures: Sender<Failures>,
+    /// The nodes that are watched without a fetch session.
+    sessionless: Sender<BTreeSet<BrokerId>>,
     tasks: JoinSet<()>,
     /// Ends the `tasks`.
     closing: Sender<()>,
@@ -44,12 +50,14 @@ impl Monitor {
         }
         let attach = Watch::attach(roll.admin, node, roll.addresses.get(&id), &roll.view);
         let (failures, mut closing) = (self.failures.clone(), self.closing.subscribe());
+        let sessionless = self.sessionless.clone();
         self.tasks.spawn(async move {
             let mut watch = tokio::select! {
                 biased;
                 _ = closing.changed() => return,
                 watch = attach => watch,
             };
+            sessionless.send_if_modified(|it| watch.session().is_none() && it.insert(id));
             tokio::select! {
                 biased;
                 _ = closing.changed() => return watch.close().await,
@@ -63,7 +71,12 @@ impl Monitor {
     /// Closes the fetch sessions.
     pub(super) async fn close(self) {
         self.closing.send_replace(());
-        self.tasks.join_all().await;
+        let _ = timeout(CLOSE_TIMEOUT, self.tasks.join_all()).await;
+    }
+
+    /// Whether the first response of broker `id` after its restart granted no fetch session.
+    pub(super) fn has_found_full_cache(&self, id: BrokerId) -> bool {
+        self.sessionless.borrow().contains(&id)
     }
 
     pub(super) fn mark_running(&mut self, node: BrokerId) {

@@ -57,8 +57,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         while let Some(mut probe) =
             Probe::new(self.roll.admin, id, address.as_ref(), node.old_session).await
         {
+            let was_full = self.monitor.has_found_full_cache(id);
             match probe.poll().await {
-                Mark::Lost if probe.grants_session().await => break,
+                Mark::Lost if !was_full && probe.grants_session().await => break,
                 Mark::Lost => return Ok(OldSession::MaybeEvicted),
                 Mark::Found => return Ok(OldSession::Found),
                 Mark::Unreachable | Mark::Unknown => {
@@ -91,7 +92,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let was_lost = self.was_down(node)
             || (node.external.as_ref()).is_none_or(|it| it.has_new_epochs(&self.view));
         let reason = if session == OldSession::MaybeEvicted {
-            "its fetch session is gone, but it grants no new one, so its cache may be full"
+            "its fetch session is gone, but it granted no new one, so its cache may be full"
         } else if was_lost {
             return;
         } else if node.old_session.is_some() {

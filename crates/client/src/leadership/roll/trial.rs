@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_plan::{
-    Obstacle, PartitionId, RollNode, RollPhase, Step, Unverified, View, drained_brokers,
+    Cluster, Move, Obstacle, PartitionId, Plan, RollNode, RollPhase, Step, Unverified, View,
+    drained_brokers,
 };
 use klamm_protocol::BrokerId;
 
@@ -47,10 +48,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .plan
             .node(id)
             .expect("a step has only planned nodes");
+        let unfiltered = self.roll.latest_view();
         if is_suspect(node)
             && !node.led_nothing
-            && candidate.partitions.is_empty()
-            && drained_brokers(&self.roll.latest_view().cluster, None).contains(&id)
+            && self.roll.partitions_of(unfiltered, id).is_empty()
+            && drained_brokers(&unfiltered.cluster, None).contains(&id)
         {
             let subject = format!("that broker {id} works as a leader");
             let reason = "it was drained outside this roll, so restore that drain and test it";
@@ -142,12 +144,7 @@ impl Roll<'_> {
         let mut drained = BTreeSet::<PartitionId>::new();
         if let Some(drain) = self.plan.drain() {
             for change in drain.moves().iter().filter(|it| it.original[0] == id) {
-                // Another tool's later order takes precedence.
-                let step = drain.step(change, &view.cluster);
-                if !matches!(
-                    step,
-                    Step::Blocked(Obstacle::Reordered | Obstacle::Reassigned)
-                ) {
+                if is_restorable(drain, change, &view.cluster) {
                     drained.insert((change.topic.clone(), change.partition));
                 }
             }
@@ -158,6 +155,14 @@ impl Roll<'_> {
         });
         Vec::from_iter(own.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)))
     }
+}
+
+/// Whether a drained partition is to get its order back. Another tool's later list takes precedence.
+fn is_restorable(drain: &Plan, change: &Move, cluster: &Cluster) -> bool {
+    !matches!(
+        drain.step(change, cluster),
+        Step::Blocked(Obstacle::Reordered | Obstacle::Reassigned)
+    )
 }
 
 /// Whether a node has failed, or has needed another restart.
@@ -200,7 +205,7 @@ impl<N: FnMut(RollEvent)> Command for RollStep<'_, Run<'_, '_, N>> {
         let partition = (trial.name.topic.as_str(), trial.name.partition.0);
         let is_selected = |topic: &str, index| (topic, index) == partition;
         let plan = match self.run.roll.plan.plan_restore(&brokers, is_selected) {
-            Some(plan) if !plan.moves().is_empty() => plan,
+            Some(plan) if (plan.moves().iter()).any(|it| is_restorable(&plan, it, cluster)) => plan,
             _ => {
                 let mut plan = klamm_plan::elect(cluster, [partition])?;
                 plan.begin_apply(cluster)?;
