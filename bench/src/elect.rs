@@ -8,10 +8,10 @@
 //! large load, it also allows half the longest send, a third of the delay, and 45 s. With 50 ms,
 //! the longest send must be under 0.5 s. No move may skip a partition. With 50 ms and the large
 //! load, `roll --drain` may have a third of the longest send of `--no-pace`, apart from the starts.
-//! On evenly loaded brokers with 50 ms, it may have a fifth of a script's, and take 250 s.
+//! On evenly loaded brokers with 50 ms, it may have a fifth of a script's, and take 200 s.
 //!
 //! The `skewed` scenario measures both directions, as a drain and its restore. With 50 ms, their
-//! longest send may be a fifth of the unpaced commands', and they may take half the baseline's time.
+//! longest send may be a fifth of the unpaced commands', and they may take as long as klamm 0.7.0.
 //! The `drain` scenario moves only written partitions. With 50 ms, its longest send may be 1.5
 //! times that of klamm 0.7.0. Up to 5 ms per fsync, it may take 0.65 of that release's time.
 

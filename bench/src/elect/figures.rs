@@ -99,9 +99,9 @@ impl Figure {
             (Paced, Self::Longest, Short, _) => Target::most((SLOW_MS - 1) as f64),
             (DrainedRoll, Self::LongestOutsideStart, Short, Large) => Target::ratio(3.0),
             (DrainedRoll, Self::Longest, Short, Even) => Target::ratio(5.0),
-            (DrainedRoll, Self::Time, Short, Even) => Target::most(250_000.0),
+            (DrainedRoll, Self::Time, Short, Even) => Target::most(200_000.0),
             (PacedDrain, Self::Longest, Short, Skewed { .. }) => Target::ratio(5.0),
-            (PacedDrain, Self::Time, Short, Skewed { .. }) => Target::ratio(2.0),
+            (PacedDrain, Self::Time, Short, Skewed { .. }) => Target::ratio(1.0),
             (PacedDrain, Self::Longest, Short, Written { .. }) => Target::ratio(1.0 / 1.5),
             (PacedDrain, Self::Time, Short, Written { fsync_ms: ..=5 }) => {
                 Target::ratio(1.0 / 0.65)

@@ -39,7 +39,7 @@ pub(super) use self::compare::{Accepted, Comparison, Role, compare, is_retention
 pub(super) use self::drains::{DrainRecord, Evacuation};
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep};
-pub(super) use self::screen::{Incoming, incoming, incoming_of, screen};
+pub(super) use self::screen::{Incoming, incoming, incoming_of, is_comparable, screen};
 pub(super) use self::steady::TrafficWatch;
 pub(super) use self::terms::{Policy, Strictness, Terms};
 use self::traffic::{Search, Traffic};

@@ -3,6 +3,7 @@
 
 pub(super) mod batched;
 pub(super) mod election;
+pub(super) mod epochs;
 pub(super) mod execution;
 pub(super) mod health;
 mod paced;

@@ -29,5 +29,5 @@ fn only_fast_rounds_grow() {
     assert_eq!(rounds(30), [1; 12]);
     let rounds = rounds(1);
     let largest = rounds.iter().max().unwrap();
-    assert!(rounds[0] == 1 && (2..=4).contains(largest), "{rounds:?}");
+    assert!(rounds[0] == 1 && *largest == 2, "{rounds:?}");
 }

@@ -17,11 +17,11 @@ const MANY_LEADERS: usize = 20;
 pub(crate) struct PaceArgs {
     /// Move leaders gradually, so that applications stall less.
     ///
-    /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives a few leaderships at
-    /// a time, at about 20 per second. Otherwise leaders move in a few large rounds, which
-    /// --batch-size limits. In a move of over 100 leaders, the partitions that are not being written
-    /// move faster. Those without a working leader do not wait. --dry-run shows the expected time,
-    /// which --wait and --timeout do not limit.
+    /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives one or two leaderships
+    /// at a time. Otherwise leaders move in a few large rounds, which --batch-size limits. In a move
+    /// of over 100 leaders, the partitions that are not being written move faster. Those without a
+    /// working leader do not wait. --dry-run shows the expected time, which --wait and --timeout do
+    /// not limit.
     ///
     /// A broker that refuses connections is not elected. Neither is one that lags, unless a drain
     /// finds that all followers do. A broker that leads nothing is first tested with one partition

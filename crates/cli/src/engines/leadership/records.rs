@@ -37,20 +37,22 @@ pub(crate) fn records_remedy(
     match (refusal.step?, file) {
         (AdmissionStep::Settings, _) => {
             let mut next = format!(
-                "correct {} on broker {broker}, or give the topic its own value",
+                "correct {} on broker {broker} or on the present leader, whichever has the wrong \
+                 value, or give the topic its own",
                 refusal.settings.join(" and ")
             );
             next += &match file {
                 _ if !refusal.deletes_as_follower() => String::new(),
                 Some(file) => format!(
-                    ". The broker also deletes records as a follower, so continue only with the \
-                     plan file {}, which makes klamm check its logs",
+                    ". Broker {broker} also deletes records as a follower, so continue only with \
+                     the plan file {}, which makes klamm check its logs",
                     file.path.display()
                 ),
-                None => ". The broker also deletes records as a follower, so before you correct \
-                         it, repeat this command with --plan FILE. Later runs with that file then \
-                         check its logs"
-                    .to_owned(),
+                None => format!(
+                    ". Broker {broker} also deletes records as a follower, so before you correct \
+                     it, repeat this command with --plan FILE. Later runs with that file then \
+                     check its logs"
+                ),
             };
             Some((next, Vec::new()))
         }

@@ -301,7 +301,7 @@ impl<'a> Session<'a> {
         }
 
         let what = if report.is_complete {
-            "the changes were made, but the final check did not pass"
+            "no change is left to make, but the final check did not pass"
         } else {
             "the plan is incomplete"
         };

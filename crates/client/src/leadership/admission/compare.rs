@@ -46,7 +46,7 @@ pub(crate) struct Comparison {
     /// Why the logs of a broker with a recorded refusal could not be checked.
     pub(crate) unchecked_logs: BTreeMap<BrokerId, String>,
     /// The brokers that delete records too early, and whether each does so by compaction.
-    deleting: BTreeMap<BrokerId, bool>,
+    pub(super) deleting: BTreeMap<BrokerId, bool>,
     pairs: Pairs,
 }
 

@@ -11,12 +11,12 @@ use klamm_plan::{
 };
 use tokio::time::Instant;
 
-use super::Terms;
+use super::{Accepted, Role, Terms, compare, incoming};
 use crate::leadership::{
     BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, PlanFile, RollFile,
     ViewOptions, read_view,
 };
-use crate::{Admin, BrokerId};
+use crate::{Admin, BrokerId, TopicPartition};
 
 /// The file in which a command records its drains, each before its first request.
 pub(crate) enum DrainRecord<'a> {
@@ -29,6 +29,14 @@ impl DrainRecord<'_> {
         match self {
             Self::Election(file) => file.plan(),
             Self::Roll(roll, _) => roll.drain(),
+        }
+    }
+
+    /// Whether `broker` has been refused because it deletes records.
+    fn has_refusal(&self, broker: BrokerId) -> bool {
+        match self {
+            Self::Election(file) => file.plan().is_some_and(|it| it.refusals().contains(broker)),
+            Self::Roll(roll, _) => roll.refusals.contains(broker),
         }
     }
 
@@ -114,15 +122,16 @@ impl Evacuation {
         is_selected: impl Fn(&str, &Partition) -> bool,
     ) -> Result<Option<Execution>, LeadershipError> {
         let view = self.read_view(admin, latest).await?;
-        let cluster = &view.cluster;
         // This includes a broker that is down, because its service manager may start it again.
-        let brokers = &self.brokers & &cluster.broker_ids();
+        let brokers = &self.brokers & &view.cluster.broker_ids();
         if brokers.is_empty() {
             return Ok(None);
         }
         let kept = self.kept(latest);
-        // A broker that has failed earlier is no better as the leader.
-        let failed = &record.plan().map(Plan::failed_leaders).unwrap_or_default() - &brokers;
+        // A broker that has failed earlier, or has been refused, is no better as the leader.
+        let mut failed = record.plan().map(Plan::failed_leaders).unwrap_or_default();
+        failed.extend(view.brokers.keys().filter(|&&id| record.has_refusal(id)));
+        let cluster = &with_fit_successors(admin, &view, &brokers, &failed).await;
         let falls_to_failed = |it: &Partition| {
             let mut successors = it.isr.iter().filter(|id| !brokers.contains(id)).peekable();
             it.leader.is_some_and(|id| brokers.contains(&id))
@@ -189,4 +198,35 @@ impl Evacuation {
         }
         Ok(view.for_moves())
     }
+}
+
+/// Returns the cluster for which the drain of `brokers` is planned. Where a partition has a better
+/// successor, its ISR lacks the followers that have `failed`, and those that would delete records.
+async fn with_fit_successors(
+    admin: &Admin,
+    view: &View,
+    brokers: &BTreeSet<BrokerId>,
+    failed: &BTreeSet<BrokerId>,
+) -> Cluster {
+    let mut led = Vec::from_iter(view.cluster.partitions());
+    led.retain(|(.., it)| it.leader.is_some_and(|id| brokers.contains(&id)) && it.isr.len() > 2);
+    let elections = led.iter().flat_map(|&(name, _, it)| {
+        let followers = it.isr.iter().copied().filter(|id| !brokers.contains(id));
+        followers.map(|id| (TopicPartition::new(name.clone(), it.index), id))
+    });
+    let (incoming, accepted) = (incoming(view, elections), Accepted::default());
+    let comparison = Box::pin(compare(admin, view, &incoming, &accepted, Role::Leader)).await;
+    let deleting = BTreeSet::from_iter(comparison.deleting.into_keys());
+
+    let mut cluster = view.cluster.clone();
+    for (name, _, it) in led {
+        let partition = cluster.partition_mut(name, it.index);
+        let isr = &mut partition.expect("the copy has the same partitions").isr;
+        for unfit in [failed, &deleting] {
+            if (isr.iter()).any(|id| !brokers.contains(id) && !unfit.contains(id)) {
+                isr.retain(|id| brokers.contains(id) || !unfit.contains(id));
+            }
+        }
+    }
+    cluster
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_plan::{Obstacle, Plan, Refusals, Step, View};
+use klamm_plan::{BrokerStatus, Obstacle, Plan, Refusals, Step, View};
 
 use super::compare::{Role, compare};
 use super::{Admission, Policy, Strictness};
@@ -32,16 +32,25 @@ pub(crate) async fn screen(
     Vec::from_iter(decisions.filter(|it| !it.is_admitted() || !it.warnings.is_empty()))
 }
 
-/// Groups those `elections` by their new leader that replace a working one. Any other partition
-/// is unavailable, and gets its leader without a comparison.
+/// Whether `broker` can be compared with the leader of a partition, or with a follower in place of
+/// a leader that has failed. Otherwise, it is the only replica that can end the outage.
+pub(crate) fn is_comparable(view: &View, name: &TopicPartition, broker: BrokerId) -> bool {
+    let is_peer =
+        |&id: &BrokerId| id != broker && view.status(id).is_some_and(BrokerStatus::responds);
+    let partition = view.cluster.partition(&name.topic, name.partition.0);
+    partition.is_some_and(|it| {
+        it.leader != Some(broker) && (view.has_working_leader(it) || it.isr.iter().any(is_peer))
+    })
+}
+
+/// Groups the [comparable](is_comparable) `elections` by their new leader.
 pub(crate) fn incoming(
     view: &View,
     elections: impl IntoIterator<Item = (TopicPartition, BrokerId)>,
 ) -> Incoming {
     let mut incoming = Incoming::new();
     for (name, broker) in elections {
-        let partition = view.cluster.partition(&name.topic, name.partition.0);
-        if partition.is_some_and(|it| it.leader != Some(broker) && view.has_working_leader(it)) {
+        if is_comparable(view, &name, broker) {
             incoming.entry(broker).or_default().push(name);
         }
     }

@@ -525,8 +525,12 @@ impl PacedWork for Election<'_> {
 
     fn must_wait(&self, id: &TopicPartition) -> bool {
         let Some(view) = &self.view else { return true };
-        let moves = |it: &Partition| !it.is_led_by_preferred() && view.has_working_leader(it);
-        self.election_type == ElectionType::Preferred && find(&view.cluster, id).is_none_or(moves)
+        self.elects(id) && find(&view.cluster, id).is_none_or(|it| view.has_working_leader(it))
+    }
+
+    fn elects(&self, id: &TopicPartition) -> bool {
+        self.election_type == ElectionType::Preferred
+            && !find(&self.view().cluster, id).is_some_and(Partition::is_led_by_preferred)
     }
 
     fn new_leader(&self, id: &TopicPartition) -> Option<BrokerId> {

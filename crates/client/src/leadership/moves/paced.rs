@@ -31,10 +31,12 @@ pub(super) use self::admit::skip;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use self::schedule::Schedule;
 use super::batched::Work;
+use super::epochs::wait_for_new_epochs;
 use super::find;
 use super::health::Gate;
 use super::pacing::{
-    Activity, LeaderChange, MAX_EXTRA_GAP, MIN_GAP, Pacing, QUIET_ROUND_TIME, ROUND_TIME, count,
+    Activity, LeaderChange, MAX_EXTRA_GAP, MIN_GAP, PROBE_DELAY, Pacing, QUIET_ROUND_TIME,
+    ROUND_TIME, count,
 };
 use super::request::{Outcome, elect};
 use crate::leadership::admission::{DrainRecord, Terms, TrafficWatch};
@@ -83,6 +85,9 @@ pub(super) trait PacedWork: Work {
 
     /// Whether the last view shows that `change` replaces a working leader.
     fn must_wait(&self, change: &Self::Change) -> bool;
+
+    /// Whether the last view shows that `change` needs a preferred election.
+    fn elects(&self, change: &Self::Change) -> bool;
 
     /// Returns the broker that `change` elects, unless the user may not describe the partition.
     fn new_leader(&self, change: &Self::Change) -> Option<BrokerId>;
@@ -308,14 +313,17 @@ impl<N: FnMut(Event)> Pacer<N> {
     ) -> Result<bool, LeadershipError> {
         let round = &Vec::from_iter(changes.iter().map(|it| it.name.clone()));
         self.leaders.extend(changes.iter().filter_map(|it| it.to));
-        // Pausing first usually makes one probe enough, and keeps its evidence fresh.
-        sleep(MIN_GAP).await;
-        let probes = probe_leaders(admin, view, round).await;
-        let time = requested_at.elapsed();
+        let (request_time, answered_at) = (requested_at.elapsed(), Instant::now());
+        let is_small = self.schedule.rounds(self.activity).are_small(self.pacing);
+        sleep(if is_small { PROBE_DELAY } else { MIN_GAP }).await;
+        // An old leader stays in the ISR, and its slowness may be the reason for a drain.
+        let old_leaders = wait_for_new_epochs(admin, view, if is_small { round } else { &[] });
+        let (probes, _) = tokio::join!(probe_leaders(admin, view, round), old_leaders);
+        let time = if is_small { answered_at } else { requested_at }.elapsed();
         let is_verified = probes.iter().all(|(_, it)| matches!(it, Probe::Serving));
         let needs_view = record(probes, view, outcomes)?;
         let rounds = self.schedule.rounds_mut(self.activity);
-        let small_pause = rounds.pause_after_small(self.pacing, changes, time);
+        let small_pause = rounds.pause_after_small(changes, request_time, time);
         if is_verified {
             rounds.adapt(self.pacing, changes, time);
         }

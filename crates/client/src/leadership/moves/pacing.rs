@@ -6,7 +6,7 @@
 //! continuous traffic, that happens in most rounds, however small. Each round therefore stalls
 //! applications for one backoff, plus the time that the brokers need to apply it.
 //!
-//! With a short backoff, rounds are cheap, so they are *small*: a few partitions per broker, and
+//! With a short backoff, rounds are cheap, so they are *small*: two partitions per broker, and
 //! only one on a slow broker. With a long backoff, they are *large*: as few as possible while the
 //! time to apply them stays below the backoff.
 //!
@@ -38,7 +38,9 @@ pub(super) const QUIET_ROUND_TIME: Duration = Duration::from_millis(200);
 const MAX_GROWTH: f64 = 4.0;
 
 /// The minimum pause after a request, in which the leader and the followers fsync the new epoch.
-pub(crate) const MIN_GAP: Duration = Duration::from_millis(30);
+pub(super) const MIN_GAP: Duration = Duration::from_millis(30);
+/// The pause before the first probe of a small round, after which one probe is usually enough.
+pub(crate) const PROBE_DELAY: Duration = Duration::from_millis(15);
 /// The maximum pause after a small or quiet round, in addition to the minimum.
 pub(super) const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
 
@@ -106,17 +108,19 @@ struct RoundSize {
     current: usize,
     min: usize,
     max: usize,
-    /// The intended time from a round's request until its leaders serve it.
+    /// The intended time until the leaders serve a round. It counts from the request or, for a small
+    /// round, from the response, because the controller takes as long for that as the brokers.
     target: Duration,
 }
 
 impl RoundSize {
-    /// More than four partitions save little time, and delay more sends.
+    /// A producer that the old leader redirects must retry again if the new one is not ready. With
+    /// more than two partitions, that is so common that the longest send doubles.
     const SMALL: Self = Self {
         current: 1,
         min: 1,
-        max: 4,
-        target: Duration::from_millis(150),
+        max: 2,
+        target: Duration::from_millis(60),
     };
     /// Without a floor, the latency to a distant cluster would shrink these to one partition.
     const LARGE: Self = Self {
@@ -180,6 +184,21 @@ impl Rounds {
         }
     }
 
+    /// Returns the rounds in which each leader starts at most `limit` new epochs.
+    pub(crate) fn of_removals(limit: usize) -> Self {
+        let limited = |size: RoundSize| RoundSize {
+            current: size.current.min(limit),
+            min: 1,
+            max: size.max.min(limit),
+            ..size
+        };
+        Self {
+            bulk: limited(RoundSize::LARGE),
+            small: limited(RoundSize::SMALL),
+            ..Self::new(Activity::Written, 0)
+        }
+    }
+
     /// Returns how many of its `remaining` partitions a leader receives in the next `rounds`.
     pub(super) fn take(&self, pacing: Pacing, rounds: usize, remaining: usize) -> usize {
         let size = if self.are_small(pacing) {
@@ -224,19 +243,20 @@ impl Rounds {
         open.extract_if(.., fits).collect()
     }
 
-    /// Returns the pause after a small `round` that its leaders have served after `time`. This must
-    /// precede [`Self::adapt`].
+    /// Returns the pause after a small `round`. Its request took `request_time`, and the brokers
+    /// have applied it `time` later. This must precede [`Self::adapt`].
     pub(crate) fn pause_after_small(
         &self,
-        pacing: Pacing,
         round: &[LeaderChange],
+        request_time: Duration,
         time: Duration,
     ) -> Duration {
-        // The followers need about as long as the leaders, or have backed off.
-        let pause = time.saturating_sub(MIN_GAP).max(pacing.backoff);
+        // Fast brokers get the rest of the gap. Beyond it, followers need as long as the leaders.
+        let pause = time.abs_diff(MIN_GAP);
         // An old leader with many successors gets the time of several rounds.
         let excess = most_changes(round).saturating_sub(self.small.current);
-        let further = (time + pause).mul_f64(excess as f64 / self.small.current as f64);
+        let further =
+            (request_time + time + pause).mul_f64(excess as f64 / self.small.current as f64);
         (pause + further).min(MAX_EXTRA_GAP)
     }
 
@@ -296,7 +316,7 @@ impl Rounds {
         }
     }
 
-    fn are_small(&self, pacing: Pacing) -> bool {
+    pub(super) fn are_small(&self, pacing: Pacing) -> bool {
         self.activity == Activity::Written && !pacing.has_large_rounds()
     }
 }

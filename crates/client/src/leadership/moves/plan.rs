@@ -21,7 +21,7 @@ use super::health::{
 use super::paced::{PacedWork, Pacer, require_admitted, run_paced};
 use super::reorder::{Rejections, reorder};
 use super::request::{Outcome, elect};
-use super::screening::screen_unpaced;
+use super::screening::{is_screened, screen_unpaced};
 use crate::client::Route;
 use crate::leadership::admission::{Policy, Strictness, Terms, incoming_of, screen};
 use crate::leadership::read::metadata::read_metadata;
@@ -182,7 +182,7 @@ impl<'a> Executor<'a> {
             };
             let held = wait.and_then(|_| self.plan.reason_to_wait(change, cluster));
             let leader = self.plan.goal(change)[0];
-            let is_refused = self.must_wait(change)
+            let is_refused = is_screened(self, change)
                 && (self.admissions.iter()).any(|it| it.broker == leader && !it.is_admitted());
             let held = is_refused.then_some(Obstacle::NotAdmitted(leader)).or(held);
             let rejected = match reorder {
@@ -720,8 +720,11 @@ impl PacedWork for Executor<'_> {
 
     fn must_wait(&self, change: &Move) -> bool {
         let partition = self.view.cluster.partition(&change.topic, change.partition);
+        self.elects(change) && partition.is_some_and(|it| self.view.has_working_leader(it))
+    }
+
+    fn elects(&self, change: &Move) -> bool {
         matches!(self.step(change), Step::Change { elect: true, .. })
-            && partition.is_some_and(|it| self.view.has_working_leader(it))
     }
 
     fn new_leader(&self, change: &Move) -> Option<BrokerId> {

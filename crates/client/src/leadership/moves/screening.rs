@@ -6,8 +6,14 @@ use klamm_plan::Obstacle;
 
 use super::paced::{PacedWork, name_of, skip};
 use crate::BrokerId;
-use crate::leadership::admission::{Policy, incoming, screen};
+use crate::leadership::admission::{Policy, incoming, is_comparable, screen};
 use crate::leadership::{AdmissionStep, Event, LeadershipError};
+
+/// Whether the refusal of its new leader rules out `change`.
+pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
+    let is_comparable = |id| is_comparable(work.view(), &name_of::<W>(change), id);
+    work.elects(change) && work.new_leader(change).is_some_and(is_comparable)
+}
 
 /// Screens the new leaders of a run that is strict, but not paced.
 pub(super) async fn screen_unpaced<W: PacedWork>(
@@ -35,7 +41,7 @@ pub(super) async fn screen_changes<W: PacedWork>(
     notify: &mut impl FnMut(Event),
 ) -> Result<BTreeSet<BrokerId>, LeadershipError> {
     let mut elections = Vec::new();
-    for change in changes.iter().filter(|it| work.must_wait(it)) {
+    for change in changes.iter().filter(|it| work.elects(it)) {
         let broker = work.new_leader(change).filter(|id| brokers.contains(id));
         elections.extend(broker.map(|id| (name_of::<W>(change), id)));
     }

@@ -8,17 +8,16 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::Removal;
-use klamm_protocol::LeaderEpoch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::{ReassignError, Reassigner};
+use crate::leadership::moves::epochs::wait_for_new_epochs;
 use crate::leadership::moves::find;
-use crate::leadership::moves::pacing::{Activity, LeaderChange, MIN_GAP, ROUND_TIME, Rounds};
+use crate::leadership::moves::pacing::{LeaderChange, PROBE_DELAY, Rounds};
 use crate::leadership::moves::request::without_late_retries;
-use crate::leadership::read::view::{Brokers, wait_for_followers};
-use crate::leadership::{Pacing, Poller, topic_partition};
+use crate::leadership::read::view::wait_for_followers;
+use crate::leadership::{Pacing, topic_partition};
 use crate::retry::Deadline;
-use crate::{Admin, BrokerId, ReplicaOffsetKind, TopicPartition};
 
 /// The removals of partitions without writes in one round.
 const QUIET_ROUND: usize = 250;
@@ -58,11 +57,10 @@ impl Reassigner<'_> {
             to: find(&self.view.cluster, name).and_then(|it| it.leader),
         }));
         let pacing = Pacing::of(&self.view);
-        let mut rounds = Rounds::new(Activity::Written, open.len());
+        let mut rounds = Rounds::of_removals(self.max_round());
         while !open.is_empty() && !deadline.is_over() {
-            let mut round = rounds.split_off(pacing, &mut open);
-            open.extend(round.drain(round.len().min(self.max_round())..));
-            let names = Vec::from_iter(round.iter().map(|it| it.name.clone()));
+            let round = rounds.split_off(pacing, &mut open);
+            let mut names = Vec::from_iter(round.iter().map(|it| it.name.clone()));
             let lists = Vec::from_iter(names.iter().map(|it| removals[it]));
             let started = Instant::now();
             self.request_removals(&lists).await?;
@@ -73,12 +71,17 @@ impl Reassigner<'_> {
                 sleep(pacing.backoff).await;
                 continue;
             }
-            // The request has already waited for the metadata of every broker.
-            sleep_until(started + MIN_GAP).await;
-            let is_measured = self.wait_for_new_epochs(&lists).await;
-            let pause = rounds.pause_after_small(pacing, &round, started.elapsed());
+            let (request_time, answered_at) = (started.elapsed(), Instant::now());
+            sleep(PROBE_DELAY).await;
+            // A mere reorder starts no epoch.
+            names.retain(|name| {
+                let old = find(&self.view.cluster, name);
+                old.is_some_and(|it| removals[name].replicas.len() < it.replicas.len())
+            });
+            let is_measured = wait_for_new_epochs(self.admin, &self.view, &names).await;
+            let pause = rounds.pause_after_small(&round, request_time, answered_at.elapsed());
             if is_measured {
-                rounds.adapt(pacing, &round, started.elapsed());
+                rounds.adapt(pacing, &round, answered_at.elapsed());
             }
             sleep(pause).await;
         }
@@ -96,47 +99,4 @@ impl Reassigner<'_> {
         let (admin, lists) = (without_late_retries(self.admin), lists.collect());
         Ok(self.request(&admin, &lists).await?)
     }
-
-    /// Waits briefly until the leaders have applied `round`. Returns whether all have responded.
-    async fn wait_for_new_epochs(&self, round: &[&Removal]) -> bool {
-        let mut led = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for removal in round {
-            let name = topic_partition(&removal.partition);
-            // A mere reorder starts no epoch.
-            if let Some(old) = find(&self.view.cluster, &name)
-                && removal.replicas.len() < old.replicas.len()
-            {
-                led.entry(old.leader)
-                    .or_default()
-                    .insert(name, old.leader_epoch);
-            }
-        }
-        let mut leaders = Brokers::responding(self.admin, &self.view);
-        (leaders.addresses).retain(|&id, _| led.contains_key(&Some(id)));
-        let waits = leaders.spawn(|id, pinned| wait_for_leader(pinned, id, led[&Some(id)].clone()));
-        let responses = waits.join_all().await;
-        responses.iter().filter(|it| it.1).count() == led.len()
-    }
-}
-
-/// Polls `leader` while it reports one of the `old` epochs. Returns whether it has responded.
-async fn wait_for_leader(
-    pinned: Admin,
-    leader: BrokerId,
-    old: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
-) -> bool {
-    let (names, mut poller) = (Vec::from_iter(old.keys().cloned()), Poller::new(ROUND_TIME));
-    let (kind, timeout) = (ReplicaOffsetKind::LogEnd, pinned.deadline(None).total());
-    while let Ok(ends) = pinned.replica_offsets(leader, &names, kind, timeout).await {
-        let is_behind = old.iter().any(|(name, epoch)| {
-            epoch.is_some()
-                && ends[name]
-                    .as_ref()
-                    .is_ok_and(|it| it.leader_epoch == *epoch)
-        });
-        if !is_behind || !poller.tick().await {
-            return true;
-        }
-    }
-    false
 }

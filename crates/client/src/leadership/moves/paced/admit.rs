@@ -14,7 +14,7 @@ use crate::leadership::admission::{
 };
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Gate;
-use crate::leadership::moves::screening::screen_changes;
+use crate::leadership::moves::screening::{is_screened, screen_changes};
 use crate::leadership::{Admission, AdmissionResult, Event, Execution, LeadershipError, Outcome};
 use crate::{BrokerId, TopicPartition};
 
@@ -34,7 +34,7 @@ impl<N: FnMut(Event)> Pacer<N> {
         remaining: &mut Vec<&'c W::Change>,
     ) -> Result<bool, LeadershipError> {
         let mut brokers =
-            BTreeSet::from_iter(wave.iter().filter_map(|it| electable_leader(work, it)));
+            BTreeSet::from_iter(wave.iter().filter_map(|it| screened_leader(work, it)));
         brokers.retain(|&id| !is_refused(work, id) && self.screened.insert(id));
         let Some(policy) = self.terms.policy.as_ref().filter(|_| !brokers.is_empty()) else {
             return Ok(true);
@@ -339,7 +339,7 @@ fn refusal_of(work: &mut impl PacedWork, broker: BrokerId) -> &mut Admission {
     (admissions.find(|it| it.broker == broker)).expect("the refusal has been recorded")
 }
 
-/// Removes the paced elections of `broker` from `remaining`.
+/// Removes the [screened](is_screened) elections of `broker` from `remaining`.
 pub(in crate::leadership::moves) fn skip<W: PacedWork>(
     work: &mut W,
     remaining: &mut Vec<&W::Change>,
@@ -347,7 +347,7 @@ pub(in crate::leadership::moves) fn skip<W: PacedWork>(
     obstacle: Obstacle,
 ) {
     remaining.retain(|change| {
-        let is_skipped = work.must_wait(change) && work.new_leader(change) == Some(broker);
+        let is_skipped = work.new_leader(change) == Some(broker) && is_screened(work, change);
         if is_skipped {
             work.skip(change, obstacle);
         }
@@ -357,7 +357,12 @@ pub(in crate::leadership::moves) fn skip<W: PacedWork>(
 
 /// Returns the broker with which `change` replaces a working leader, now or after a wait.
 fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<BrokerId> {
-    if !work.must_wait(change) || work.is_blocked(change) {
+    screened_leader(work, change).filter(|_| work.must_wait(change))
+}
+
+/// Like [`electable_leader`], but also for the successor of a failed leader, which has no trial.
+fn screened_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<BrokerId> {
+    if !is_screened(work, change) || work.is_blocked(change) {
         return None;
     }
     let broker = work.new_leader(change)?;

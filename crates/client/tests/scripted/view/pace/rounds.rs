@@ -74,7 +74,7 @@ impl Fixture {
 #[tokio::test(start_paused = true)]
 async fn largest_backoff_decides() {
     for (backoffs, first, rest) in [
-        (["100"; 3], 1, 100),
+        (["100"; 3], 1, 30),
         (["50", "50", "101"], 50, 303),
         (["50", "50", "unreadable"], 50, 3_000),
         (["50", "3000", "unreadable"], 50, 9_000),
@@ -172,9 +172,9 @@ async fn one_unserved_partition_ends_the_run() {
 #[tokio::test(start_paused = true)]
 async fn small_rounds_follow_the_leaders_speed() {
     for (millis, expected) in [
-        (5, [1, 4, 4, 4]),
-        (50, [1, 2, 2, 2]),
-        (100, [1; 4]),
+        (5, [1, 2, 2, 2]),
+        (20, [1, 2, 2, 2]),
+        (40, [1; 4]),
         (2_000, [1; 4]),
     ] {
         for api in APIS {
@@ -189,17 +189,17 @@ async fn small_rounds_follow_the_leaders_speed() {
 async fn small_rounds_shrink_and_grow_again() {
     for api in APIS {
         let f = Fixture::with_disks(1, |elected| match elected {
-            6..=11 => 200,
+            6..=9 => 200,
             _ => 5,
         });
         f.run(api).await.result.unwrap();
-        assert_eq!(f.whole_rounds()[..7], [1, 4, 4, 1, 1, 1, 4]);
+        assert_eq!(f.whole_rounds()[..8], [1, 2, 2, 2, 1, 1, 1, 2]);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn small_rounds_leave_time_for_the_followers() {
-    for (millis, least) in [(0, 80), (300, 570)] {
+    for (millis, least) in [(0, 30), (300, 570)] {
         let f = Fixture::with_disks(1, move |_| millis);
         f.run(Api::Plan).await.result.unwrap();
         let mut times = f.elections_of(1);
@@ -218,12 +218,37 @@ async fn unmeasured_rounds_do_not_grow() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_old_leader_keeps_rounds_small() {
+    for api in APIS {
+        let f = Fixture::with_disks(1, |_| 0);
+        let elections = f.elections.clone();
+        f.cluster
+            .broker(3)
+            .on(move |_, request: ListOffsetsRequest| {
+                let elections = elections.lock().unwrap();
+                let partitions = request.topics[0].partitions.iter().map(|it| {
+                    let elapsed = elections.get(&it.partition_index).map(Instant::elapsed);
+                    ListOffsetsPartitionResponse {
+                        partition_index: it.partition_index,
+                        leader_epoch: i32::from(elapsed > Some(SECOND / 5)),
+                        offset: 0,
+                        ..Default::default()
+                    }
+                });
+                Reply::Answer(offsets_response(partitions))
+            });
+        f.run(api).await.result.unwrap();
+        assert_eq!(f.whole_rounds(), [1; PARTITIONS / 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn shared_old_leader_limits_a_small_round() {
     for api in APIS {
         let f = Fixture::with_disks(2, |_| 0);
         f.run(api).await.assert_complete();
-        assert_eq!(f.whole_rounds().into_iter().max(), Some(4));
-        assert_eq!(f.rounds().0[..3], [1, 2, 2]);
+        assert_eq!(f.whole_rounds().into_iter().max(), Some(2));
+        assert_eq!(f.rounds().0[..3], [1; 3]);
     }
 }
 
