@@ -267,8 +267,9 @@ impl<'a> Reassigner<'a> {
         &self.unverified
     }
 
-    /// Returns the listeners whose probe also fails on a present leader, as behind a firewall, and
-    /// the doubts of the final check. They do not fail a strict run.
+    /// Returns the listeners whose probe also fails on a present leader, as behind a firewall, the
+    /// leaders whose trial may have been interrupted, and the doubts of the final check. They do
+    /// not fail a strict run.
     pub fn inconclusive(&self) -> &[Unverified] {
         &self.inconclusive
     }

@@ -50,7 +50,7 @@ impl Reassigner<'_> {
         Ok(())
     }
 
-    async fn hand_over(
+    pub(super) async fn hand_over(
         &mut self,
         HandOver {
             mut plan,

@@ -80,6 +80,7 @@ impl Reassigner<'_> {
         });
         self.foreign_rates = current;
 
+        self.inconclusive = schedule.unverified_trials(&self.view);
         self.unverified = schedule.unverified_disks(&self.view);
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
         self.compare_brokers(&plan, schedule.incoming(&self.view))
@@ -110,7 +111,8 @@ impl Reassigner<'_> {
         let mut comparison = Box::pin(comparison).await;
         Box::pin(self.apply_refusals(incoming, &mut comparison)).await?;
         self.add_unverified(comparison.unverified);
-        self.inconclusive = comparison.inconclusive;
+        (comparison.inconclusive).retain(|it| !self.inconclusive.contains(it));
+        self.inconclusive.append(&mut comparison.inconclusive);
         let mut differences = Vec::new();
         for (broker, objections) in comparison.objections {
             differences.extend(objections.into_iter().map(|it| Incompatibility {

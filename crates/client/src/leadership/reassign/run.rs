@@ -97,12 +97,24 @@ impl Reassigner<'_> {
         is_selected: impl Fn(&PartitionId) -> bool,
     ) -> Result<(), ReassignError> {
         let (journal, options) = (self.file.journal(), self.schedule_options());
+        let trials =
+            ReassignmentSchedule::interrupted_trials(&self.view, journal, &is_selected, options);
+        let mut taken_back = Ok(());
+        if let Some(trials) = trials {
+            taken_back = Box::pin(self.hand_over(trials, &mut |_| {}))
+                .await
+                .map(drop);
+            self.read(false).await?;
+        }
+        let journal = self.file.journal();
         self.schedule = ReassignmentSchedule::reverting(&self.view, journal, &is_selected, options);
-        let mut journal = journal.clone();
-        journal.forget_hand_overs(is_selected);
-        self.save(journal)?;
+        if taken_back.is_ok() {
+            let mut journal = journal.clone();
+            journal.forget_hand_overs(is_selected);
+            self.save(journal)?;
+        }
         self.scheduled_at = Instant::now();
-        self.revert(&mut |_| {}).await
+        self.revert(&mut |_| {}).await.and(taken_back)
     }
 
     /// Checks the postcondition of a run that has taken all its steps.

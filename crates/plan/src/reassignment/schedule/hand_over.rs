@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
-use super::ReassignmentSchedule;
+use super::{ReassignmentSchedule, ScheduleOptions};
 use crate::reassignment::fault;
 use crate::reassignment::meter::is_internal;
 use crate::reassignment::relocation::{Relocation, Stage};
-use crate::{Move, Operation, Partition, PartitionId, Plan, View};
+use crate::{Move, Operation, Partition, PartitionId, Plan, ReassignmentJournal, View};
 
 /// The time between two hand-overs while copies are running. Each one can stall applications, and
 /// no copy starts during it.
@@ -74,6 +74,20 @@ impl ReassignmentSchedule {
             plan: Plan::new(&view.cluster, Operation::Transfer, moves),
             returning,
         })
+    }
+
+    /// Returns the leader changes that end the interrupted trials of those selected partitions
+    /// which cannot be reverted, because an original replica is gone.
+    pub fn interrupted_trials(
+        view: &View,
+        journal: &ReassignmentJournal,
+        is_selected: impl Fn(&PartitionId) -> bool,
+        options: ScheduleOptions,
+    ) -> Option<HandOver> {
+        let pending = (journal.relocations(view))
+            .filter(|it| it.lacks_only_hand_over() && is_selected(&it.id));
+        let schedule = Self::of(pending.map(|it| (it.id.clone(), it)).collect(), options);
+        (schedule.hand_over(view)).filter(|it| !it.returning.is_empty())
     }
 
     /// Records a hand-over that ended at the time `now`, and the brokers that it has admitted.
@@ -276,7 +290,7 @@ impl ReassignmentSchedule {
     }
 
     /// Returns the proven leaders, without the evidence of the excluded partitions.
-    fn leaders_except(
+    pub(super) fn leaders_except(
         &self,
         view: &View,
         is_excluded: fn(&Relocation) -> bool,

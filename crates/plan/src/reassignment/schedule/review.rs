@@ -8,6 +8,9 @@ use super::ReassignmentSchedule;
 use crate::reassignment::relocation::{Relocation, Stage, without};
 use crate::{Assignment, PartitionId, ReassignmentPlan, Unverified, View, drained_brokers};
 
+/// The most partitions that a trial elects.
+const TRIAL_PARTITIONS: usize = 2;
+
 impl ReassignmentSchedule {
     /// Returns the assignments that undo the unfinished partitions.
     pub fn originals(&self) -> Vec<Assignment> {
@@ -86,6 +89,29 @@ impl ReassignmentSchedule {
             let reason = "Kafka rejects every replica list with a cordoned broker, and some have \
                           no other in-sync replica, so the controller elects their leaders without \
                           a trial; uncordon the broker to avoid that";
+            Unverified::new(Some(id), subject, reason)
+        }))
+    }
+
+    /// Lists the brokers that may lead only through a trial which a run with another journal has not
+    /// finished. If such a broker rejects every record, its partitions look idle.
+    pub fn unverified_trials(&self, view: &View) -> Vec<Unverified> {
+        let only_shrinks = |it: &Relocation| {
+            it.stage == Stage::Waiting && without(&it.target, &it.original).is_empty()
+        };
+        let mut counts = BTreeMap::<_, usize>::new();
+        for relocation in self.relocations.values().filter(|it| only_shrinks(it)) {
+            let first = relocation.target[0];
+            if relocation.partition(view).and_then(|it| it.leader) == Some(first) {
+                *counts.entry(first).or_default() += 1;
+            }
+        }
+        let proven = self.leaders_except(view, only_shrinks);
+        counts.retain(|id, count| *count <= TRIAL_PARTITIONS && !proven.contains(id));
+        Vec::from_iter(counts.into_keys().map(|id| {
+            let subject = format!("that broker {id} accepts records");
+            let reason = "it leads only partitions with surplus replicas, as after an interrupted \
+                          trial; if a journal was lost, check their producers";
             Unverified::new(Some(id), subject, reason)
         }))
     }
