@@ -139,9 +139,16 @@ impl Operator {
         let has_met_rival = self
             .world
             .check(|checker, cluster| cluster.has_overlapped_since(checker.started_at));
-        if exit.is_err() && (has_met_rival || self.world.cluster().has_lost_journal) {
-            self.repair_faults().await;
-            exit = self.execute(name, &command).await;
+        // Without the journal, one run can fail at a running copy, and the next at a min ISR.
+        let attempts = match self.world.cluster().has_lost_journal {
+            true => 2,
+            false => usize::from(has_met_rival),
+        };
+        for _ in 0..attempts {
+            if exit.is_err() {
+                self.repair_faults().await;
+                exit = self.execute(name, &command).await;
+            }
         }
         self.require(name, exit);
         self.world.check(Checker::end_command);

@@ -93,6 +93,8 @@ pub(crate) enum Limit {
     UnresponsiveLeader,
     /// A follower whose own fault ends just after a take-back makes the broker fail.
     ResumedFollower,
+    /// A broker that finishes its start just as its repair begins appears to crash after that repair.
+    StartingBroker,
     /// Without its journal, klamm takes its throttles for another tool's, and the length of a
     /// uniformly lengthened topic for its replication factor.
     LostJournal,

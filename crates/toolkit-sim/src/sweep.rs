@@ -14,8 +14,7 @@ use fastrand::Rng;
 pub(crate) use self::bases::{Base, bases};
 use self::disruptions::{Family, disruptions};
 pub(crate) use self::links::link_cases;
-use crate::fault::BadChange;
-use crate::scenario::{Reaction, Scenario};
+use crate::scenario::Scenario;
 use crate::steps::{Step, StepKind};
 use crate::{Report, simulate};
 
@@ -36,23 +35,6 @@ impl Case {
         let violations = std::mem::take(&mut report.violations).into_values();
         report.failed_cases = violations.map(|it| (self.name.clone(), it)).collect();
         report
-    }
-
-    /// A reassignment that was killed during a trial keeps that leader if the journal is lost, or if
-    /// a cordoned retirement is undone. No check excuses that, so these cases run only when named.
-    fn meets_open_fault(&self) -> bool {
-        let Scenario {
-            cluster,
-            fatal_step,
-            reaction,
-            loses_journal,
-            ..
-        } = &self.scenario;
-        let is_undone = fatal_step.is_some() && *reaction != Reaction::Continue;
-        cluster.defect.is_some_and(|(_, defect)| {
-            *loses_journal && defect == BadChange::RejectsWrites
-                || is_undone && cluster.cordoned.is_some()
-        })
     }
 
     /// The arguments that run this case alone.
@@ -92,7 +74,6 @@ impl Base {
             sample.extend(cases.into_iter().take(*credit as usize));
             *credit = credit.fract();
         }
-        sample.retain(|it| !it.meets_open_fault());
         sample
     }
 

@@ -52,6 +52,8 @@ pub(super) enum Evidence {
     Stop,
     /// The successors of this cordoned broker work as leaders.
     HandOver,
+    /// It accepts the records of producers.
+    Producers,
 }
 
 impl Checker {
@@ -66,6 +68,11 @@ impl Checker {
         let is_founded = match named {
             _ if cluster.spec.access == Access::Tunnel => true,
             None if warning.subject == format!("the values of {SECRET_KEY}") => true,
+            // The reassignment may have ended before this run began.
+            None if warning.reason.contains("the replica set has changed") => cluster
+                .partitions
+                .values()
+                .any(|it| it.reassigned_at.is_some()),
             Some((Evidence::Restart, id)) if self.unwatched.contains(&id) => true,
             Some((Evidence::Followers, id)) if self.leads_only_excluded(cluster, id) => true,
             Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
@@ -85,7 +92,7 @@ impl Checker {
 }
 
 impl Evidence {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Liveness,
         Self::Identity,
         Self::Offsets,
@@ -103,6 +110,7 @@ impl Evidence {
         Self::Coordinators,
         Self::Stop,
         Self::HandOver,
+        Self::Producers,
     ];
 
     /// Whether the model has a reason why a command that began at `since` lacks this evidence.
@@ -153,6 +161,7 @@ impl Evidence {
                         })
                 }
                 Self::Restart => false,
+                Self::Producers => cluster.has_lost_journal,
                 Self::HandOver => cluster.spec.is_cordoned(id),
                 Self::Settings => {
                     is_denied
@@ -184,6 +193,7 @@ impl Evidence {
             Self::Commits => &["every partition of broker"],
             Self::Fetches => &["commits records"],
             Self::Coordinators => &["coordinator"],
+            Self::Producers => &["accepts records"],
             Self::Stop => &["has stopped"],
             Self::Directory => &["the directory id"],
             Self::Listeners => &["the other listeners"],

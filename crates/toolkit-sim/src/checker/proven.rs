@@ -9,6 +9,7 @@ use super::Checker;
 use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::Fault;
 use crate::report::Limit;
+use crate::scenario::DeniedApi;
 
 /// After a timeout, the client sends a broker no ListOffsets request for this long.
 const BLOCKED_TIME: Duration = Duration::from_secs(30);
@@ -39,9 +40,13 @@ impl Checker {
     /// The command is about to make `change`.
     pub(super) fn note_election(&mut self, cluster: &Cluster, change: &LeaderChange) {
         let (id, node) = (change.to, &cluster.nodes[change.to]);
+        // Only the quorum shows that a broker runs behind a proxy which refuses connections.
+        let lacks_quorum = cluster.spec.denied == Some(DeniedApi::DescribeQuorum);
+        let looks_failed = |it| it == Fault::Vanish || it == Fault::ProxyRestart && lacks_quorum;
         let mut faults = cluster.faults_since(cluster.now.saturating_sub(BLOCKED_TIME));
         if faults.any(|it| {
-            (it.fault, it.node) == (Fault::Vanish, change.from)
+            it.node == change.from
+                && looks_failed(it.fault)
                 && Some(it.period.end) > self.running_since
         }) {
             self.rescuers.insert(id);
@@ -55,15 +60,21 @@ impl Checker {
 
     /// Returns the limit that covers a stall of `partition`, if one does.
     pub(super) fn limit_for(&self, cluster: &Cluster, partition: &Partition) -> Option<Limit> {
-        self.limit_of(&cluster.nodes[partition.state.leader().known()?])
+        let leader = &cluster.nodes[partition.state.leader().known()?];
+        let is_cut_later = leader.fault_since(Fault::FollowerCut) > Some(partition.leader_since);
+        let limit = (is_cut_later && self.is_proven(leader)).then_some(Limit::ProvenLeader);
+        self.limit_of(leader).or(limit)
     }
 
     pub(super) fn limit_of(&self, leader: &Node) -> Option<Limit> {
         if self.rescuers.contains(&leader.id) {
             return Some(Limit::UnresponsiveLeader);
         }
-        let is_proven = self.proven.get(&leader.id) == Some(&leader.incarnation);
-        (is_proven && leader.has(Fault::LinkCut)).then_some(Limit::ProvenLeader)
+        (self.is_proven(leader) && leader.has(Fault::LinkCut)).then_some(Limit::ProvenLeader)
+    }
+
+    fn is_proven(&self, node: &Node) -> bool {
+        self.proven.get(&node.id) == Some(&node.incarnation)
     }
 }
 

@@ -36,6 +36,9 @@ pub(crate) struct RelocationRules {
     /// When each run opened the journal.
     pub(crate) starts: Vec<Duration>,
     pub(crate) kills: Vec<Duration>,
+    /// Whether the rollback of a cordoned retirement was refused because a leader hangs. It needs a
+    /// new copy from that leader, so only `--cancel` or the first file takes the partition back.
+    pub(crate) is_rollback_refused: bool,
 }
 
 impl Checker {
@@ -184,8 +187,12 @@ impl RelocationRules {
                 node.memory.defect,
                 Some(BadChange::Isolates | BadChange::RejectsWrites)
             );
-            (is_unfit && partition.traffic != Traffic::Idle && partition.state.leader() == id)
-                .then_some(finding)
+            (is_unfit && partition.traffic != Traffic::Idle && partition.state.leader() == id).then(
+                || {
+                    finding
+                        .witnessed_by(Evidence::Producers, cluster.has_lost_journal.then_some(id))
+                },
+            )
         })
     }
 
@@ -205,7 +212,7 @@ impl RelocationRules {
         cluster.defective_broker() == Some(leader)
             && killed_at.is_some_and(|killed_at| {
                 let next = self.starts.iter().find(|&at| at > killed_at);
-                next.is_none_or(|&at| shrunk_at < at + RESCUE_TIME)
+                self.is_rollback_refused || next.is_none_or(|&at| shrunk_at < at + RESCUE_TIME)
             })
     }
 

@@ -12,7 +12,7 @@ use crate::report::Milestone;
 
 impl Checker {
     /// Returns the process that a restart command must replace. A restart just before the command
-    /// cannot be told from its effect.
+    /// cannot be distinguished from its effect.
     pub(crate) fn observed_incarnation(cluster: &mut Cluster, id: BrokerId) -> u32 {
         let node = &cluster.nodes[id];
         let has_bounced = node.is_serving()
@@ -129,7 +129,12 @@ impl Checker {
     /// that a fault has returned to it.
     pub(crate) fn check_drained_for_stop(&mut self, cluster: &mut Cluster, id: BrokerId) {
         let movable = cluster.partitions.values().filter(|it| {
-            it.state.leader() == id && it.state.isr().len() > 1 && cluster.is_stable(it)
+            // The partition would stall if its only follower could not fetch from the successor.
+            let reaches = |&to: &BrokerId| {
+                to != id && cluster.nodes[id].can_fetch_from(&cluster.nodes[to], &cluster.spec)
+            };
+            let has_successor = it.state.isr().len() > 2 || it.state.isr().iter().any(reaches);
+            it.state.leader() == id && has_successor && cluster.is_stable(it)
         });
         let findings = movable.map(|it| {
             let has_returned = it.state.preferred_leader() != Some(id)

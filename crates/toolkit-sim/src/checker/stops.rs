@@ -62,11 +62,12 @@ pub(super) fn outage(
         .replicas
         .iter()
         .filter(|it| remains(cluster, nodes, it.broker));
-    let age = shortfall(
-        cluster,
-        others.clone().map(|it| it.available_at),
-        partition.min_isr,
-    )?;
+    // The model notes a new member of the ISR only in the next tick.
+    let available_at = |it: &Replica| match isr.contains(&it.broker) && is_serving(&it.broker) {
+        true => cluster.now,
+        false => it.available_at,
+    };
+    let age = shortfall(cluster, others.clone().map(available_at), partition.min_isr)?;
     // The metadata shows a small ISR, but only the broker itself shows a failure before fencing.
     let has_failed = |it: &&Replica| isr.contains(&it.broker) && !is_serving(&it.broker);
     let finding = Finding::new(format!(

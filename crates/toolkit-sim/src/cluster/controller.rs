@@ -136,6 +136,16 @@ impl Cluster {
         self.apply_min_isrs();
     }
 
+    /// The operator resets the topics' min ISRs, and leaves their throttles.
+    pub(crate) fn reset_min_isrs(&mut self) {
+        for record in self.changed_configs() {
+            if *record.name == *super::MIN_ISR {
+                self.controller.append(record);
+            }
+        }
+        self.apply_min_isrs();
+    }
+
     pub(super) fn expire_sessions(&mut self) {
         let view = self.controller.view();
         if self.quorum.leader.is_some()

@@ -46,6 +46,7 @@ impl Operator {
                 batch_size: self.scenario.batch_size,
                 starts: Vec::new(),
                 kills: Vec::new(),
+                is_rollback_refused: false,
             });
         }
         let rollback = RefCell::default();
@@ -96,7 +97,7 @@ impl Operator {
             for topic in &mut cluster.spec.topics {
                 topic.min_isr = topic.min_isr.min(topic.replication_factor);
             }
-            cluster.reset_configs();
+            cluster.reset_min_isrs();
         }
     }
 
@@ -141,9 +142,19 @@ impl Operator {
             if obstacles.contains_key(&PlacementObstacle::TooFewReplicas) {
                 self.lower_min_isrs();
             }
+            let is_uncordoned =
+                self.scenario.cluster.cordoned != self.world.cluster().spec.cordoned;
+            if let Some(rules) = &mut self.world.checker().relocation {
+                rules.is_rollback_refused |=
+                    is_uncordoned && obstacles.contains_key(&PlacementObstacle::NoLeader);
+            }
         }
         prepared?;
         self.note_unverified(&reassigner.view().unverified);
+        self.note_unverified(reassigner.unverified());
+        if self.world.cluster().has_lost_journal {
+            self.note_unverified(reassigner.inconclusive());
+        }
         self.prompt().await;
         for it in reassigner.originals() {
             rollback
@@ -152,7 +163,8 @@ impl Operator {
                 .or_insert(it.replicas);
         }
         reassigner.start().await?;
-        let wait = WAIT + COPY_TIME * targets.len() as u32;
+        // The logs have also grown during the earlier runs.
+        let wait = (WAIT + COPY_TIME * targets.len() as u32).max(self.world.cluster().now);
         let result = reassigner.run(wait, |event| match event {
             ReassignEvent::Progress(_) | ReassignEvent::HandOver(_) => {}
             event => self.trace(format_args!("klamm reports {event:?}")),
@@ -164,7 +176,7 @@ impl Operator {
         result?;
         if !reassigner.report().unrecorded.is_empty() && self.world.cluster().has_lost_journal {
             self.trace("the operator restores the min ISR that klamm has named");
-            self.world.cluster().reset_configs();
+            self.world.cluster().reset_min_isrs();
         }
         require_complete(&reassigner.report())?;
         self.world

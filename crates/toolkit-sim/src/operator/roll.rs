@@ -15,7 +15,7 @@ use self::deployment::Deployment;
 use super::{Exit, Operator, RECOVERY_TIME, was_killed};
 use crate::checker::{Check, Checker, ElectionRules};
 use crate::cluster::Cluster;
-use crate::report::Milestone;
+use crate::report::{Limit, Milestone};
 use crate::scenario::{
     Access, Change, Mistake, NEW_SETTING, Reaction, Restart, RollSpec, TUNNEL_END,
 };
@@ -121,6 +121,8 @@ impl Operator {
                     return self.undo_roll(deployment).await;
                 }
                 self.reach(Milestone::Continuation);
+            } else if deployment.has_mistaken_process(&error.to_string()) {
+                self.reach(Milestone::Limit(Limit::StartingBroker));
             } else if deployment.has_missed_change() {
                 deployment.choose(|it| matches!(it, RollChoice::Correct(_)));
                 continue;

@@ -106,6 +106,8 @@ fn regression_cases_pass() {
         "reassign-CutsLink/42/Kill-Continue",
         "reassign-batch/24/Pause-2-late",
         "reassign-RejectsWrites/20/Crash-1-early",
+        "reassign-RejectsWrites/19/LostJournal",
+        "retire-cordoned-Isolates/20/Kill-Undo",
         "restore-RejectsWrites+combined/15/ControllerCut-3-late",
     ] {
         let campaign = Campaign {

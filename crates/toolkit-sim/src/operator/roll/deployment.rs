@@ -32,6 +32,8 @@ const CHECKED_PHASES: [RollPhase; 4] = [
     RollPhase::Tested,
     RollPhase::Leading,
 ];
+/// The time that a view takes while a broker is starting.
+const VIEW_TIME: Duration = Duration::from_secs(2);
 const VERIFY_TIME: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Deployment<'a> {
@@ -72,6 +74,8 @@ struct Run {
     has_failed_command: bool,
     /// Whether a broker has restarted between two polls, while no fetch session could show that.
     has_hidden_restart: bool,
+    /// Whether a broker began to serve between the last view and its repeated restart.
+    has_met_start: bool,
     /// When each node got the current change, if that was in this run.
     restarted_at: BTreeMap<BrokerId, Duration>,
     last_step: BTreeSet<BrokerId>,
@@ -229,6 +233,11 @@ impl<'a> Deployment<'a> {
         self.spec.expects && rebooted.any(|(&id, &old)| cluster.nodes[id].incarnation > old)
     }
 
+    /// Whether the roll has taken the old process of a repaired broker for the new one.
+    pub(super) fn has_mistaken_process(&self, error: &str) -> bool {
+        self.history.borrow().run.has_met_start && error.contains("crashed or was stopped")
+    }
+
     /// A good roll may stop at a harmful fault, at a failed or hidden restart, when its producers
     /// pause, or when a catch-up outlasts `--wait`.
     /// Any disturbance can keep it from starting.
@@ -326,7 +335,7 @@ impl<'a> Deployment<'a> {
         let unchecked = &history.unchecked & nodes;
         let detail = format_args!("the roll has not checked {unchecked:?} again");
         checker.require(cluster, Check::Success, unchecked.is_empty(), detail);
-        // A crash just after a lost connection cannot be told from a reboot.
+        // A crash just after a lost connection cannot be distinguished from a reboot.
         let mut replaced = history.seemingly_rebooted.clone();
         replaced.extend(&history.replaced);
         checker.check_rolled(cluster, nodes, &replaced);
@@ -383,7 +392,8 @@ impl<'a> Deployment<'a> {
         let is_selected = self.operator.scenario.nodes.contains(&id);
         let detail = format_args!("node {id} needs no restart");
         checker.require(cluster, Check::Preparation, is_due && is_selected, detail);
-        let located = &mut self.history.borrow_mut().located;
+        let history = &mut *self.history.borrow_mut();
+        let located = &mut history.located;
         if node.is_reachable && node.host.is_some() {
             located.insert(id);
         } else if located.contains(&id) {
@@ -404,7 +414,10 @@ impl<'a> Deployment<'a> {
         if (self.spec.drain || self.spec.expects) && cluster.nodes[id].is_serving() {
             checker.check_drained_for_stop(cluster, id);
         }
-        if !cluster.nodes[id].is_listening() {
+        let has_just_started = cluster.nodes[id].is_serving()
+            && cluster.nodes[id].unavailable_at + VIEW_TIME >= cluster.now;
+        history.run.has_met_start |= has_just_started && node.is_repeated();
+        if has_just_started || !cluster.nodes[id].is_listening() {
             checker.unwatched.insert(id);
         }
         checker.check_stop(cluster, &[id].into());

@@ -1,0 +1,57 @@
+//! A broker with a short retention does not replace a leader that has failed.
+
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use crate::fault::{BadChange, Fault};
+use crate::scenario::{Command, ElectSpec, RollSpec, START, Scenario};
+use crate::{Report, simulate};
+
+fn with_short_retention(command: Command, broker: i32) -> Scenario {
+    let mut scenario = Scenario::new(command, &[1], &[3]);
+    scenario.cluster.defect = Some((BrokerId(broker), BadChange::ShortensRetention));
+    scenario.cluster.max_lag = Duration::from_secs(600);
+    scenario
+}
+
+/// Returns the events until the end of the next command.
+fn next_run(report: &Report) -> String {
+    let events = report.trace.iter().map(String::as_str);
+    let is_last = |it: &&str| it.contains("klamm fails") || it.contains("klamm succeeds");
+    Vec::from_iter(events.take_while(|it| !is_last(it))).join("\n")
+}
+
+#[test]
+fn successor_of_a_hung_leader_is_compared() {
+    let command = Command::Elect(ElectSpec {
+        runs: 1,
+        has_plan: true,
+    });
+    for pace in [false, true] {
+        let mut elect = with_short_retention(command, 1);
+        (elect.pace, elect.strict) = (pace, true);
+        elect.cluster.returned = Some(BrokerId(1));
+        elect.inject(Fault::FollowerCut, 2, START / 2, 3_600);
+        let run = next_run(&simulate(0, |_| elect));
+        assert!(run.contains("broker 1 would delete records"), "{run}");
+        assert!(!run.contains("(leader 1,"), "{run}");
+    }
+}
+
+#[test]
+fn drain_of_a_failed_broker_keeps_the_records() {
+    let command = Command::Roll(RollSpec {
+        change: Some(BadChange::RejectsWrites),
+        verifies: true,
+        settle: Duration::from_secs(2),
+        ..RollSpec::GOOD
+    });
+    // The restart makes broker 2 the leader of broker 1's partitions, so only the drain has a choice.
+    let mut roll = with_short_retention(command, 3);
+    roll.cluster.topics[0].partitions = 6;
+    let run = next_run(&simulate(0, |_| roll).since("Draining"));
+    for partition in ["t0-0", "t0-3"] {
+        assert!(run.contains(&format!("{partition} (leader 2,")), "{run}");
+    }
+}
