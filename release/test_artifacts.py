@@ -16,6 +16,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from confluent_kafka.admin import (  # type: ignore[attr-defined]
+    AdminClient,
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialUpsertion,
+)
 
 from klamm import Cluster
 
@@ -179,3 +185,71 @@ def test_tls_trusts_the_system_ca_bundle(
     assert "certificate" in untrusted.stderr
     shutil.copy(client_config.with_name("ca.pem"), bundle)
     run(*command)
+
+
+@pytest.fixture(scope="module")
+def static_prefix(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The installed musl archive."""
+    prefix = tmp_path_factory.mktemp("musl")
+    (archive,) = ARTIFACTS.glob("klamm-*-x86_64-unknown-linux-musl.tar.gz")
+    run("sha256sum", "--check", f"{archive.name}.sha256", cwd=ARTIFACTS)
+    run("tar", "-xzf", archive, "--strip-components=1", "-C", prefix)
+    return prefix
+
+
+@pytest.fixture
+def static_klamm(static_prefix: Path, tmp_path: Path) -> list[str]:
+    """Runs the static binary with `tmp_path` as its root, which has only the binary and /tmp."""
+    shutil.copy(static_prefix / "bin/klamm", tmp_path)
+    (tmp_path / "tmp").mkdir()
+    # In a container, root may change its root directory, but may not create a user namespace.
+    as_root = [] if os.geteuid() == 0 else ["unshare", "--map-root-user"]
+    return [*as_root, "chroot", str(tmp_path), "/klamm"]
+
+
+def test_static_binary_runs_the_drill(static_klamm: list[str]) -> None:
+    assert_drill_passes(*static_klamm)
+
+
+def test_static_binary_elects_over_sasl_ssl(static_klamm: list[str], tmp_path: Path) -> None:
+    with Cluster(secure=True) as cluster:
+        config = cluster.client_config()
+        # The credential precedes the topic in the metadata log, so every replica's broker has it.
+        scram = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096)
+        user = UserScramCredentialUpsertion("admin", scram, config["sasl.password"].encode())
+        client = AdminClient(config)
+        client.alter_user_scram_credentials([user])["admin"].result()
+        shutil.copy(config["ssl.ca.location"], tmp_path / "ca.pem")
+        config |= {"sasl.mechanism": "SCRAM-SHA-512", "ssl.ca.location": "/ca.pem"}
+        (tmp_path / "client").write_text("".join(f"{k}={v}\n" for k, v in config.items()))
+
+        cluster.create_topic("orders")
+        preferred = cluster.leader("orders")
+        cluster.stop(preferred)
+        cluster.start(preferred)
+        cluster.wait_until_in_sync()
+        successor = cluster.leader("orders", other_than=preferred)
+        run(*static_klamm, "elect", "--all", "--wait=1m", "--command-config=/client")
+        assert cluster.leader("orders", other_than=successor) == preferred
+
+
+def test_static_binary_refuses_kerberos(static_klamm: list[str], tmp_path: Path) -> None:
+    with Cluster(brokers=1) as cluster:
+        (tmp_path / "client").write_text(
+            f"bootstrap.servers={cluster.bootstrap_servers}\n"
+            "security.protocol=SASL_PLAINTEXT\n"
+            "sasl.kerberos.service.name=kafka\n"
+            "sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required "
+            "useTicketCache=true;\n"
+        )
+        command = [*static_klamm, "leaders", "--command-config=/client"]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 2
+    assert "does not support Kerberos" in result.stderr
+    assert "use the glibc build" in result.stderr
+
+
+def test_static_archive_has_the_licenses_of_its_libraries(static_prefix: Path) -> None:
+    text = (static_prefix / "share/doc/klamm/LICENSE-THIRD-PARTY").read_text()
+    for component in ["\nmusl\n", "LLVM's libunwind", "Zig's runtime", "C source in openssl-src"]:
+        assert component in text

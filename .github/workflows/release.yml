@@ -14,7 +14,7 @@ jobs:
     container:
       image: rust:1.95-trixie
       options: --init
-    timeout-minutes: 120
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -24,7 +24,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Check that the tag names the version in Cargo.toml
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      # The suite runs `cargo xtask dist`, and then tests its output.
+      # The suite runs `cargo xtask dist` for the glibc and musl targets, and then tests its output.
       - run: bash .ci/full install dist
       - uses: actions/upload-artifact@v4
         with:

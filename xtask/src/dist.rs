@@ -1,5 +1,6 @@
 //! Release artifacts: for each target, an archive and a wheel that contain the same binary. Each
-//! Linux target also has it in a jar, and they share the jar of the JUnit extension.
+//! glibc target also has it in a jar, and they share the jar of the JUnit extension. The musl
+//! target has only an archive.
 
 mod archive;
 mod notices;
@@ -17,13 +18,14 @@ use notices::Notices;
 use target::Target;
 use workspace::Workspace;
 
-/// A Linux wheel's platform tag. It makes Zig link against glibc 2.28, and maturin check the result.
+/// A glibc wheel's platform tag. It makes Zig link against glibc 2.28, and maturin check the result.
 const MANYLINUX: &str = "manylinux_2_28";
+const MUSLLINUX: &str = "musllinux_1_2";
 const PROFILE: &str = "dist";
 
 #[derive(Debug, PartialEq, Eq)]
 struct Options {
-    /// The native target is first, because its binary generates the manual pages of all.
+    /// A native target is first, because its binary generates the manual pages of all.
     targets: Vec<Target>,
     out: Option<PathBuf>,
 }
@@ -82,11 +84,14 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             klamm: &klamm,
         };
         let name = format!("klamm-{}-{target}", workspace.version()?);
-        let mut artifacts = vec![archive::build(&contents, &staging, &name)?, wheel];
-        if target.is_linux() {
+        let mut artifacts = vec![archive::build(&contents, &staging, &name)?];
+        if target != Target::Musl {
+            artifacts.push(wheel);
+        }
+        if target.uses_glibc() {
             let [binary_jar, junit_jar] = build_jars(&workspace, target, &notices, &staging)?;
             artifacts.push(binary_jar);
-            if target == targets[0] {
+            if targets.iter().find(|it| it.uses_glibc()) == Some(&target) {
                 artifacts.push(junit_jar);
             }
         }
@@ -105,8 +110,10 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 fn build_wheel(root: &Path, target: Target, staging: &Path) -> Result<String, String> {
     let mut maturin = Command::new("maturin");
     maturin.args(["build", "--profile", PROFILE, "--target", target.triple()]);
-    if target.is_linux() {
+    if target.uses_glibc() {
         maturin.args(["--zig", "--compatibility", MANYLINUX]);
+    } else if target == Target::Musl {
+        maturin.args(["--zig", "--compatibility", MUSLLINUX]);
     }
     execute(
         maturin
@@ -200,11 +207,11 @@ mod tests {
     #[test]
     fn all_targets_are_built_by_default_and_each_only_once() {
         let all = parse("").unwrap();
-        assert!(!all.targets[1..].iter().any(|it| it.is_native()));
+        assert!(all.targets.is_sorted_by_key(|it| !it.is_native()));
         let repeated = if cfg!(target_os = "macos") {
             "--target macos --target aarch64-apple-darwin"
         } else {
-            "--target aarch64 --target x86_64 --target aarch64-unknown-linux-gnu"
+            "--target aarch64 --target musl --target x86_64 --target aarch64-unknown-linux-gnu"
         };
         assert_eq!(parse(repeated).unwrap(), all);
     }
@@ -222,8 +229,8 @@ mod tests {
             ("--target", "--target requires a value"),
             ("x86_64", "unknown argument x86_64; see cargo xtask --help"),
             (
-                "--target x86_64-unknown-linux-musl",
-                "unsupported target x86_64-unknown-linux-musl; choose x86_64 or aarch64 or macos",
+                "--target riscv64",
+                "unsupported target riscv64; choose x86_64 or aarch64 or musl or macos",
             ),
         ] {
             assert_eq!(parse(line).unwrap_err(), error);

@@ -25,7 +25,8 @@ schemas  compares Apache Kafka's schema files below DIR with the ones in this pr
          --check   exit with 1 if they differ
          --update  import them, without comments and descriptions
 dist     builds archives and wheels, with checksums; for Linux with glibc 2.28 or later, also jars
-         --target  on Linux, x86_64 or aarch64, and both by default; on macOS, macos (Apple silicon)
+         --target  on Linux, x86_64, aarch64 or musl (a static x86-64 archive), and all by default;
+                   on macOS, macos (Apple silicon)
          --out     the directory for the artifacts; target/artifacts by default";
 
 fn main() -> ExitCode {

@@ -40,8 +40,14 @@ impl Notices {
         if target.is_linux() {
             let zig = "import ziglang; print(ziglang.__path__[0])";
             let zig = output(Command::new("python3").args(["-c", zig]))?;
-            let name = "Zig's runtime library".to_owned();
-            licenses.add_file(name, &Path::new(zig.trim()).join("LICENSE"))?;
+            let mut add = |name: &str, path: &str| {
+                licenses.add_file(name.to_owned(), &Path::new(zig.trim()).join(path))
+            };
+            add("Zig's runtime library", "LICENSE")?;
+            add("LLVM's libunwind", "lib/libunwind/LICENSE.TXT")?;
+            if target == Target::Musl {
+                add("musl", "lib/libc/musl/COPYRIGHT")?;
+            }
         }
 
         let root = &workspace.root;

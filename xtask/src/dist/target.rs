@@ -4,16 +4,18 @@ use std::env::consts::{ARCH, OS};
 use std::fmt;
 use std::str::FromStr;
 
-/// The Linux targets use glibc. A static musl binary could not load the Kerberos library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     X86_64,
     Aarch64,
+    /// A static binary for x86-64, which cannot load the Kerberos library. It needs no allocator
+    /// crate, because Zig replaces musl's slow `malloc` with its own.
+    Musl,
     MacOs,
 }
 
 impl Target {
-    const ALL: [Self; 3] = [Self::X86_64, Self::Aarch64, Self::MacOs];
+    const ALL: [Self; 4] = [Self::X86_64, Self::Aarch64, Self::Musl, Self::MacOs];
 
     /// The targets that this machine can build: those of its operating system.
     pub(super) fn buildable() -> Vec<Self> {
@@ -24,6 +26,7 @@ impl Target {
         match self {
             Self::X86_64 => "x86_64-unknown-linux-gnu",
             Self::Aarch64 => "aarch64-unknown-linux-gnu",
+            Self::Musl => "x86_64-unknown-linux-musl",
             Self::MacOs => "aarch64-apple-darwin",
         }
     }
@@ -33,14 +36,19 @@ impl Target {
         OS == self.os() && ARCH == self.architecture()
     }
 
-    /// Only Linux targets are linked with Zig, and have jars and systemd units.
+    /// Only Linux targets are linked with Zig, and have systemd units.
     pub(super) fn is_linux(self) -> bool {
         self != Self::MacOs
     }
 
+    /// Only these targets have jars.
+    pub(super) fn uses_glibc(self) -> bool {
+        matches!(self, Self::X86_64 | Self::Aarch64)
+    }
+
     pub(super) fn architecture(self) -> &'static str {
         match self {
-            Self::X86_64 => "x86_64",
+            Self::X86_64 | Self::Musl => "x86_64",
             Self::Aarch64 | Self::MacOs => "aarch64",
         }
     }
@@ -53,6 +61,7 @@ impl Target {
     fn name(self) -> &'static str {
         match self {
             Self::X86_64 | Self::Aarch64 => self.architecture(),
+            Self::Musl => "musl",
             Self::MacOs => self.os(),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use klamm_gssapi::{Context, CredentialSource};
 
-use super::{Mechanism, SaslExchange};
+use super::{MECHANISM, Mechanism, SaslExchange};
 use crate::SecurityError;
 use crate::environment::Environment;
 use crate::error::Invalid;
@@ -43,6 +43,14 @@ impl Kerberos {
         modules: &[&LoginModule],
         env: &Environment,
     ) -> Result<Self, Invalid> {
+        // A static musl binary has no dynamic loader for the Kerberos library.
+        if cfg!(all(target_env = "musl", target_feature = "crt-static")) {
+            return Err(Invalid::new(
+                MECHANISM,
+                "this static build does not support Kerberos (GSSAPI); \
+                 use the glibc build (linux-gnu), or another mechanism",
+            ));
+        }
         if let Some(path) = conflicting_config(env) {
             return Err(Invalid::new(
                 KRB5_PROPERTY,
