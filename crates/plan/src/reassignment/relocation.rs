@@ -179,6 +179,15 @@ impl Relocation {
         (has_survivor && view.first_cordoned(&list).is_none()).then_some(list)
     }
 
+    /// Returns a replica that can lead in place of a cordoned one once it has caught up, if no other
+    /// can do so now.
+    pub(super) fn awaited_stand_in(&self, view: &View, now: &Partition) -> Option<BrokerId> {
+        let is_needed =
+            view.first_cordoned(&now.reported_isr).is_some() && self.copy_list(view, now).is_none();
+        let mut absent = without(&self.original, &now.reported_isr).into_iter();
+        absent.find(|id| is_needed && self.target.contains(id))
+    }
+
     /// Returns the replicas that may lead in place of a cordoned one until the hand-over.
     pub(super) fn stand_ins(&self, view: &View, now: &Partition) -> Vec<BrokerId> {
         let cordoned = view.first_cordoned(&now.replicas);

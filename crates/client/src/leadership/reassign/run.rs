@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState};
+use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, View};
 use tokio::time::{Instant, sleep};
 
 use super::{Cancellation, ReassignError, ReassignEvent, ReassignReport, Reassigner};
@@ -96,25 +96,22 @@ impl Reassigner<'_> {
         &mut self,
         is_selected: impl Fn(&PartitionId) -> bool,
     ) -> Result<(), ReassignError> {
-        let (journal, options) = (self.file.journal(), self.schedule_options());
-        let trials =
-            ReassignmentSchedule::interrupted_trials(&self.view, journal, &is_selected, options);
-        let mut taken_back = Ok(());
-        if let Some(trials) = trials {
-            taken_back = Box::pin(self.hand_over(trials, &mut |_| {}))
-                .await
-                .map(drop);
+        let (mut journal, options) = (self.file.journal().clone(), self.schedule_options());
+        let trials = |view: &View| {
+            ReassignmentSchedule::interrupted_trials(view, &journal, &is_selected, options)
+        };
+        let mut taken_back = Ok(false);
+        if let Some(hand_over) = trials(&self.view).hand_over(&self.view) {
+            taken_back = Box::pin(self.hand_over(hand_over, &mut |_| {})).await;
             self.read(false).await?;
         }
-        let journal = self.file.journal();
-        self.schedule = ReassignmentSchedule::reverting(&self.view, journal, &is_selected, options);
-        if taken_back.is_ok() {
-            let mut journal = journal.clone();
-            journal.forget_hand_overs(is_selected);
-            self.save(journal)?;
-        }
+        let untested = trials(&self.view).states(&self.view);
+        self.schedule =
+            ReassignmentSchedule::reverting(&self.view, &journal, &is_selected, options);
+        journal.forget_hand_overs(|id| is_selected(id) && !untested.contains_key(id));
+        self.save(journal)?;
         self.scheduled_at = Instant::now();
-        self.revert(&mut |_| {}).await.and(taken_back)
+        self.revert(&mut |_| {}).await.and(taken_back.map(drop))
     }
 
     /// Checks the postcondition of a run that has taken all its steps.

@@ -71,6 +71,10 @@ impl ReassignmentSchedule {
             let validated = validate(view, now, target).and(require_successors(view, now, target));
             if let Err(obstacle) = validated {
                 relocation.obstacle = Some(obstacle.to_string());
+            } else if self.options.pace
+                && let Some(id) = relocation.awaited_stand_in(view, now)
+            {
+                relocation.obstacle = Some(format!("replica {id} is not in sync"));
             } else if unwritable.contains_key(&relocation.id.0) {
                 relocation.obstacle = Some(PlacementObstacle::UnderMinIsr.to_string());
             } else if let Some(broker) = capacity.full_broker(&demand) {

@@ -76,18 +76,24 @@ impl ReassignmentSchedule {
         })
     }
 
-    /// Returns the leader changes that end the interrupted trials of those selected partitions
-    /// which cannot be reverted, because an original replica is gone.
+    /// Returns the schedule of the selected partitions that a killed run has left with an untested
+    /// leader, and that cannot be reverted because an original replica is gone. Its
+    /// [hand-over](Self::hand_over) returns them to a survivor.
     pub fn interrupted_trials(
         view: &View,
         journal: &ReassignmentJournal,
         is_selected: impl Fn(&PartitionId) -> bool,
         options: ScheduleOptions,
-    ) -> Option<HandOver> {
+    ) -> Self {
         let pending = (journal.relocations(view))
             .filter(|it| it.lacks_only_hand_over() && is_selected(&it.id));
-        let schedule = Self::of(pending.map(|it| (it.id.clone(), it)).collect(), options);
-        (schedule.hand_over(view)).filter(|it| !it.returning.is_empty())
+        let mut schedule = Self::of(pending.map(|it| (it.id.clone(), it)).collect(), options);
+        let trusted = schedule.trusted_leaders(view);
+        schedule.relocations.retain(|_, it| {
+            let leader = it.partition(view).and_then(|now| now.leader);
+            leader.is_some_and(|id| !it.original.contains(&id) && !trusted.contains(&id))
+        });
+        schedule
     }
 
     /// Records a hand-over that ended at the time `now`, and the brokers that it has admitted.

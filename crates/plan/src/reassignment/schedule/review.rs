@@ -80,6 +80,7 @@ impl ReassignmentSchedule {
                 && !self.is_backing_out
                 && relocation.needs_hand_over(now)
                 && relocation.copy_list(view, now).is_none()
+                && relocation.awaited_stand_in(view, now).is_none()
             {
                 cordoned.extend(view.first_cordoned(&now.reported_isr));
             }

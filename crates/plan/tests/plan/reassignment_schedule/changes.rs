@@ -41,6 +41,19 @@ fn cordon_without_a_survivor_is_unverified() {
 }
 
 #[test]
+fn cordoned_leader_waits_for_a_lagging_survivor() {
+    let mut run = Run::new(1, &[3, 1], 0);
+    run.dirs(3)[0].is_cordoned = true;
+    run = run.to(&[4, 1]);
+    let partition = run.view.cluster.partition_mut(&id(0).0, 0).unwrap();
+    (partition.isr, partition.reported_isr) = (list(&[3]), list(&[3]));
+    assert_eq!(run.schedule.unverified_hand_overs(&run.view), []);
+    assert!(run.start().is_empty());
+    run.set_replicas(0, &[3, 1]);
+    assert_eq!(run.start(), [list(&[1, 4])]);
+}
+
+#[test]
 fn cordon_during_a_run_keeps_the_hand_over() {
     let mut run = copied();
     run.dirs(1)[0].is_cordoned = true;

@@ -74,8 +74,8 @@ struct Run {
     has_failed_command: bool,
     /// Whether a broker has restarted between two polls, while no fetch session could show that.
     has_hidden_restart: bool,
-    /// Whether a broker began to serve between the last view and its repeated restart.
-    has_met_start: bool,
+    /// The brokers that began to serve between the last view and their repeated restart.
+    just_started: BTreeSet<BrokerId>,
     /// When each node got the current change, if that was in this run.
     restarted_at: BTreeMap<BrokerId, Duration>,
     last_step: BTreeSet<BrokerId>,
@@ -235,7 +235,13 @@ impl<'a> Deployment<'a> {
 
     /// Whether the roll has taken the old process of a repaired broker for the new one.
     pub(super) fn has_mistaken_process(&self, error: &str) -> bool {
-        self.history.borrow().run.has_met_start && error.contains("crashed or was stopped")
+        let has_crashed = |id| error.contains(&format!("node {id} crashed"));
+        self.history
+            .borrow()
+            .run
+            .just_started
+            .iter()
+            .any(has_crashed)
     }
 
     /// A good roll may stop at a harmful fault, at a failed or hidden restart, when its producers
@@ -416,7 +422,7 @@ impl<'a> Deployment<'a> {
         }
         let has_just_started = cluster.nodes[id].is_serving()
             && cluster.nodes[id].unavailable_at + VIEW_TIME >= cluster.now;
-        history.run.has_met_start |= has_just_started && node.is_repeated();
+        (history.run.just_started).extend((has_just_started && node.is_repeated()).then_some(id));
         if has_just_started || !cluster.nodes[id].is_listening() {
             checker.unwatched.insert(id);
         }

@@ -13,6 +13,7 @@ use crate::leadership::admission::{
     Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
 };
 use crate::leadership::moves::batched::Work;
+use crate::leadership::moves::find;
 use crate::leadership::moves::health::Gate;
 use crate::leadership::moves::screening::{is_screened, screen_changes};
 use crate::leadership::{Admission, AdmissionResult, Event, Execution, LeadershipError, Outcome};
@@ -308,11 +309,18 @@ async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
             || listed.contains(&(topic.into(), it.index))
             || it.is_led_by_preferred() && topics.contains(topic)
     };
-    let cause = match evacuation.run(&admin, record, &latest, is_selected).await {
-        Ok(execution) => execution.as_ref().and_then(first_omission),
+    let result = evacuation.run(&admin, record, &latest, is_selected).await;
+    let refusal = refusal_of(work, broker);
+    let cause = match result {
+        Ok(Some(execution)) => first_omission(&execution).or_else(|| {
+            // The drain leaves out a partition whose only successor is unfit.
+            let name = refusal.stranded.as_ref()?;
+            let leader = find(&execution.after, name)?.leader?;
+            (leader == broker).then(|| format!("{name}: no other replica may lead it"))
+        }),
+        Ok(None) => None,
         Err(error) => Some(error.to_string()),
     };
-    let refusal = refusal_of(work, broker);
     match cause {
         Some(cause) => refusal.detail += &format!("; its drain is incomplete: {cause}"),
         None => refusal.stranded = None,
