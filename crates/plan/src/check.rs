@@ -142,7 +142,8 @@ pub fn regression(before: &Cluster, after: &Cluster) -> Option<Finding> {
     regression_except(before, after, &BTreeSet::new())
 }
 
-/// Like [`regression`], but the `ignored` brokers may be lost, and may leave ISRs.
+/// Like [`regression`], but the `ignored` brokers may leave ISRs, and may be lost with their
+/// unreplicated partitions.
 pub(crate) fn regression_except(
     before: &Cluster,
     after: &Cluster,
@@ -155,7 +156,9 @@ pub(crate) fn regression_except(
     let is_worse = |old: &Partition, new: &Partition| {
         let dropped_out =
             |id| new.replicas.contains(id) && !new.isr.contains(id) && !ignored.contains(id);
-        (old.leader.is_some() && new.leader.is_none()) || old.isr.iter().any(dropped_out)
+        let is_excused = matches!(&new.replicas[..], [id] if ignored.contains(id));
+        (old.leader.is_some() && new.leader.is_none() && !is_excused)
+            || old.isr.iter().any(dropped_out)
     };
     after.topics.iter().find_map(|(name, topic)| {
         let earlier = before.topics.get(name).filter(|it| it.id == topic.id)?;

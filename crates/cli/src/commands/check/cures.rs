@@ -50,10 +50,19 @@ pub(super) fn replace_leader(
             "check {suspects}. If other leaders leave out the same follower, suspect that follower \
              or the controller instead"
         ),
-        _ => format!(
-            "repair {suspects}. Do not stop it: 'klamm check --stop {leader}' shows what else \
-             depends on it"
-        ),
+        _ => {
+            let is_led = |(name, index): &PartitionId| {
+                (view.cluster.partition(name, *index)).is_some_and(|it| it.leader == Some(leader))
+            };
+            let mut problems = view.stop_problems(leader);
+            match problems.find(|it| !it.partition.as_ref().is_some_and(is_led)) {
+                Some(problem) => format!(
+                    "repair {suspects}. Do not stop it, because {problem}. If a topic may become \
+                     unavailable, repeat 'klamm check' with --exclude-topic for it"
+                ),
+                None => format!("repair {suspects}"),
+            }
+        }
     };
     format!("{caution}{step}")
 }

@@ -110,6 +110,7 @@ impl Volume {
             ]);
         }
         match rows.len().saturating_sub(MAX_ROWS) {
+            0 if rows.is_empty() => String::new(),
             0 => table.render(look),
             more => format!("{}and {more} more\n", table.render(look)),
         }

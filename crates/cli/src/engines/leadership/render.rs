@@ -405,7 +405,8 @@ fn advice(row: &Row<'_>) -> &'static str {
              this command. To keep the current order instead, delete this plan file"
         }
         Outcome::Skipped(Obstacle::NotInSync(_)) => {
-            "make sure that the broker is running, then repeat this command with --wait"
+            "run 'klamm check' for the cause. If the broker is catching up, repeat this command \
+             with --wait"
         }
         Outcome::Skipped(Obstacle::NoOtherReplica) => {
             "add a replica on another broker, or accept an outage while these brokers are down and \
