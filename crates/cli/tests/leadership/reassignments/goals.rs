@@ -31,7 +31,8 @@ impl Fixture {
     async fn interrupted_retirement() -> Self {
         let f = Self::new(&[&[1, 2], &[3, 2]]).await;
         f.generate("--remove-broker 1").await;
-        f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "still running")
+        // The copy can end during the last read, so the cause varies.
+        f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "not all partitions")
             .await;
         f.run("reassignments --wait 2m").await;
         f

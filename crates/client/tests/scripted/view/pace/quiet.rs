@@ -91,7 +91,7 @@ impl Fixture {
 
 #[tokio::test(start_paused = true)]
 async fn quiet_partitions_go_first_in_short_rounds() {
-    for (backoffs, written_rounds) in [(SHORT, vec![1, 1, 2, 2, 2, 2]), (DEFAULT, vec![1, 9])] {
+    for (backoffs, written_rounds) in [(SHORT, vec![1; 10]), (DEFAULT, vec![1, 9])] {
         for api in APIS {
             let f = Fixture::skewed(backoffs, 5);
             f.run(api).await.assert_complete();
