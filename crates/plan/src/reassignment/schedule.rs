@@ -8,6 +8,9 @@
 //! 2. **Hand over:** move the leadership to the first target replica (`hand_over`).
 //! 3. **Remove:** request the target.
 //!
+//! For example, `1,2,3` becomes `1,2,3,4`, then `4,1,2,3`, and finally `4,2,3`. The new replicas
+//! are added last, so that Kafka's rebalancer cannot elect them.
+//!
 //! The copy already removes a replica that is lost or cordoned: `3,1,2` becomes `1,2,4`, and a
 //! surviving replica leads until the hand-over. A broker that leads nothing else also needs a
 //! hand-over if only the order changes.

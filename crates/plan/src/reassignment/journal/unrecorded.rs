@@ -1,4 +1,7 @@
 //! Finds the min ISRs that a run with another journal may have lowered.
+//!
+//! A topic is suspect if it has its own min ISR, and throttled leader replicas that this journal
+//! did not write. The value looks lowered if it equals the number of those replicas in a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
