@@ -2,6 +2,8 @@
 //!
 //! A [`NodeProfile`] is what a node reports about itself. Two profiles of one node differ by a list
 //! of [`Change`]s, which [`Expectations`] accept or reject. `risks` compares the profiles of peers.
+//!
+//! The order within a list counts only where Kafka uses it, as in `log.dirs`.
 
 mod expect;
 mod profile;

@@ -1,4 +1,8 @@
 //! Watches one partition under its new leader.
+//!
+//! A follower may stall for ten seconds or four fetch backoffs, whichever is longer, but never for
+//! more than half of `replica.lag.time.max.ms`. If that leaves no time for two backoffs, the broker
+//! is untested.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

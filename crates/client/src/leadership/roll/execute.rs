@@ -1,4 +1,7 @@
 //! Executes a roll's drains and elections, and decides whether an incomplete one is retried.
+//!
+//! It is retried until the wait expires, unless a permission, a policy or a missing API rules it
+//! out.
 
 use std::time::Duration;
 
