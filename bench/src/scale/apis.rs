@@ -12,7 +12,8 @@ use klamm_protocol::messages::api_versions::{
 use klamm_protocol::messages::{
     alter_partition_reassignments::AlterPartitionReassignmentsRequest,
     describe_cluster::DescribeClusterRequest, describe_configs::DescribeConfigsRequest,
-    describe_log_dirs::DescribeLogDirsRequest, describe_quorum::DescribeQuorumRequest,
+    describe_log_dirs::DescribeLogDirsRequest, describe_producers::DescribeProducersRequest,
+    describe_quorum::DescribeQuorumRequest,
     describe_topic_partitions::DescribeTopicPartitionsRequest, elect_leaders::ElectLeadersRequest,
     fetch::FetchRequest, list_offsets::ListOffsetsRequest,
     list_partition_reassignments::ListPartitionReassignmentsRequest, metadata::MetadataRequest,
@@ -46,6 +47,7 @@ pub(super) fn respond(cluster: &SharedCluster, broker: i32, request: &Bytes) -> 
         ApiKey::DESCRIBE_CLUSTER => serve::<DescribeClusterRequest>,
         ApiKey::DESCRIBE_CONFIGS => serve::<DescribeConfigsRequest>,
         ApiKey::DESCRIBE_LOG_DIRS => serve::<DescribeLogDirsRequest>,
+        ApiKey::DESCRIBE_PRODUCERS => serve::<DescribeProducersRequest>,
         ApiKey::DESCRIBE_QUORUM => serve::<DescribeQuorumRequest>,
         ApiKey::DESCRIBE_TOPIC_PARTITIONS => serve::<DescribeTopicPartitionsRequest>,
         ApiKey::ELECT_LEADERS => serve::<ElectLeadersRequest>,

@@ -1,9 +1,13 @@
-//! Serves the requests about a broker's logs: offsets, sizes and fetch sessions.
+//! Serves the requests about a broker's logs: offsets, sizes, producers and fetch sessions.
 
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use klamm_protocol::messages::describe_producers::{
+    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
+    TopicResponse,
 };
 use klamm_protocol::messages::fetch::{
     FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
@@ -129,6 +133,30 @@ impl Handler for DescribeLogDirsRequest {
                 usable_bytes: FREE_BYTES,
                 ..Default::default()
             }],
+            ..Default::default()
+        })
+    }
+}
+
+/// Each partition has one idempotent producer.
+impl Handler for DescribeProducersRequest {
+    fn handle(self, _: &SharedCluster, _: i32) -> crate::Result<Self::Response> {
+        let partition = |&partition_index: &i32| PartitionResponse {
+            partition_index,
+            active_producers: vec![ProducerState {
+                coordinator_epoch: -1,
+                current_txn_start_offset: -1,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let topics = self.topics.into_iter().map(|it| TopicResponse {
+            partitions: it.partition_indexes.iter().map(partition).collect(),
+            name: it.name,
+            ..Default::default()
+        });
+        Ok(DescribeProducersResponse {
+            topics: topics.collect(),
             ..Default::default()
         })
     }
