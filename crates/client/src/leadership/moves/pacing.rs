@@ -109,13 +109,12 @@ struct RoundSize {
     min: usize,
     max: usize,
     /// The intended time until the leaders serve a round. It counts from the request or, for a small
-    /// round, from the response, because the controller takes as long for that as the brokers.
+    /// round, from the response, because the controller's delay would hide a slow broker.
     target: Duration,
 }
 
 impl RoundSize {
-    /// A producer that the old leader redirects must retry again if the new one is not ready. With
-    /// more than two partitions, that is so common that the longest send doubles.
+    /// On Apache Kafka, rounds of three or more save little time, and double the longest send.
     const SMALL: Self = Self {
         current: 1,
         min: 1,
