@@ -280,7 +280,9 @@ impl<'a> Roll<'a> {
         {
             *cause = format!("{cause}; {outcome}");
         }
-        run.monitor.close().await;
+        for doubt in std::mem::take(&mut run.monitor).close().await {
+            run.emit(RollEvent::Inconclusive(doubt));
+        }
         result
     }
 

@@ -144,6 +144,11 @@ impl Watch {
         }
     }
 
+    /// Whether a full session cache may have hidden a restart.
+    pub(super) fn may_have_missed_exit(&self) -> bool {
+        matches!(&self.evidence, Evidence::Broker(_, it) if it.may_have_restarted)
+    }
+
     /// Waits up to `wait` until `command` has succeeded and the process has ended, in either order.
     pub(super) async fn supervise(
         &mut self,

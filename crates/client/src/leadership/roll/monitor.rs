@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, RollNode, RollState, View};
+use klamm_plan::{BrokerStatus, RollNode, RollState, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
@@ -26,6 +26,8 @@ pub(super) struct Monitor {
     failures: Sender<Failures>,
     /// The nodes that are watched without a fetch session.
     sessionless: Sender<BTreeSet<BrokerId>>,
+    /// The crashes that the closed watches could not rule out.
+    doubts: Sender<Vec<Unverified>>,
     tasks: JoinSet<()>,
     /// Ends the `tasks`.
     closing: Sender<()>,
@@ -50,7 +52,7 @@ impl Monitor {
         }
         let attach = Watch::attach(roll.admin, node, roll.addresses.get(&id), &roll.view);
         let (failures, mut closing) = (self.failures.clone(), self.closing.subscribe());
-        let sessionless = self.sessionless.clone();
+        let (sessionless, doubts) = (self.sessionless.clone(), self.doubts.clone());
         self.tasks.spawn(async move {
             let mut watch = tokio::select! {
                 biased;
@@ -60,7 +62,10 @@ impl Monitor {
             sessionless.send_if_modified(|it| watch.session().is_none() && it.insert(id));
             tokio::select! {
                 biased;
-                _ = closing.changed() => return watch.close().await,
+                _ = closing.changed() => {
+                    doubts.send_modify(|it| it.extend(doubt(&watch)));
+                    return watch.close().await;
+                }
                 () = watch.ended() => {}
             }
             let detail = format!("node {id} crashed or was stopped after its restart");
@@ -68,10 +73,11 @@ impl Monitor {
         });
     }
 
-    /// Closes the fetch sessions.
-    pub(super) async fn close(self) {
+    /// Closes the fetch sessions, and returns the crashes that could not be ruled out.
+    pub(super) async fn close(self) -> Vec<Unverified> {
         self.closing.send_replace(());
         let _ = timeout(CLOSE_TIMEOUT, self.tasks.join_all()).await;
+        self.doubts.send_replace(Vec::new())
     }
 
     /// Whether the first response of broker `id` after its restart granted no fetch session.
@@ -154,6 +160,12 @@ fn is_hidden(node: &RollNode, view: &View) -> bool {
         && is_unreachable
         && (hosted().any(|it| it.leader == Some(id))
             || hosted().all(|it| it.reported_isr.contains(&id)))
+}
+
+fn doubt(watch: &Watch) -> Option<Unverified> {
+    let subject = format!("that the process of node {} has kept running", watch.node);
+    let reason = "a connection to it closed while its fetch session cache was full";
+    (watch.may_have_missed_exit()).then(|| Unverified::new(Some(watch.node), subject, reason))
 }
 
 fn record(failures: &Sender<Failures>, node: BrokerId, cause: StopCause, detail: String) {

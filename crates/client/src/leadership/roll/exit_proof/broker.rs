@@ -66,6 +66,7 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
                 {
                     return;
                 }
+                presence.may_have_restarted |= may_be_unseen && probe.is_disconnected();
                 probe.mark().await;
             }
             Mark::Unreachable if presence.has_left => return,
@@ -109,6 +110,8 @@ pub(super) struct Presence {
     has_left: bool,
     /// Whether a request has failed, or has taken long enough to hide a restart.
     had_outage: bool,
+    /// Whether a connection has ever closed that no session or leader epoch could explain.
+    pub(super) may_have_restarted: bool,
 }
 
 impl Presence {
@@ -136,6 +139,7 @@ impl Presence {
             was_in_sync: is_in_sync(&sample, broker) == Some(true),
             has_left: false,
             had_outage: false,
+            may_have_restarted: false,
             earlier: sample.clone(),
             latest: sample,
         }

@@ -144,7 +144,7 @@ impl Probe {
     }
 
     /// Whether the connection on which the mark was last found has closed.
-    fn is_disconnected(&self) -> bool {
+    pub(super) fn is_disconnected(&self) -> bool {
         (self.connection.as_ref()).is_some_and(|it| it.connection.is_closed())
     }
 
