@@ -12,6 +12,8 @@ use crate::{BrokerStatus, Cause, Controllers, Finding, Partition, PartitionId, V
 pub enum Cure {
     /// Nothing else is known to be safe.
     Repair,
+    /// Only a stop would replace this leader, and it would cause this problem elsewhere.
+    KeepRunning(Finding),
     /// Elect these brokers.
     Transfer(BTreeMap<PartitionId, BrokerId>),
     /// Drain this leader, and check again.
@@ -80,7 +82,7 @@ impl View {
                 (partition.leader == Some(id)).then_some((name, partition))
             });
             match led {
-                None => return Cure::Repair,
+                None => return Cure::KeepRunning(finding),
                 Some((name, partition)) if self.recovers_without_leader(name, partition) => {}
                 Some(_) => cure = Cure::Restart(id),
             }

@@ -5,6 +5,7 @@ use klamm_plan::{BrokerState, BrokerStatus, Cause, Controllers, Cure, Quorum, St
 use super::*;
 
 const LEADER: BrokerId = BrokerId(1);
+const HUNG: Cause = Cause::BrokerFaulty(LEADER, BrokerStatus::Hung);
 
 type Case = (&'static str, fn(&mut View), Cure);
 
@@ -41,20 +42,20 @@ fn assert_cures(view: &View, cause: &Cause, cases: &[Case]) {
     }
 }
 
-#[test]
-fn stop_needs_a_successor_for_each_partition() {
+/// Broker 1 serves no follower, and is the last in-sync replica of `t-0`.
+fn isolated_view() -> View {
     let mut view = healthy_view();
     broker(&mut view, 1).status = BrokerStatus::Hung;
     broker(&mut view, 1).serves_no_follower = true;
     stall(&mut view, 1, 2, 0);
     stall(&mut view, 1, 3, 0);
     shrink(&mut view, 0, &[1], &[3]);
+    view
+}
+
+#[test]
+fn stop_needs_a_successor_for_each_partition() {
     let restart = || Cure::Restart(LEADER);
-    let only_voter = |view: &mut View| {
-        let mut quorum = Quorum::default();
-        (quorum.voters, quorum.caught_up) = (ids(&[1]), ids(&[1]));
-        view.controllers = Controllers::Quorum(quorum);
-    };
     let cases: &[Case] = &[
         ("ELR", |_| {}, Cure::Stop(LEADER)),
         (
@@ -80,28 +81,36 @@ fn stop_needs_a_successor_for_each_partition() {
             |it| *partition(it, 1) = Partition::new(1, ids(&[1])),
             restart(),
         ),
-        (
-            "needed follower",
-            |it| shrink(it, 2, &[2, 1], &[]),
-            Cure::Repair,
-        ),
-        (
-            "stale successor",
-            |it| broker(it, 3).status = BrokerStatus::Stale,
-            Cure::Repair,
-        ),
-        (
-            "hidden",
-            |it| _ = broker(it, 1).hidden.insert(("u".into(), 0)),
-            Cure::Repair,
-        ),
-        ("only voter", only_voter, Cure::Repair),
     ];
-    assert_cures(
-        &view,
-        &Cause::BrokerFaulty(LEADER, BrokerStatus::Hung),
-        cases,
+    assert_cures(&isolated_view(), &HUNG, cases);
+}
+
+#[test]
+fn leader_that_others_need_keeps_running() {
+    let blocker = |change: fn(&mut View)| {
+        let mut view = isolated_view();
+        change(&mut view);
+        match view.cure(&HUNG) {
+            Cure::KeepRunning(problem) => problem.partition,
+            cure => panic!("{cure:?}"),
+        }
+    };
+    let only_voter = |view: &mut View| {
+        let mut quorum = Quorum::default();
+        (quorum.voters, quorum.caught_up) = (ids(&[1]), ids(&[1]));
+        view.controllers = Controllers::Quorum(quorum);
+    };
+    let followed = Some(("t".into(), 2));
+    assert_eq!(blocker(|it| shrink(it, 2, &[2, 1], &[])), followed);
+    assert_eq!(
+        blocker(|it| broker(it, 3).status = BrokerStatus::Stale),
+        None
     );
+    assert_eq!(
+        blocker(|it| _ = broker(it, 1).hidden.insert(("u".into(), 0))),
+        None
+    );
+    assert_eq!(blocker(only_voter), None);
 }
 
 #[test]

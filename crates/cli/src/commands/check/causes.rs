@@ -155,7 +155,7 @@ fn describe(
                     let suspects = "its inter-broker listener, the network to it, or its disks";
                     (
                         "broker_hung",
-                        replace_leader(view, cause, id, suspects, is_complete),
+                        replace_leader(view, cause, suspects, is_complete),
                     )
                 }
                 BrokerStatus::Hung => ("broker_hung", hung(view, id)),
@@ -205,7 +205,7 @@ fn describe(
             "isr_stuck",
             Some(id),
             format!("broker {id} does not add caught-up replicas to its ISRs"),
-            replace_leader(view, cause, id, STUCK_ISR_SUSPECTS, is_complete),
+            replace_leader(view, cause, STUCK_ISR_SUSPECTS, is_complete),
         ),
         Cause::CoordinatorDead(id) => (
             "coordinator_dead",

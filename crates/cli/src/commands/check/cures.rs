@@ -12,20 +12,19 @@ use crate::ui::escape::quoted;
 /// The number of transfers that one report prints for a cause.
 const MAX_TRANSFERS: usize = 10;
 
-/// Returns the step for a `leader` that serves no follower, or admits none to its ISRs. `suspects`
+/// Returns the step for a leader that serves no follower, or admits none to its ISRs. `suspects`
 /// are what may need a repair. The view `is_complete` if it has all topics and their min ISRs.
 pub(super) fn replace_leader(
     view: &View,
     cause: &Cause,
-    leader: BrokerId,
     suspects: &str,
     is_complete: bool,
 ) -> String {
     let cure = view.cure(cause);
     let caution = match cure {
         Cure::Stop(_) | Cure::Restart(_) if !is_complete => {
-            "this check left out topics or their min ISRs, so first run 'klamm check' to see \
-             whether others need the broker. If not, "
+            "this check left out topics or their min ISRs. If a complete 'klamm check' shows that \
+             those topics do not need the broker, or if they may become unavailable, "
         }
         _ => "",
     };
@@ -50,19 +49,17 @@ pub(super) fn replace_leader(
             "check {suspects}. If other leaders leave out the same follower, suspect that follower \
              or the controller instead"
         ),
-        _ => {
-            let is_led = |(name, index): &PartitionId| {
-                (view.cluster.partition(name, *index)).is_some_and(|it| it.leader == Some(leader))
+        Cure::KeepRunning(problem) => {
+            let waiver = match problem.partition {
+                Some(_) => {
+                    ". If that topic may become unavailable, repeat 'klamm check' with \
+                     --exclude-topic for it"
+                }
+                None => "",
             };
-            let mut problems = view.stop_problems(leader);
-            match problems.find(|it| !it.partition.as_ref().is_some_and(is_led)) {
-                Some(problem) => format!(
-                    "repair {suspects}. Do not stop it, because {problem}. If a topic may become \
-                     unavailable, repeat 'klamm check' with --exclude-topic for it"
-                ),
-                None => format!("repair {suspects}"),
-            }
+            format!("repair {suspects}. Do not stop it, because {problem}{waiver}")
         }
+        _ => format!("repair {suspects}. Do not stop it while no controller can replace it"),
     };
     format!("{caution}{step}")
 }
@@ -125,4 +122,45 @@ pub(super) fn repair_coordinator(id: BrokerId) -> String {
          replica can load the groups, correct that cause; {}",
         if_safe(id, "restart it gracefully")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::{BrokerStatus, Controllers, Quorum};
+
+    use super::*;
+    use crate::connect::testing::cluster;
+
+    /// Returns the step for broker 1, which serves no follower. `isr` is that of another leader.
+    fn step(isr: &[i32], controllers: Controllers) -> String {
+        let partitions = [
+            ("t", 0, 1, &[1, 2, 3][..], &[1][..]),
+            ("u", 0, 2, &[2, 1, 3], isr),
+        ];
+        let mut view = View::new(cluster(&[1, 2, 3], &partitions));
+        (view.cluster.topics.values_mut()).for_each(|topic| topic.min_isr = 2);
+        view.controllers = controllers;
+        let broker = view.brokers.get_mut(&BrokerId(1)).unwrap();
+        (broker.status, broker.serves_no_follower) = (BrokerStatus::Hung, true);
+        let cause = Cause::BrokerFaulty(BrokerId(1), BrokerStatus::Hung);
+        replace_leader(&view, &cause, "its listener", true)
+    }
+
+    #[test]
+    fn needed_leader_is_not_stopped() {
+        let mut quorum = Quorum::default();
+        (quorum.voters, quorum.caught_up) = ([BrokerId(1)].into(), [BrokerId(1)].into());
+        let unavailable = Controllers::Unavailable("timeout".into());
+        for (isr, controllers, reason) in [
+            (&[2, 1][..], Controllers::Unknown, "u-0"),
+            (&[2, 1, 3], Controllers::Quorum(quorum), "voter"),
+            (&[2, 1, 3], unavailable, "no controller"),
+        ] {
+            let text = step(isr, controllers);
+            assert!(text.contains("Do not stop it"), "{text}");
+            assert!(text.contains(reason), "{text}");
+            assert_eq!(text.contains("--exclude-topic"), reason == "u-0", "{text}");
+        }
+        assert!(step(&[2, 1, 3], Controllers::Unknown).contains("restart broker 1"));
+    }
 }
