@@ -282,6 +282,7 @@ impl<'a> Roll<'a> {
         }
         for doubt in std::mem::take(&mut run.monitor).close().await {
             run.emit(RollEvent::Inconclusive(doubt));
+            result = result.and(run.save());
         }
         result
     }

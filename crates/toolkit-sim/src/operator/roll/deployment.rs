@@ -293,6 +293,11 @@ impl<'a> Deployment<'a> {
         let result = run.await;
         self.record_result(roll, result.is_ok());
         result?;
+        let stored = file.plan().into_iter().flat_map(RollPlan::unverified);
+        assert!(
+            stored.eq(roll.current_plan().unverified()),
+            "the plan file must list all missing evidence"
+        );
         if let RollPart::Before(id) = self.options.part {
             let node = roll.nodes().iter().find(|it| it.id == id);
             self.restart_externally(node.ok_or("the plan lacks the node")?)
