@@ -324,6 +324,16 @@ fn cancellation_by_another_command_stops_further_copies() {
 }
 
 #[test]
+fn half_filled_broker_is_not_drained() {
+    let mut run = Run::new(2, &[1, 2], 5 * THROTTLE).to(&[4, 2]);
+    assert_eq!(run.start(), [list(&[1, 2, 4])]);
+    run.complete_copies();
+    run.prepare(&[4, 2]).unwrap();
+    assert_eq!(run.plan.pending.len(), 1);
+    assert_eq!(run.plan.promoted_drained_brokers(&run.view), [].into());
+}
+
+#[test]
 fn drain_of_a_finished_partition_is_undone_only_by_a_new_run() {
     let mut run = Run::new(1, &[1, 2], 0).to(&[1, 2, 3]);
     run.start();

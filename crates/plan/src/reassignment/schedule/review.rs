@@ -137,12 +137,16 @@ impl ReassignmentPlan {
     }
 
     /// Returns the brokers that [appear to be drained](drained_brokers), and that a pending
-    /// reassignment makes a preferred leader. A broker without replicas is new, not drained.
+    /// reassignment makes a preferred leader. A broker is new, not drained, if it has replicas only
+    /// of the started reassignments, or none.
     pub fn promoted_drained_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
         let changes = self.changes(view);
         let promotions = changes.filter(|(new, old)| new.replicas.first() != old.first());
         let promoted = BTreeSet::from_iter(promotions.filter_map(|(it, _)| it.replicas.first()));
-        let lists = view.cluster.partitions().map(|(.., it)| &it.replicas);
+        let started = BTreeSet::from_iter(self.started.iter().map(|it| &it.partition));
+        let lists = (view.cluster.partitions())
+            .filter(|&(name, _, it)| !started.contains(&(name.clone(), it.index)))
+            .map(|(.., it)| &it.replicas);
         let hosts = BTreeSet::from_iter(lists.filter(|it| it.len() > 1).flatten());
         let mut drained = drained_brokers(&view.cluster, None);
         drained.retain(|id| promoted.contains(id) && hosts.contains(id));
