@@ -300,10 +300,10 @@ impl<'a> Session<'a> {
             out.problem(&file.map_or_else(|| refusal_problem(refusal), |it| it.problem(refusal)));
         }
 
-        let what = if report.is_complete {
-            "no change is left to make, but the final check did not pass"
-        } else {
-            "the plan is incomplete"
+        let what = match (report.is_complete, report.interrupted) {
+            (true, true) => "no change is left to make, but the final check did not finish",
+            (true, false) => "no change is left to make, but the final check did not pass",
+            (false, _) => "the plan is incomplete",
         };
         let repeat = "run 'klamm check', then repeat this command to finish";
         let result = match result {
