@@ -28,5 +28,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     println!("{} partitions needed an election", outcomes.len());
+    if outcomes.values().any(Result::is_err) {
+        return Err("some elections failed".into());
+    }
     Ok(())
 }
