@@ -4,6 +4,10 @@
 //! of [`Change`]s, which [`Expectations`] accept or reject. `risks` compares the profiles of peers.
 //!
 //! The order within a list counts only where Kafka uses it, as in `log.dirs`.
+//!
+//! A time in hours or minutes appears under its key in milliseconds, such as `log.retention.ms`.
+//! Replication throttles are ignored, and so are the keys that a release adds or removes with their
+//! defaults. If Kafka hides a key's value, only its addition or removal is a change.
 
 mod expect;
 mod profile;

@@ -1,4 +1,7 @@
 //! Finds the mistakes in [`Expectations`] before any node restarts.
+//!
+//! A mistake is a misspelt key, or a value that is not a number or a boolean although the key's
+//! default is.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Compares each restarted node with its baseline, before it leads.
+//!
+//! After an added `compact`, each replicated partition that has records and inherits that policy is
+//! listed as incomplete, and the other brokers that await the revert are drained too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

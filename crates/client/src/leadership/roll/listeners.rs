@@ -1,5 +1,17 @@
 //! Compares each broker's listeners before and after its restart. A view tests only the listener
 //! that this client uses, and applications may use others.
+//!
+//! The probes run before the roll, after each restart, and at the end. Before each stop, the roll
+//! warns if a listener works on all brokers except one that may have to take over. It stops if,
+//! after the restart:
+//!
+//! - a listener is unreachable for a minute, or has another broker's address;
+//! - a certificate is now expired, untrusted or for another host;
+//! - a listener without TLS leads to a controller;
+//! - this client's listener has moved to a load balancer, or is missing or unreachable for a minute
+//!   although the broker leads or has caught up.
+//!
+//! A renewed certificate passes, and so does a demand for a client certificate.
 
 mod voters;
 

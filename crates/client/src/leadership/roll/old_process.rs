@@ -2,6 +2,9 @@
 //!
 //! Deployment tools restart only the nodes that they have changed. A repeated deployment must
 //! nevertheless get past the nodes that already have the change.
+//!
+//! Before a run fails for a missed restart, it restores the broker's leaders, unless the broker has
+//! failed a check or has an unverified change.
 
 use std::collections::BTreeSet;
 

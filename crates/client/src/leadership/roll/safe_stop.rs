@@ -1,4 +1,7 @@
 //! Chooses the nodes of the next step, and waits until they can stop.
+//!
+//! A step can stop once the check of `klamm check --stop` accepts it, also after the drain, and no
+//! partition below its min ISR waits for one of its nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Runs the [admission](crate::leadership::admission) of a restarted broker. Unlike other commands, a
 //! roll also tests a broker that already leads, and waits for the ISR of an idle partition.
+//!
+//! An idle partition is tested on the first broker of a run, and on a broker that has failed
+//! before. It must keep its ISR for 1.5 times `replica.lag.time.max.ms`. A continued roll waits
+//! while the broker is alone in an ISR whose other replicas are running. A deferred trial is
+//! repeated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

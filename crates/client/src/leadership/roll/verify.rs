@@ -1,4 +1,7 @@
 //! The last checks of a step: the listeners once more, and the caller's verification.
+//!
+//! They follow once each broker leads its preferred partitions, the cluster has settled again,
+//! these partitions can commit, and their coordinators work.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
