@@ -1,5 +1,9 @@
 //! What the evidence in a [`View`] means for moves: which brokers may become leaders, when a run
 //! must stop, and whether a drain has reached its goal.
+//!
+//! A drained broker that has stopped fetching counts against a new leader only if it is the only
+//! follower. `drain` and `balance` choose a lagging broker, or one with a bad address, only as a
+//! last resort.
 
 use std::collections::{BTreeMap, BTreeSet};
 

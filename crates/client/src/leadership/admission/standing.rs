@@ -1,5 +1,8 @@
 //! Finds the [proven leaders](View::proven_leaders) that need a trial after all, because their
 //! partitions have no traffic.
+//!
+//! A proven broker gets a trial if its partitions are idle, while one that it is to lead is being
+//! written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

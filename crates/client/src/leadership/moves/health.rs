@@ -1,4 +1,7 @@
 //! The checks between waves: the health of the cluster, and the wait for the next leaders.
+//!
+//! The brokers are tested before each wave and after the last, and each test is compared with the
+//! previous one. The failure of a drained or already faulty broker does not stop the run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

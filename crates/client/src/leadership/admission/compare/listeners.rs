@@ -1,5 +1,9 @@
 //! Finds the listeners that work on the present leaders, but not on the broker that is to replace
 //! them. The probes and their comparison are those of a roll.
+//!
+//! A probe has no credentials, and checks the address, the security protocol and the certificate. A
+//! listener that this client cannot reach on the present leaders either is only a warning. If the
+//! inter-broker listener appears broken, the trial decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
