@@ -4,6 +4,9 @@
 //! partitions gives nothing at that stage, and a second stage levels the totals. Every move goes
 //! from an old broker to a new one, so the stages can be repeated until neither finds a move.
 //! Finally, `sizes` chooses among the results with the same counts.
+//!
+//! No move spreads a partition less evenly over its racks. A broker whose disk would reach 90% gets
+//! less than its share, with a warning.
 
 mod sizes;
 

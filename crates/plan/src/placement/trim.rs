@@ -1,4 +1,6 @@
 //! Chooses the replicas that a lower replication factor removes.
+//!
+//! In order of priority, a partition keeps its leader, its in-sync replicas and its racks.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,10 @@
 //! The configs that a reassignment needs while it copies.
+//!
+//! The running copies get `leader.replication.throttled.replicas` and
+//! `leader.replication.throttled.rate`. The follower throttle is set only for an unpaced run, or if
+//! a leader cannot be throttled.
+//!
+//! The min ISR is never lowered for a partition that already rejects writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,14 @@
 //! Validates the targets of a reassignment file, and judges how far each partition has come.
+//!
+//! No reassignment starts either if, for any partition:
+//!
+//! - it is listed twice, or would need a move between log directories;
+//! - it has no working leader, or is being reassigned to other replicas;
+//! - a broker in its list is repeated, unknown, down or cordoned, or a new replica's broker is
+//!   faulty or lacks the disk space;
+//! - the file lowers its replication factor below `min.insync.replicas`, or while a remaining
+//!   replica is faulty or not in sync;
+//! - the file removes its leader while a remaining ISR member is faulty, and could be elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,10 @@
 //! What a reassignment is meant to achieve. Its file lists only the partitions that existed when it
 //! was generated, so a run is also judged by its goal.
+//!
+//! A deleted topic is skipped. Only the first run of a file that klamm has not written refuses it,
+//! as a possible misspelling. A recreated topic is skipped too, if the file has its old id. If such
+//! changes leave a share or a factor unmet, the run warns. It fails if a broker to fill stays
+//! empty.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

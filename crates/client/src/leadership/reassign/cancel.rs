@@ -1,4 +1,17 @@
 //! Cancels running reassignments, unless that could lose records or availability.
+//!
+//! A partition is skipped if:
+//!
+//! - no original replica is in sync. With unclean elections enabled, Kafka would cancel it and lose
+//!   records;
+//! - it is offline, so that a new replica may have the best surviving log;
+//! - the cancellation would elect a faulty broker, or leave only faulty brokers in the ISR;
+//! - it needs a new replica to reach its min ISR. If that cannot be read, this is not verified;
+//! - the user may not describe the topic, so that its ISR is unknown.
+//!
+//! An execution that still runs finishes the partitions that were not cancelled, and starts no
+//! others. The cancellation fails if that execution has copied a selected partition, or has no copy
+//! to cancel at that moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,10 @@
 //! The replica lists of the partitions that are underway. Between the copy and the removal, Kafka
 //! lists no reassignment, and only these show which replicas are old.
+//!
+//! A newly generated file gives such a partition the target that is recorded here. A cancellation
+//! undoes its finished copy or its hand-over. If the copy has removed an original replica, the
+//! partition keeps its new replicas and loses its hand-over, and a surviving replica takes it back
+//! from an untested leader.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
 //! Decides when a copied partition changes its leader, and when its old replicas are removed.
+//!
+//! A new leader is given up once it fails its admission, or is deferred twice. While the present
+//! leader is faulty, the hand-over to an untested broker waits for a failover or a drain. If a
+//! cordoned broker has the only in-sync replica, the run waits for an old replica that the target
+//! keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
