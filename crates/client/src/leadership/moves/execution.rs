@@ -1,7 +1,4 @@
 //! The result of executing a plan, and whether it has reached the plan's goal.
-//!
-//! A partition that is skipped as `reassigning` or `reassigned` does not fail a drain or its
-//! restore if the drained brokers are only its followers, and not its preferred leader.
 
 use std::collections::BTreeSet;
 
