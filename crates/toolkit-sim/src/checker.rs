@@ -4,6 +4,18 @@
 //! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, another fault
 //! than the one under test coincided with an outage, or it is a documented [`Limit`]. A warning or
 //! a refusal is itself a violation unless the model has a reason for it.
+//!
+//! [`Check`] lists the promises. Some checks and excuses have further bounds:
+//!
+//! - `Outage` lets a written partition be unwritable for 20 s, or for 90 s if its leader rejects
+//!   writes. The fault that a trial must find never counts as another fault.
+//! - `Stop` exempts excluded topics and the repairs of `--again`.
+//! - `Commit` gives the stall window to a link that is cut after the election. A warning suffices
+//!   for an earlier run's election without `--strict`, and for a follower that is known to be
+//!   faulty.
+//! - Under `ProvenLeader` and `UnresponsiveLeader`, the command must still fail.
+//! - `KilledTrial` applies if the ISR shrank before the next run was 15 s old, or while the
+//!   rollback of a cordoned retirement was refused.
 
 mod changes;
 mod commits;

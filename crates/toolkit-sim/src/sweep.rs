@@ -2,6 +2,28 @@
 //!
 //! A base scenario first runs undisturbed, which lists its steps. A run is deterministic, so each
 //! case repeats that run exactly, until its disruption at one of these steps.
+//!
+//! A step is a start, a prompt, a file save, an altering request, a restart or a verification.
+//!
+//! - `Kill-Continue` kills klamm after the step. The same command must finish the job.
+//! - After `Kill-Undo` or `Kill-Revert`, the advised way back must return every list, leader and
+//!   config.
+//! - After a node's fault, such as `Crash-2-early`, klamm must do no harm, and must be able to
+//!   continue or go back.
+//! - After `TopicCreation-1-late` or `LostJournal`, repeating a reassignment's commands must reach
+//!   its goal.
+//! - `Elect-early` and `Drain-2-late` start a second command. Neither command may do harm, a good
+//!   roll must not stop, and both must finish.
+//!
+//! An `early` disruption begins 1.3 s before the step, so klamm must see it. A `late` one begins in
+//! the last 0.1 s, after klamm's checks.
+//!
+//! Except for rolls, each base also has five variants, such as `drain+old`: `old` (Kafka 3.5),
+//! `proxies`, `large`, `combined` and `short-backoff`.
+//!
+//! The cases `links/SET/VARIANT` cut each of the 64 sets of links among three brokers, with four
+//! kinds of traffic, two min ISRs, and before and after the ISRs shrink. The operator checks the
+//! stop of each broker, and then follows the advice of `check` until no fault is visible.
 
 mod bases;
 mod disruptions;
