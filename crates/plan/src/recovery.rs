@@ -2,6 +2,9 @@
 //!
 //! An unclean election takes the first live replica of the assignment, whatever its log holds. A
 //! recovery therefore moves the best replica to the front for the duration of the election.
+//!
+//! The last leader epoch counts before the length, because a former leader's longer log may hold
+//! records that were never acknowledged. Among equal logs, Kafka's own choice wins.
 
 mod journal;
 

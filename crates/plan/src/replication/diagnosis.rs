@@ -7,6 +7,9 @@
 //! | The same, but a throttle or remote storage may explain it | Not verified |
 //! | An in-sync replica stays behind, but advances or is throttled | Its broker is slow |
 //! | A replica keeps up with its leader, but stays outside the ISR | The leader's ISR is stuck |
+//!
+//! The window is 10 s. It is longer if two fetch backoffs, or the time that a node has to respond,
+//! exceed that.
 
 use std::collections::{BTreeMap, BTreeSet};
 

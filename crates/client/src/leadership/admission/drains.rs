@@ -1,5 +1,8 @@
 //! The drains that an election or a roll makes on its own. A failed broker is drained, so that
 //! neither a later election nor Kafka's automatic rebalancer gives it a leadership.
+//!
+//! If a drained broker is still a preferred replica, for example after a crash of klamm, a later
+//! election demotes it there.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;

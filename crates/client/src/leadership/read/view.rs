@@ -4,6 +4,10 @@
 //! Each step sends its requests to all brokers concurrently. The steps themselves are sequential,
 //! because a broker serves a connection in order: a forwarded request that waits for a controller
 //! would make the broker look hung.
+//!
+//! A stale broker receives neither `ListOffsets` nor `DescribeLogDirs`, which would block a request
+//! handler on a hung disk. If such a request times out, a waiting check or roll waits for the late
+//! response instead of retrying at once.
 
 mod brokers;
 pub(crate) mod compat;
