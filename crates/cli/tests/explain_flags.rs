@@ -6,6 +6,8 @@ async fn schemas_are_printed_as_json() {
     let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
     let request = klamm("explain ElectPreferredLeaders --request --schema").await;
     assert_eq!(parse(&request.stdout)["fields"][0]["name"], "ElectionType");
+    let named = klamm("explain ElectLeadersRequest --schema").await;
+    assert_eq!(named.stdout, request.stdout);
     for (subject, expected) in [
         ("43", ["ElectLeadersRequest", "ElectLeadersResponse"]),
         (

@@ -68,7 +68,9 @@ impl Explain<'_> {
                 _ if args.schema => {
                     let directions = self.directions().iter();
                     let schemas = directions.filter_map(|it| message_schema(key, *it));
-                    self.schemas(schemas.map(|it| it.name.as_str()))?
+                    let names = schemas.map(|it| it.name.as_str());
+                    let named = names.clone().find(|it| it.eq_ignore_ascii_case(name));
+                    self.schemas(names.filter(|it| named.is_none_or(|named| named == *it)))?
                 }
                 Some(&[from, to]) => self.diff(key, (from, to))?,
                 _ => self.page(ApiVersion {
