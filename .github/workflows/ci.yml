@@ -29,8 +29,9 @@ jobs:
       - run: bash .ci/run
 
   # The drill and the workspace's tests. The other suites need Linux. macOS is untested,
-  # so a failure blocks nothing.
+  # so this job does not run for a push, and its failure blocks nothing.
   macos:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     continue-on-error: true
     runs-on: macos-latest
     timeout-minutes: 60
