@@ -80,6 +80,7 @@ pub(super) fn run(
     args: &ReassignmentsArgs,
     out: &Output,
 ) -> Result<Exit, Problem> {
+    let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
     if action != Action::SetThrottle && file.min_isr_overrides.is_empty() {
         return Err(
@@ -87,7 +88,6 @@ pub(super) fn run(
                 .next("pass the file that was generated with this step, or use kafka-configs.sh"),
         );
     }
-    let target = broker_target(&args.connection, out)?;
     let work = async {
         let admin = target.connect().await?;
         let view = reading(&admin, out, read_view(&admin, Default::default())).await;

@@ -2,7 +2,6 @@
 //! equivalent. They are not accepted, because klamm's commands do more: `--execute` waits, and
 //! removes its throttles.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -15,27 +14,39 @@ use crate::ui::table::command_lines;
 
 const TOOL: &str = "kafka-reassign-partitions.sh";
 const FILE: &str = "--reassignment-json-file";
-/// The tool's flags that klamm lacks.
-const FLAGS: [&str; 10] = [
+const SAME_FACTOR: &str = "--disallow-replication-factor-change";
+/// The tool's flags that klamm expresses in another way.
+const REPLACED: [&str; 6] = [
     "--verify",
     "--list",
     FILE,
     "--topics-to-move-json-file",
     "--broker-list",
     "--additional",
+];
+/// The tool's flags that have no equivalent.
+const UNSUPPORTED: [&str; 4] = [
     "--disable-rack-aware",
-    "--disallow-replication-factor-change",
+    SAME_FACTOR,
     "--preserve-throttles",
     "--replica-alter-log-dirs-throttle",
 ];
-/// The headings in the tool's output, the most useful first, each with a name for its JSON.
+/// The actions that both tools have, although with other arguments.
+const ACTIONS: [&str; 3] = ["--cancel", "--execute", "--generate"];
+/// The headings in the tool's output, the most useful first, each with a description of its JSON.
 const SECTIONS: [(&str, &str); 2] = [
-    ("Proposed partition reassignment configuration", "proposed"),
-    ("Current partition replica assignment", "original"),
+    (
+        "Proposed partition reassignment configuration",
+        "the proposed assignment",
+    ),
+    (
+        "Current partition replica assignment",
+        "the original assignment, which undoes the reassignment",
+    ),
 ];
 
-/// The flags of a command line, each with the word that follows it.
-struct Flags<'a>(BTreeMap<&'a str, Option<&'a str>>);
+/// The flags of a command line, each with its value.
+struct Flags<'a>(Vec<(&'a str, Option<&'a str>)>);
 
 /// Explains a command line that did not parse, if it has one of the tool's flags. `args` start with
 /// the program's name.
@@ -45,113 +56,108 @@ pub(crate) fn translate_kafka_flags(args: &[OsString]) -> Option<clap::Error> {
         return None;
     };
     let flags = Flags::new(words);
-    let foreign = FLAGS.into_iter().find(|it| flags.has(it))?;
+    let foreign = REPLACED
+        .iter()
+        .chain(&UNSUPPORTED)
+        .find(|it| flags.has(it))?;
+    let mut text = format!("{foreign} is a flag of {TOOL}\n");
+    for flag in UNSUPPORTED.iter().filter(|it| flags.has(it)) {
+        text += &format!("  note: klamm has no equivalent of {flag}\n");
+    }
     let (advice, commands) = flags.equivalent();
-    let connection = flags.copy("--bootstrap-server") + &flags.copy("--command-config");
-    let complete = |args| command::klamm(&format!("reassignments{args}{connection}"));
+    let complete = |args| command::klamm(&format!("reassignments{args}{}", flags.others()));
     let commands = command_lines(&Vec::from_iter(commands.iter().map(complete)));
-    let text = format!("{foreign} is a flag of {TOOL}\n  next step: {advice}:\n{commands}");
+    text += &format!("  next step: {advice}:\n{commands}");
     Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
 }
 
 /// Explains a file that is not JSON, if it is the tool's output.
 pub(super) fn saved_output(path: &Path, text: &str) -> Option<Problem> {
-    let (line, name) = SECTIONS.into_iter().find_map(|(heading, name)| {
+    let (line, content) = SECTIONS.into_iter().find_map(|(heading, content)| {
         let mut section = text
             .lines()
             .zip(1..)
             .skip_while(|(it, _)| it.trim() != heading);
-        Some((section.find(|(it, _)| it.starts_with('{'))?.1, name))
+        Some((section.find(|(it, _)| it.starts_with('{'))?.1, content))
     })?;
-    let (source, extracted) = (
-        path.to_string_lossy(),
-        format!("{}.{name}.json", path.display()),
-    );
-    let (source, extracted) = (quoted(&source), quoted(&extracted));
-    let problem = Problem::misuse(format!("failed to read {}", path.display()))
+    let source = path.to_string_lossy();
+    let problem = Problem::misuse(format!("failed to read {source}"))
         .because(format!(
             "it is the whole output of {TOOL}, and not only its JSON"
         ))
         .next(format!(
-            "extract the {name} assignment, and pass that file instead:"
+            "line {line} has {content}; review it, and repeat this command with only that line"
         ));
+    // A pipe cannot be read again.
+    if !path.is_file() {
+        return Some(problem);
+    }
+    let extracted = format!("{source}.line-{line}.json");
+    let (source, extracted) = (quoted(&source), quoted(&extracted));
     Some(problem.commands(vec![
         format!("sed -n {line}p < {source} > {extracted}"),
-        command::klamm(&format!("reassignments --execute {extracted}")),
+        command::klamm(&format!("reassignments --execute {extracted} --dry-run")),
     ]))
 }
 
 impl<'a> Flags<'a> {
     fn new(words: &[&'a str]) -> Self {
-        let flags = words.iter().enumerate().map(|(index, &word)| {
-            let next = words
-                .get(index + 1)
-                .copied()
-                .filter(|it| !it.starts_with('-'));
-            let (flag, value) = word
-                .split_once('=')
-                .map_or((word, next), |(flag, it)| (flag, Some(it)));
-            (
-                if flag == "-b" {
-                    "--bootstrap-server"
-                } else {
-                    flag
-                },
-                value,
-            )
-        });
-        Self(flags.collect())
+        let (mut words, mut flags) = (words.iter().copied().peekable(), Vec::new());
+        while let Some(word) = words.next() {
+            flags.push(match word.split_once('=') {
+                Some((flag, value)) => (flag, Some(value)),
+                None => (word, words.next_if(|it| !it.starts_with('-'))),
+            });
+        }
+        Self(flags)
     }
 
     /// Returns the advice, and the arguments of each command that it offers.
     fn equivalent(&self) -> (&'static str, Vec<String>) {
+        let file = self.value(FILE).or(self.value("--execute"));
+        let execute = format!(" --execute {}", quoted(file.unwrap_or("FILE")));
+        let preview = match self.has("--dry-run") {
+            true => execute.clone(),
+            false => format!("{execute} --dry-run"),
+        };
         if self.has("--verify") {
-            let advice = "klamm's --execute verifies its result, and removes its own throttles. To \
-                          wait for another tool's reassignments, run";
-            (advice, vec![" --wait 24h".to_owned()])
+            let advice = "klamm's --execute verifies its own result. If Kafka's tool started the \
+                          reassignment, run that tool's --verify, which removes its throttles. To \
+                          only list what is running, and what the file has left to start, run";
+            (advice, vec![String::new(), preview])
         } else if self.has("--cancel") {
-            (
-                "cancel by topic, or with --all",
-                vec![" --cancel --topic NAME".to_owned()],
-            )
-        } else if self.has("--execute") || self.has(FILE) {
-            let file = quoted(
-                self.value(FILE)
-                    .or(self.value("--execute"))
-                    .unwrap_or("FILE"),
-            );
-            let mut args = format!(" --execute {file}{}", self.copy("--throttle"));
-            for flag in ["--dry-run", "--strict"]
-                .into_iter()
-                .filter(|it| self.has(it))
-            {
-                args += &format!(" {flag}");
-            }
-            ("pass the file to --execute", vec![args])
-        } else if self.has("--list") {
-            ("listing needs no flag", vec![String::new()])
-        } else {
+            let cancel = " --cancel --topic NAME --partition LIST".to_owned();
+            ("name the partitions of each topic", vec![cancel])
+        } else if self.has("--execute") && self.has(SAME_FACTOR) {
+            ("review the replica lists in a dry run first", vec![preview])
+        } else if self.has("--execute") {
+            ("pass the file to --execute", vec![execute])
+        } else if self.has("--generate") || self.has("--broker-list") {
             let goals =
                 ["--add-broker", "--remove-broker"].map(|it| format!(" --generate {it} ID"));
             (
                 "name the brokers that join or leave, and any topics with --topic",
                 goals.into(),
             )
+        } else {
+            ("to list the reassignments, omit it", vec![String::new()])
         }
     }
 
+    /// Returns the flags that need no translation, each with a leading space.
+    fn others(&self) -> String {
+        let translated = [&REPLACED[..], &UNSUPPORTED, &ACTIONS].concat();
+        let others = self.0.iter().filter(|(flag, _)| !translated.contains(flag));
+        let words = others.flat_map(|&(flag, value)| [flag].into_iter().chain(value));
+        words.fold(String::new(), |line, it| format!("{line} {}", quoted(it)))
+    }
+
     fn has(&self, flag: &str) -> bool {
-        self.0.contains_key(flag)
+        self.0.iter().any(|it| it.0 == flag)
     }
 
     fn value(&self, flag: &str) -> Option<&'a str> {
-        *self.0.get(flag)?
-    }
-
-    /// Returns a flag that both tools have, with its value and a leading space.
-    fn copy(&self, flag: &str) -> String {
-        self.value(flag)
-            .map_or_else(String::new, |it| format!(" {flag} {}", quoted(it)))
+        self.0.iter().find(|it| it.0 == flag)?.1
     }
 }
 
@@ -159,21 +165,24 @@ impl<'a> Flags<'a> {
 mod tests {
     use super::*;
 
+    fn translate(flags: &str) -> Option<String> {
+        let line = format!("klamm reassignments {flags}").replace("--file", FILE);
+        let args = Vec::from_iter(line.split(' ').map(OsString::from));
+        translate_kafka_flags(&args).map(|it| it.to_string())
+    }
+
     #[test]
-    fn flags_are_translated() {
-        let translate = |flags: &str| {
-            let line = format!("klamm reassignments --bootstrap-server=k:1 {flags}");
-            translate_kafka_flags(&Vec::from_iter(line.split(' ').map(OsString::from)))
-        };
+    fn translation_keeps_the_other_flags() {
         for (flags, expected) in [
             ("--list", ""),
-            ("--verify --reassignment-json-file a", " --wait 24h"),
+            ("--wait=1h --file a", " --wait 1h"),
+            ("--verify --file a", " --execute a --dry-run"),
             (
-                "--cancel --reassignment-json-file a",
-                " --cancel --topic NAME",
+                "--cancel --file a --dry-run",
+                " --cancel --topic NAME --partition LIST --dry-run",
             ),
             (
-                "--execute --reassignment-json-file $a --throttle 5",
+                "--execute --file $a --throttle 5",
                 " --execute '$a' --throttle 5",
             ),
             (
@@ -185,10 +194,21 @@ mod tests {
                 " --generate --add-broker ID",
             ),
         ] {
-            let message = translate(flags).unwrap().to_string();
-            let command = format!("klamm reassignments{expected} --bootstrap-server k:1\n");
-            assert!(message.contains(&command), "{message}");
+            for others in ["-bk:1 --journal j", "--bootstrap-controller k:1 --strict"] {
+                let message = translate(&format!("{flags} {others}")).unwrap();
+                let command = format!("klamm reassignments{expected} {others}\n");
+                assert!(message.contains(&command), "{message}");
+            }
         }
         assert!(translate("--execute").is_none());
+    }
+
+    #[test]
+    fn unsupported_flags_are_named() {
+        for flag in UNSUPPORTED {
+            let message = translate(&format!("--execute --file a {flag}")).unwrap();
+            assert!(message.contains(&format!("no equivalent of {flag}")));
+            assert_eq!(message.contains("--dry-run"), flag == SAME_FACTOR);
+        }
     }
 }
