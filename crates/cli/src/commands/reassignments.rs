@@ -220,9 +220,9 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let (true, Some(mut cancellation)) = (is_changing, cancellation) else {
             report.show(args.output, out)?;
             return match args.wait {
-                Some(_) if report.rows.iter().any(|it| it.is_copied) => {
+                Some(_) if report.has_unstarted || report.rows.iter().any(|it| it.is_copied) => {
                     Err(Problem::failure("the reassignment is unfinished")
-                        .because("some partitions are copied, and only --execute can finish them")
+                        .because("--execute has yet to start or to finish some partitions")
                         .next("unless that command is still running, repeat it"))
                 }
                 Some(wait) if !report.rows.is_empty() => Err(Problem::failure(format!(
@@ -343,7 +343,11 @@ async fn observe(
     options.for_changes = false;
     let view = reading(admin, out, read_view(admin, options)).await;
     let mut view = view.map_err(read_problem)?;
-    let unfinished = journal::unfinished(args, &view, out);
+    // Kafka lists only the partitions that are being copied.
+    let journal = journal::read(args, &view, out);
+    let mut unfinished = view.reassignments.clone();
+    unfinished.extend(journal.copied(&view));
+    let pending = journal.pending_topics(&view);
     let mut rows = select(&view, &unfinished, args)?;
     let mut cancellation = None;
     if args.cancel {
@@ -354,6 +358,7 @@ async fn observe(
     args.strict.enforce(&view.unverified, out)?;
     let report = Report {
         cluster_id: view.cluster.id.clone(),
+        has_unstarted: pending.iter().any(|it| any_matches(&args.topic, it)),
         cancel: args.cancel,
         dry_run: args.cancel,
         rows,

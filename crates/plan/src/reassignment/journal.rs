@@ -39,6 +39,8 @@ pub struct ReassignmentJournal {
     cluster_id: String,
     entries: BTreeMap<TemporaryConfig, Entry>,
     partitions: BTreeMap<PartitionId, PartitionEntry>,
+    /// The topics with partitions that the latest run has yet to start.
+    pending_topics: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,12 +70,14 @@ struct Document {
     configs: Vec<(TemporaryConfig, Entry)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     partitions: Vec<PartitionEntry>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pending_topics: BTreeSet<String>,
 }
 
 impl ReassignmentJournal {
-    /// Whether every config has been restored, and no partition is underway.
+    /// Whether every config has been restored, and no partition is pending or underway.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.partitions.is_empty()
+        self.entries.is_empty() && self.partitions.is_empty() && self.pending_topics.is_empty()
     }
 
     /// Iterates over the configs that have not been restored.
@@ -248,6 +252,7 @@ impl ReassignmentJournal {
             refused_brokers: self.refusals.clone(),
             configs: self.entries.clone().into_iter().collect(),
             partitions: self.partitions.values().cloned().collect(),
+            pending_topics: self.pending_topics.clone(),
         };
         serde_json::to_string(&document).expect("strings and numbers serialize") + "\n"
     }
@@ -266,6 +271,7 @@ impl ReassignmentJournal {
             cluster_id: document.cluster_id,
             entries: document.configs.into_iter().collect(),
             partitions: PartitionEntry::index(document.partitions)?,
+            pending_topics: document.pending_topics,
         })
     }
 

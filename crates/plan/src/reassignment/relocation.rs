@@ -143,6 +143,11 @@ impl Relocation {
         }
     }
 
+    /// Whether the partition has yet to take its first step.
+    pub(super) fn is_pending(&self) -> bool {
+        matches!(self.stage, Stage::Waiting | Stage::Misordered)
+    }
+
     /// Whether the partition has taken its first step, but not its last.
     pub(super) fn is_underway(&self) -> bool {
         matches!(

@@ -75,6 +75,8 @@ pub struct ReassignmentSchedule {
     is_aborted: bool,
     /// Whether the run only reverts partitions, and must start no copy.
     is_backing_out: bool,
+    /// False for the default schedule, which belongs to no run.
+    is_run: bool,
     /// The time of the latest view. All times count from the creation of the schedule.
     now: Duration,
     /// When a copy last started or gained on the writes.
@@ -182,6 +184,7 @@ impl ReassignmentSchedule {
             options,
             relocations,
             windows: Windows::new(options.throttle),
+            is_run: true,
             ..Self::default()
         }
     }
@@ -224,8 +227,7 @@ impl ReassignmentSchedule {
                 revert(relocation, view);
                 relocation.update(view);
             }
-            if !relocation.is_undo && matches!(relocation.stage, Stage::Waiting | Stage::Misordered)
-            {
+            if !relocation.is_undo && relocation.is_pending() {
                 let cause = "the run stopped before it started";
                 relocation.stage = Stage::Failed(cause.to_owned());
             }
@@ -261,12 +263,21 @@ impl ReassignmentSchedule {
         BTreeSet::from_iter(self.in_stage(&Stage::Cancelling).map(|it| it.id.clone()))
     }
 
-    /// Adds the partitions that are underway to `journal`, and removes the finished ones.
+    /// Adds the partitions that are underway to `journal`, and removes the finished ones. Of the
+    /// pending ones, which can be very many, it records only the topics.
     pub fn update_journal(&self, view: &View, journal: &mut ReassignmentJournal) {
+        if self.is_run {
+            let may_start = !self.is_backing_out && !self.is_overruled();
+            let pending = self
+                .relocations
+                .values()
+                .filter(|it| may_start && it.is_pending());
+            journal.set_pending(&view.cluster, pending);
+        }
         for relocation in self.relocations.values() {
-            let is_pending =
+            let needs_entry =
                 relocation.stage == Stage::Copying || relocation.lacks_only_hand_over();
-            if is_pending && !self.is_backing_out {
+            if needs_entry && !self.is_backing_out {
                 journal.add_relocation(&view.cluster, relocation);
             } else if relocation.stage == Stage::Finished {
                 journal.remove_relocation(&relocation.id);

@@ -324,6 +324,29 @@ fn cancellation_by_another_command_stops_further_copies() {
 }
 
 #[test]
+fn journal_shows_a_run_between_two_copies() {
+    let mut run = Run::new(2, &[1, 2], 5 * THROTTLE).to(&[1, 2, 3]);
+    let is_unfinished = |run: &Run, schedule: &ReassignmentSchedule| {
+        let mut journal = ReassignmentJournal::from_json(&run.journal.to_json()).unwrap();
+        schedule.update_journal(&run.view, &mut journal);
+        !journal.is_empty() && journal.pending_topics(&run.view).contains("t")
+    };
+    assert_eq!(run.start().len(), 1);
+    run.complete_copies();
+    assert!(is_unfinished(&run, &run.schedule));
+    assert!(is_unfinished(&run, &ReassignmentSchedule::default()));
+    let cancelling =
+        ReassignmentSchedule::reverting(&run.view, &run.journal, |_| true, run.options);
+    assert!(!is_unfinished(&run, &cancelling));
+
+    run.observe(60);
+    let before_request = run.view.clone();
+    assert_eq!(run.start().len(), 1);
+    assert!(run.journal.pending_topics(&before_request).contains("t"));
+    assert!(!is_unfinished(&run, &run.schedule));
+}
+
+#[test]
 fn half_filled_broker_is_not_drained() {
     let mut run = Run::new(2, &[1, 2], 5 * THROTTLE).to(&[4, 2]);
     assert_eq!(run.start(), [list(&[1, 2, 4])]);

@@ -1,6 +1,6 @@
 //! Finds the journal of `--execute`, and attends to what an interrupted run has left in it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use klamm_client::Admin;
@@ -8,7 +8,7 @@ use klamm_client::leadership::{
     LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
     ReassignmentJournalFile,
 };
-use klamm_plan::{PartitionId, PlanError, Reassignment, ReassignmentJournal, View};
+use klamm_plan::{PlanError, ReassignmentJournal, View};
 
 use super::cancel::{self, CancelStatus};
 use super::execute::command_line;
@@ -84,18 +84,6 @@ pub(super) fn read(args: &ReassignmentsArgs, view: &View, out: &Output) -> Reass
         }
     }
     ReassignmentJournal::default()
-}
-
-/// Returns the running reassignments, and the journal's partitions that have finished only their
-/// copies. Kafka does not list those.
-pub(super) fn unfinished(
-    args: &ReassignmentsArgs,
-    view: &View,
-    out: &Output,
-) -> BTreeMap<PartitionId, Reassignment> {
-    let mut unfinished = view.reassignments.clone();
-    unfinished.extend(read(args, view, out).copied(view));
-    unfinished
 }
 
 /// Gives the journal's partitions in `report` their original lists, and restores the configs that

@@ -15,6 +15,9 @@ use crate::ui::table::{
 pub(super) struct Report {
     #[serde(skip)]
     pub(super) cluster_id: String,
+    /// Whether `--execute` has yet to start partitions of the selected topics. They have no rows.
+    #[serde(skip)]
+    pub(super) has_unstarted: bool,
     pub(super) cancel: bool,
     pub(super) dry_run: bool,
     #[serde(rename = "reassignments")]
@@ -87,7 +90,9 @@ impl Report {
             }
         }
         let count = |status| self.count(|row| row.status.as_ref() == Some(&status));
-        let line = if self.rows.is_empty() {
+        let line = if self.rows.is_empty() && self.has_unstarted {
+            "no reassignments found, but --execute has not started all of its partitions".to_owned()
+        } else if self.rows.is_empty() {
             "no reassignments found".to_owned()
         } else if self.dry_run {
             format!("would cancel {} of {total}", count(CancelStatus::Pending))

@@ -132,6 +132,26 @@ async fn unfinished_run_is_named_and_continued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn wait_fails_for_unstarted_partitions() {
+    const WAIT: &str = "reassignments --wait 2m --journal @journal";
+    let f = Fixture::new(&[&[1, 2][..]; 3]).await;
+    f.create("other", &[&[1, 2]]).await;
+    f.write_file(3, &[1, 2, 3]);
+    let start_one = format!("{EXECUTE} --batch-size 1 --wait 1ms");
+    f.expect(&start_one, 1, "not all partitions").await;
+    f.expect(WAIT, 1, "has yet to start").await;
+    f.run(&format!("{WAIT} --topic other")).await;
+    f.run("reassignments --cancel --all --yes --journal @journal")
+        .await;
+    f.run(WAIT).await;
+
+    f.expect(&start_one, 1, "not all partitions").await;
+    f.follow(WAIT, 1).await;
+    f.run(WAIT).await;
+    assert!(f.partitions().await.iter().all(|it| it.replicas.len() == 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_journal_leaves_no_extra_replica() {
     let f = Fixture::interrupted_retirement().await;
     fs::remove_file(f.expand("@journal")).unwrap();
@@ -185,6 +205,10 @@ async fn input_for_kafkas_tool_is_explained() {
     let f = Fixture::new(&[&[1]]).await;
     fs::write(f.expand("@file"), output).unwrap();
     f.expect(EXECUTE, 2, "sed -n 5p").await;
+    for command in [EXECUTE, "reassignments --set-throttle @file"] {
+        f.expect(command, 2, ".line-5.json --dry-run --bootstrap")
+            .await;
+    }
     f.expect(
         "reassignments --execute --reassignment-json-file a",
         2,

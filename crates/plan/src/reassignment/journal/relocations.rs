@@ -6,7 +6,7 @@
 //! partition keeps its new replicas and loses its hand-over, and a surviving replica takes it back
 //! from an untested leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,18 @@ impl ReassignmentJournal {
             };
             (it.id, reassignment)
         }))
+    }
+
+    /// Returns the existing topics with partitions that the latest run has yet to start. Nothing in
+    /// the cluster shows those.
+    #[doc(hidden)]
+    pub fn pending_topics(&self, view: &View) -> BTreeSet<String> {
+        let mut topics = self.pending_topics.clone();
+        topics.retain(|name| view.cluster.topics.contains_key(name.as_str()));
+        // A partition is recorded before its request is sent.
+        let unsent = self.relocations(view).filter(Relocation::is_pending);
+        topics.extend(unsent.map(|it| it.id.0.to_string()));
+        topics
     }
 
     /// Removes the partitions that are no longer underway. No request may be in flight.
@@ -109,6 +121,15 @@ impl ReassignmentJournal {
         };
         self.cluster_id.clone_from(&cluster.id);
         self.partitions.insert(relocation.id.clone(), entry);
+    }
+
+    pub(in crate::reassignment) fn set_pending<'a>(
+        &mut self,
+        cluster: &Cluster,
+        pending: impl Iterator<Item = &'a Relocation>,
+    ) {
+        self.cluster_id.clone_from(&cluster.id);
+        self.pending_topics = pending.map(|it| it.id.0.to_string()).collect();
     }
 
     pub(in crate::reassignment) fn remove_relocation(&mut self, id: &PartitionId) {

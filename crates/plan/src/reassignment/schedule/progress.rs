@@ -14,9 +14,7 @@ impl ReassignmentSchedule {
     /// Counts the partitions that still need a step.
     pub fn open_count(&self) -> usize {
         let may_start = !self.is_overruled();
-        let is_open = |it: &&Relocation| {
-            it.is_underway() || may_start && matches!(it.stage, Stage::Waiting | Stage::Misordered)
-        };
+        let is_open = |it: &&Relocation| it.is_underway() || may_start && it.is_pending();
         self.relocations.values().filter(is_open).count()
     }
 
