@@ -15,6 +15,7 @@ use crate::ui::table::command_lines;
 const TOOL: &str = "kafka-reassign-partitions.sh";
 const FILE: &str = "--reassignment-json-file";
 const SAME_FACTOR: &str = "--disallow-replication-factor-change";
+const NO_THROTTLE: &str = "-1";
 /// The tool's flags that klamm expresses in another way.
 const REPLACED: [&str; 6] = [
     "--verify",
@@ -106,7 +107,10 @@ impl<'a> Flags<'a> {
         while let Some(word) = words.next() {
             flags.push(match word.split_once('=') {
                 Some((flag, value)) => (flag, Some(value)),
-                None => (word, words.next_if(|it| !it.starts_with('-'))),
+                None => (
+                    word,
+                    words.next_if(|it| !it.starts_with('-') || *it == NO_THROTTLE),
+                ),
             });
         }
         Self(flags)
@@ -144,11 +148,19 @@ impl<'a> Flags<'a> {
         }
     }
 
-    /// Returns the flags that need no translation, each with a leading space.
+    /// Returns the flags that every offered command keeps, each with a leading space.
     fn others(&self) -> String {
         let translated = [&REPLACED[..], &UNSUPPORTED, &ACTIONS].concat();
-        let others = self.0.iter().filter(|(flag, _)| !translated.contains(flag));
-        let words = others.flat_map(|&(flag, value)| [flag].into_iter().chain(value));
+        let words = self
+            .0
+            .iter()
+            .flat_map(|&(flag, value)| match (flag, value) {
+                _ if translated.contains(&flag) => vec![],
+                // The tool's timeout is for moves between log directories.
+                ("--timeout", _) | ("--throttle", Some(NO_THROTTLE)) => vec![],
+                ("--bootstrap-controller", _) => vec!["--bootstrap-server", "HOST:PORT"],
+                _ => [flag].into_iter().chain(value).collect(),
+            });
         words.fold(String::new(), |line, it| format!("{line} {}", quoted(it)))
     }
 
@@ -175,6 +187,14 @@ mod tests {
     fn translation_keeps_the_other_flags() {
         for (flags, expected) in [
             ("--list", ""),
+            (
+                "--list --bootstrap-controller c:1",
+                " --bootstrap-server HOST:PORT",
+            ),
+            (
+                "--execute --file a --throttle -1 --timeout 100",
+                " --execute a",
+            ),
             ("--wait=1h --file a", " --wait 1h"),
             ("--verify --file a", " --execute a --dry-run"),
             (
@@ -194,7 +214,7 @@ mod tests {
                 " --generate --add-broker ID",
             ),
         ] {
-            for others in ["-bk:1 --journal j", "--bootstrap-controller k:1 --strict"] {
+            for others in ["-bk:1 --journal j", "--bootstrap-server k:1 --strict"] {
                 let message = translate(&format!("{flags} {others}")).unwrap();
                 let command = format!("klamm reassignments{expected} {others}\n");
                 assert!(message.contains(&command), "{message}");
