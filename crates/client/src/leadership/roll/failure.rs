@@ -2,8 +2,6 @@
 //!
 //! The drain is part of the roll's plan, so a later run restores it only after the same checks. It
 //! also keeps scheduled elections and Kafka's automatic rebalancer from electing the broker.
-//!
-//! A failed restart command and a loading coordinator drain nothing.
 
 use std::collections::BTreeSet;
 
