@@ -220,9 +220,9 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let (true, Some(mut cancellation)) = (is_changing, cancellation) else {
             report.show(args.output, out)?;
             return match args.wait {
-                Some(_) if report.has_unstarted || report.rows.iter().any(|it| it.is_copied) => {
+                Some(_) if report.rows.iter().any(|it| it.is_copied) => {
                     Err(Problem::failure("the reassignment is unfinished")
-                        .because("--execute has yet to start or to finish some partitions")
+                        .because("some partitions are copied, and only --execute can finish them")
                         .next("unless that command is still running, repeat it"))
                 }
                 Some(wait) if !report.rows.is_empty() => Err(Problem::failure(format!(
@@ -232,6 +232,14 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
                 .next(
                     "repeat this command; if they do not advance, raise the replication throttle",
                 )),
+                Some(_) if !report.unstarted.is_empty() => {
+                    Err(Problem::failure("the reassignment is unfinished")
+                        .because("--execute has yet to start some partitions")
+                        .next(
+                            "unless that command is still running, repeat it, or abandon those \
+                             topics with --cancel --topic NAME",
+                        ))
+                }
                 _ => Ok(Exit::Done),
             };
         };
@@ -347,7 +355,12 @@ async fn observe(
     let journal = journal::read(args, &view, out);
     let mut unfinished = view.reassignments.clone();
     unfinished.extend(journal.copied(&view));
-    let pending = journal.pending_topics(&view);
+    let mut unstarted = journal.pending_topics(&view);
+    unstarted.retain(|it| !args.stuck && any_matches(&args.topic, it));
+    if args.cancel && args.partition.is_some() {
+        // The journal does not say which partitions of a topic are pending.
+        unstarted.clear();
+    }
     let mut rows = select(&view, &unfinished, args)?;
     let mut cancellation = None;
     if args.cancel {
@@ -358,7 +371,7 @@ async fn observe(
     args.strict.enforce(&view.unverified, out)?;
     let report = Report {
         cluster_id: view.cluster.id.clone(),
-        has_unstarted: pending.iter().any(|it| any_matches(&args.topic, it)),
+        unstarted,
         cancel: args.cancel,
         dry_run: args.cancel,
         rows,

@@ -39,7 +39,7 @@ pub struct ReassignmentJournal {
     cluster_id: String,
     entries: BTreeMap<TemporaryConfig, Entry>,
     partitions: BTreeMap<PartitionId, PartitionEntry>,
-    /// The topics with partitions that the latest run has yet to start.
+    /// The topics with partitions that a run has yet to start.
     pending_topics: BTreeSet<String>,
 }
 

@@ -75,8 +75,6 @@ pub struct ReassignmentSchedule {
     is_aborted: bool,
     /// Whether the run only reverts partitions, and must start no copy.
     is_backing_out: bool,
-    /// False for the default schedule, which belongs to no run.
-    is_run: bool,
     /// The time of the latest view. All times count from the creation of the schedule.
     now: Duration,
     /// When a copy last started or gained on the writes.
@@ -184,7 +182,6 @@ impl ReassignmentSchedule {
             options,
             relocations,
             windows: Windows::new(options.throttle),
-            is_run: true,
             ..Self::default()
         }
     }
@@ -266,13 +263,11 @@ impl ReassignmentSchedule {
     /// Adds the partitions that are underway to `journal`, and removes the finished ones. Of the
     /// pending ones, which can be very many, it records only the topics.
     pub fn update_journal(&self, view: &View, journal: &mut ReassignmentJournal) {
-        if self.is_run {
-            let may_start = !self.is_backing_out && !self.is_overruled();
-            let pending = self
-                .relocations
-                .values()
-                .filter(|it| may_start && it.is_pending());
-            journal.set_pending(&view.cluster, pending);
+        // A cancellation does not know the pending partitions.
+        if self.is_aborted || !self.is_backing_out {
+            let may_start = !self.is_aborted && !self.is_overruled();
+            let is_pending = |it: &Relocation| may_start && it.is_pending();
+            journal.update_pending(&view.cluster, self.relocations.values(), is_pending);
         }
         for relocation in self.relocations.values() {
             let needs_entry =

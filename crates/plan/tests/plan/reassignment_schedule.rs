@@ -337,7 +337,12 @@ fn journal_shows_a_run_between_two_copies() {
     assert!(is_unfinished(&run, &ReassignmentSchedule::default()));
     let cancelling =
         ReassignmentSchedule::reverting(&run.view, &run.journal, |_| true, run.options);
-    assert!(!is_unfinished(&run, &cancelling));
+    assert!(is_unfinished(&run, &cancelling));
+    for (selected, is_pending) in [(0..1, true), (0..2, false)] {
+        let mut journal = run.journal.clone();
+        journal.forget_pending(&run.view, |id| selected.contains(&id.1));
+        assert_eq!(journal.pending_topics(&run.view).contains("t"), is_pending);
+    }
 
     run.observe(60);
     let before_request = run.view.clone();

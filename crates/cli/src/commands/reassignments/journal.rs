@@ -1,6 +1,6 @@
 //! Finds the journal of `--execute`, and attends to what an interrupted run has left in it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use klamm_client::Admin;
@@ -8,7 +8,7 @@ use klamm_client::leadership::{
     LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
     ReassignmentJournalFile,
 };
-use klamm_plan::{PlanError, ReassignmentJournal, View};
+use klamm_plan::{PartitionId, PlanError, ReassignmentJournal, View};
 
 use super::cancel::{self, CancelStatus};
 use super::execute::command_line;
@@ -112,11 +112,14 @@ pub(super) async fn back_out<'a>(
         out.note("the running --execute restores the configs that it changed");
         return Ok(None);
     }
-    let is_skipped = |row: &&Progress| matches!(row.status, Some(CancelStatus::Skipped(_)));
-    let selected = report.rows.iter().filter(|row| !is_skipped(row));
-    let selected = BTreeSet::from_iter(selected.map(Progress::key));
+    let is_skipped = |row: &Progress| matches!(row.status, Some(CancelStatus::Skipped(_)));
+    let listed = BTreeMap::from_iter(report.rows.iter().map(|it| (it.key(), !is_skipped(it))));
+    let is_selected = |id: &PartitionId| match listed.get(id) {
+        Some(&is_selected) => is_selected,
+        None => report.unstarted.contains(id.0.as_str()),
+    };
     let mut reassigner = open(admin, &path, out).await?;
-    let result = reassigner.back_out(|id| selected.contains(id)).await;
+    let result = reassigner.back_out(is_selected).await;
     cancel::record_back_out(&mut report.rows, &reassigner.report());
     result.map_err(restoration_problem)?;
     Ok(Some(reassigner))

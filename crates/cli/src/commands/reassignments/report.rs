@@ -1,23 +1,26 @@
 //! Renders reassignments. `docs/reference/klamm-reassignments.md` specifies the formats.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
+use super::MAX_NAMED;
 use super::cancel::CancelStatus;
 use super::progress::{NewReplica, Progress};
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::table::{
-    Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, word,
+    Align, Cell, Look, Style, Table, abridged, closing, first_rows, plural, printable, word,
 };
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     #[serde(skip)]
     pub(super) cluster_id: String,
-    /// Whether `--execute` has yet to start partitions of the selected topics. They have no rows.
+    /// The selected topics with partitions that `--execute` has yet to start. Those have no rows.
     #[serde(skip)]
-    pub(super) has_unstarted: bool,
+    pub(super) unstarted: BTreeSet<String>,
     pub(super) cancel: bool,
     pub(super) dry_run: bool,
     #[serde(rename = "reassignments")]
@@ -89,9 +92,17 @@ impl Report {
                 text += &closing(&printable(&line), Style::Bad, look);
             }
         }
+        if !self.unstarted.is_empty() {
+            let what = match self.cancel {
+                true => "the cancellation includes the unstarted partitions of",
+                false => "--execute has unstarted partitions in",
+            };
+            let line = format!("{what} {}", abridged(&self.unstarted, MAX_NAMED));
+            text += &closing(&printable(&line), Style::Bold, look);
+        }
         let count = |status| self.count(|row| row.status.as_ref() == Some(&status));
-        let line = if self.rows.is_empty() && self.has_unstarted {
-            "no reassignments found, but --execute has not started all of its partitions".to_owned()
+        let line = if self.rows.is_empty() && !self.unstarted.is_empty() {
+            "no reassignment is running".to_owned()
         } else if self.rows.is_empty() {
             "no reassignments found".to_owned()
         } else if self.dry_run {

@@ -141,6 +141,19 @@ async fn wait_fails_for_unstarted_partitions() {
     f.expect(&start_one, 1, "not all partitions").await;
     f.expect(WAIT, 1, "has yet to start").await;
     f.run(&format!("{WAIT} --topic other")).await;
+    let other = r#"{"partitions": [{"topic": "other", "partition": 0, "replicas": [1, 2, 3]}]}"#;
+    fs::write(f.expand("@other"), other).unwrap();
+    for unrelated in [
+        "--cancel --stuck",
+        "--cancel --topic other",
+        "--execute @other",
+    ] {
+        f.run(&format!(
+            "reassignments {unrelated} --yes --journal @journal"
+        ))
+        .await;
+        f.expect(WAIT, 1, "unstarted partitions in t").await;
+    }
     f.run("reassignments --cancel --all --yes --journal @journal")
         .await;
     f.run(WAIT).await;

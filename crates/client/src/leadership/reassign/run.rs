@@ -70,6 +70,13 @@ impl Reassigner<'_> {
         match self.run_rounds(timeout, &mut notify).await {
             Ok(()) => {
                 self.restore_configs().await?;
+                let mut journal = self.file.journal().clone();
+                if self.schedule.open_count() == 0 && !journal.pending_topics(&self.view).is_empty()
+                {
+                    // What remains belongs to another file.
+                    (journal.command, journal.throttle) = (Vec::new(), None);
+                    self.save(journal)?;
+                }
                 Box::pin(self.verify()).await
             }
             Err(error) if error.causes_back_out() => {
@@ -109,6 +116,7 @@ impl Reassigner<'_> {
         self.schedule =
             ReassignmentSchedule::reverting(&self.view, &journal, &is_selected, options);
         journal.forget_hand_overs(|id| is_selected(id) && !untested.contains_key(id));
+        journal.forget_pending(&self.view, &is_selected);
         self.save(journal)?;
         self.scheduled_at = Instant::now();
         self.revert(&mut |_| {}).await.and(taken_back.map(drop))

@@ -56,8 +56,8 @@ impl ReassignmentJournal {
         }))
     }
 
-    /// Returns the existing topics with partitions that the latest run has yet to start. Nothing in
-    /// the cluster shows those.
+    /// Returns the existing topics with partitions that a run has yet to start. Nothing in the
+    /// cluster shows those.
     #[doc(hidden)]
     pub fn pending_topics(&self, view: &View) -> BTreeSet<String> {
         let mut topics = self.pending_topics.clone();
@@ -73,6 +73,17 @@ impl ReassignmentJournal {
         let underway = self.relocations(view).filter(Relocation::is_underway);
         let kept = underway.map(|it| (it.id.clone(), self.partitions[&it.id].clone()));
         self.partitions = kept.collect();
+        self.forget_pending(view, |_| false);
+    }
+
+    /// Gives up the pending topics that are deleted, or whose partitions are all selected.
+    #[doc(hidden)]
+    pub fn forget_pending(&mut self, view: &View, is_selected: impl Fn(&PartitionId) -> bool) {
+        self.pending_topics.retain(|name| {
+            let topic = view.cluster.topics.get(name.as_str());
+            let mut partitions = topic.into_iter().flat_map(|it| &it.partitions);
+            partitions.any(|it| !is_selected(&(name.as_str().into(), it.index)))
+        });
     }
 
     /// Gives up the hand-overs of the selected partitions whose old replicas are already removed.
@@ -123,13 +134,20 @@ impl ReassignmentJournal {
         self.partitions.insert(relocation.id.clone(), entry);
     }
 
-    pub(in crate::reassignment) fn set_pending<'a>(
+    /// Updates the topics of one run's `relocations`, and keeps those of other runs.
+    pub(in crate::reassignment) fn update_pending<'a>(
         &mut self,
         cluster: &Cluster,
-        pending: impl Iterator<Item = &'a Relocation>,
+        relocations: impl Iterator<Item = &'a Relocation> + Clone,
+        is_pending: impl Fn(&Relocation) -> bool,
     ) {
         self.cluster_id.clone_from(&cluster.id);
-        self.pending_topics = pending.map(|it| it.id.0.to_string()).collect();
+        for relocation in relocations.clone() {
+            self.pending_topics.remove(relocation.id.0.as_str());
+        }
+        let pending = relocations.filter(|it| is_pending(it));
+        self.pending_topics
+            .extend(pending.map(|it| it.id.0.to_string()));
     }
 
     pub(in crate::reassignment) fn remove_relocation(&mut self, id: &PartitionId) {
