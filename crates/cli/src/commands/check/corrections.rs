@@ -32,8 +32,10 @@ fn describe(correction: &Correction) -> Option<(&'static str, Option<String>)> {
     let alter = |args: String| command::kafka("kafka-configs.sh", &format!("--alter {args}"));
     let (advice, command) = match correction {
         Correction::Elect => (
-            "if a roll or a reassignment was interrupted, repeat its command. Otherwise, preview a \
-             preferred election, and then replace --dry-run with --plan FILE:",
+            "if a roll or a reassignment was interrupted, or a command has refused this broker, \
+             repeat that command, because only its file knows whether the broker has deleted \
+             records. Otherwise, preview a preferred election, and then replace --dry-run with \
+             --plan FILE:",
             command::planned("elect --all-topic-partitions --dry-run"),
         ),
         Correction::Reorder => (

@@ -23,8 +23,8 @@ pub(super) fn replace_leader(
     let cure = view.cure(cause);
     let caution = match cure {
         Cure::Stop(_) | Cure::Restart(_) if !is_complete => {
-            "this check left out topics or their min ISRs. If a complete 'klamm check' shows that \
-             those topics do not need the broker, or if they may become unavailable, "
+            "this check left out topics or their min ISRs. If those topics must stay available, \
+             follow a complete 'klamm check'. Otherwise, "
         }
         _ => "",
     };
