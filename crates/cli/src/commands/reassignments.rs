@@ -96,7 +96,7 @@ pub(crate) struct ReassignmentsArgs {
     /// Cancel the selected reassignments; requires --topic, --stuck or --all.
     ///
     /// Also returns the unfinished partitions of --execute to their original replicas, and restores
-    /// the configs that it changed for them.
+    /// the configs that it changed for them. Interrupt a running --execute first.
     #[arg(long, requires = "selection", group = "change")]
     cancel: bool,
 
@@ -104,7 +104,7 @@ pub(crate) struct ReassignmentsArgs {
     ///
     /// Compares the new brokers with the present leaders, writes a rollback file, and copies a few
     /// partitions at a time. A leader's replica is removed only after its successor has been
-    /// tested.
+    /// tested, unless that leader is lost or cordoned.
     ///
     /// Throttles the copy, and lowers min.insync.replicas only where writes would otherwise fail.
     /// Both are restored afterwards. Repeat the command to continue an interrupted run.

@@ -168,8 +168,12 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         note_untested(reassigner.admissions(), out);
         summary.add_evidence(rollback.as_deref(), reassigner.admissions(), &doubts);
         let stop = match executed {
-            Err(error) if !error.causes_back_out() => return Err(problems::of_execution(error)),
-            executed => executed.err().map(problems::of_execution),
+            Err(error) if !error.causes_back_out() => {
+                return Err(problems::of_execution(error, &journal));
+            }
+            executed => executed
+                .err()
+                .map(|it| problems::of_execution(it, &journal)),
         };
         let report = reassigner.report();
         warn_of_deleted(&report, &prepared, out);
@@ -233,7 +237,7 @@ async fn confirm<'a>(
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;
             }
-            return Err(problems::of_preparation(error));
+            return Err(problems::of_preparation(error, journal));
         }
         unverified::warn(reassigner.inconclusive(), out);
         let mut doubts = reassigner.unverified().to_vec();

@@ -319,6 +319,29 @@ async fn reassignment_keeps_the_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn refused_reassignment_protects_from_elections() {
+    let mut case = Case::new("elect --all --plan @e --pace --strict", false).await;
+    case.f.create("new", &[&[1, 3]]).await;
+    let file = r#"{"partitions": [{"topic": "new", "partition": 0, "replicas": [1, 2]}]}"#;
+    fs::write(case.f.expand("@file"), file).unwrap();
+    let execute = "reassignments --execute @file --journal @journal --yes";
+    let refusal = klamm(&case.f.line(execute)).await;
+    for line in refusal.stderr.lines() {
+        if let Some(printed) = line.strip_prefix("    klamm ") {
+            let finished = klamm(&printed.replace("drain-2.json", &case.f.expand("@p"))).await;
+            assert_eq!(finished.code, Some(0), "{finished}");
+        }
+    }
+    case.set_retention(7).await;
+    case.keep("", 0, "").await;
+    case.command = "restore @p --pace --strict";
+    case.keep("", 1, INCOMPLETE).await;
+    case.recopy().await;
+    case.keep("", 0, "").await;
+    case.f.run(execute).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn strict_preview_records_its_refusal() {
     let mut case = Case::new("drain 1 --plan @p --pace --strict", true).await;
     case.keep("--dry-run", 0, SHORTER).await;

@@ -1,10 +1,12 @@
 //! Explains why `--execute` stopped, and what to do next.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::{
     AdmissionStep, Incompatibility, LeadershipError, PlanFileError, ReassignError, ReassignReport,
+    ReassignmentJournalFile,
 };
 use klamm_client::{ElectLeadersError, ErrorCode};
 use klamm_plan::ReassignmentState;
@@ -14,6 +16,7 @@ use crate::commands::reassignments::by_cause;
 use crate::commands::reassignments::generate::refusal;
 use crate::connect::read_problem;
 use crate::engines::leadership::{not_serving_advice, refusal_problem, stall_advice};
+use crate::ui::command;
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -29,12 +32,14 @@ const DENIED: [ErrorCode; 2] = [
     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
 ];
 
-pub(super) fn of_preparation(error: ReassignError) -> Problem {
+pub(super) fn of_preparation(error: ReassignError, journal: &Path) -> Problem {
     match error {
         ReassignError::Refused(obstacles) => {
             refusal(NOT_STARTED, &obstacles, "or generate the file again")
         }
-        ReassignError::Incompatible(differences) => incompatible(NOT_STARTED, &differences),
+        ReassignError::Incompatible(differences) => {
+            incompatible(NOT_STARTED, &differences, journal)
+        }
         ReassignError::Leadership(LeadershipError::Election(
             ElectLeadersError::NotAuthorized { code, .. },
         )) => Problem::failure(NOT_STARTED)
@@ -55,9 +60,11 @@ pub(super) fn of_preparation(error: ReassignError) -> Problem {
     }
 }
 
-pub(super) fn of_execution(error: ReassignError) -> Problem {
+pub(super) fn of_execution(error: ReassignError, journal: &Path) -> Problem {
     let (what, next) = match &error {
-        ReassignError::Incompatible(differences) => return incompatible(STOPPED, differences),
+        ReassignError::Incompatible(differences) => {
+            return incompatible(STOPPED, differences, journal);
+        }
         ReassignError::Leadership(LeadershipError::NotAdmitted(admission)) => {
             return refusal_problem(admission);
         }
@@ -120,7 +127,7 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
         .next(next))
 }
 
-fn incompatible(what: &str, differences: &[Incompatibility]) -> Problem {
+fn incompatible(what: &str, differences: &[Incompatibility], journal: &Path) -> Problem {
     let details = Vec::from_iter(differences.iter().map(|it| it.detail.as_str()));
     let flags = BTreeSet::from_iter(differences.iter().map(|it| match it.step {
         AdmissionStep::Listeners => format!("--exclude-listener {}", quoted(&it.name)),
@@ -128,16 +135,46 @@ fn incompatible(what: &str, differences: &[Incompatibility]) -> Problem {
     }));
     let remedy = match differences.iter().all(|it| it.step == AdmissionStep::Logs) {
         true => {
-            "let the broker copy these replicas again, as docs/reference/admission.md describes"
+            "elect the broker with no other command before it has copied these replicas again, as \
+             docs/reference/admission.md describes. Then wait until it is in sync"
         }
         false => "correct the broker's configuration, restart it",
     };
-    let next = format!(
+    let mut next = format!(
         "{remedy}, and repeat this command with the same journal. Only if you accept this effect, \
          add {}",
         Vec::from_iter(flags).join(" ")
     );
+    let commands = protective_drain(differences, journal);
+    if !commands.is_empty() {
+        next = format!(
+            "a refused broker also deletes records as a follower, which any election can make \
+             permanent. First run the commands below, which drain it and record that in a plan \
+             file. Then {next}. Finally, restore the plan without --dry-run"
+        );
+    }
     Problem::failure(what)
         .because(details.join("\n"))
         .next(next)
+        .commands(commands)
+}
+
+/// Returns the commands that keep elections from the brokers that are deleting records. No election
+/// reads the journal's refusals, so the preview of the restore records them in the drain's plan.
+fn protective_drain(differences: &[Incompatibility], journal: &Path) -> Vec<String> {
+    let refusals = ReassignmentJournalFile::read(journal)
+        .unwrap_or_default()
+        .refusals;
+    let deleting = (differences.iter())
+        .filter(|it| it.step == AdmissionStep::Settings && refusals.contains(it.broker));
+    let ids = BTreeSet::from_iter(deleting.map(|it| it.broker.to_string()));
+    if ids.is_empty() {
+        return Vec::new();
+    }
+    let ids = Vec::from_iter(ids);
+    let plan = format!("drain-{}.json", ids.join("-"));
+    vec![
+        command::planned(&format!("drain {} --plan {plan}", ids.join(" "))),
+        command::planned(&format!("restore {plan} --dry-run")),
+    ]
 }
