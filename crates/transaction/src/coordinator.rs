@@ -315,6 +315,8 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn activate(&mut self, context: &Context<'_>, out: &mut Outbox<Self>) {
+        // As after the start of a Kafka broker, producers have one interval to return.
+        self.next_expiration_check = context.now + self.config.expiration_check_interval;
         self.send_all_markers(context, out);
     }
 

@@ -292,6 +292,17 @@ fn abort_without_an_open_transaction_requires_transaction_version_2() {
 }
 
 #[test]
+fn id_outlasts_a_long_downtime() {
+    let mut fixture = Fixture::new(2, 0);
+    fixture.now += Duration::from_secs(30 * 86_400);
+    fixture.fail_over(1);
+    fixture.advance(1);
+    assert_eq!(fixture.describe(), "Empty []");
+    fixture.advance(3600);
+    assert_eq!(fixture.describe(), "not found");
+}
+
+#[test]
 fn idle_transactional_id_expires() {
     let mut fixture = Fixture::new(2, 0);
     fixture.advance(6 * 86_400);
