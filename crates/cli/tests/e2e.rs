@@ -5,6 +5,7 @@ mod controller;
 mod controller_check;
 mod drill;
 mod elect;
+mod elect_degraded;
 mod explain;
 mod explain_documented;
 mod explain_flags;

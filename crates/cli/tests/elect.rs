@@ -429,69 +429,6 @@ async fn elect_contacts_only_the_bootstrap_broker_by_default() {
 }
 
 #[tokio::test]
-async fn batched_election_stops_on_broker_failure_only_with_stop_if_degraded() {
-    let run = async |flag: &str, failing: Option<i32>| {
-        let moved = vec![part(2, &[1, 2], &[1, 2]); 2];
-        let cluster = FakeCluster::start(&[1, 2, 3], &[("a", moved)]).await;
-        if let Some(broker) = failing {
-            cluster.fail_during_election(broker);
-        }
-        let flags = "--election-type preferred --all-topic-partitions --batch-size 1";
-        let mut run = klamm(&format!(
-            "elect {} {flags} --output plain {flag}",
-            cluster.flag()
-        ))
-        .await;
-        run.stderr = run.stderr.replace(&cluster.flag(), "FLAG");
-        (run, cluster.elections().len())
-    };
-    for (flag, failing) in [("", Some(3)), ("--stop-if-degraded", None)] {
-        let (finished, waves) = run(flag, failing).await;
-        assert_eq!((finished.code, waves), (Some(0), 2), "{finished}");
-    }
-    // The fake cluster does not report its replicas' offsets.
-    let (strict, waves) = run("--stop-if-degraded --strict", None).await;
-    assert_eq!((strict.code, waves), (Some(1), 0), "{strict}");
-    let (mut stopped, waves) = run("--stop-if-degraded", Some(3)).await;
-    assert_eq!(waves, 1);
-    let lines = stopped.stderr.split_inclusive('\n');
-    let (warnings, rest): (Vec<_>, _) = lines.partition(|line| line.contains("not verified"));
-    assert!(!warnings.is_empty(), "{stopped}");
-    stopped.stderr = rest.concat();
-    expect![[r#"
-        topic=a partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=1
-        topic=a partition=1 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
-        --- stderr
-        wave 1 of 2: 1 partition, 0 failed
-        waiting for the cluster to recover: broker_down
-        NOT_ASKED: 1 partition
-          a-1
-          What to do: The command stopped before requesting these elections. Run it again; completed
-          elections are not repeated.
-        preferred election: 1 elected, 0 not needed, 1 failed (of these 1 not requested)
-        Waves and dry runs cover only the topics that this user may describe.
-        error: the election ended early
-          cause: the cluster got worse: broker 3 is down
-          next step: run 'klamm check FLAG', then repeat this command to finish
-        --- exit 1
-    "#]].assert_eq(&stopped.to_string());
-}
-
-#[tokio::test]
-async fn stop_if_degraded_also_detects_a_broker_failure_during_the_last_election_batch() {
-    let cluster = FakeCluster::start(&[1, 2, 3], &[("a", vec![part(2, &[1, 2], &[1, 2])])]).await;
-    cluster.fail_during_election(3);
-    let flags = "--election-type preferred --all-topic-partitions --batch-size 1";
-    let run = klamm(&format!(
-        "elect {} {flags} --stop-if-degraded",
-        cluster.flag()
-    ))
-    .await;
-    let is_reported = run.stdout.contains("1 elected") && run.stderr.contains("broker 3 is down");
-    assert!(run.code == Some(1) && is_reported, "{run}");
-}
-
-#[tokio::test]
 async fn election_dry_run_predicts_unknown_topic_or_partition_errors() {
     let cluster = cluster().await;
     let flags = "--election-type preferred --topic payments --topic none --partition 1 --dry-run";

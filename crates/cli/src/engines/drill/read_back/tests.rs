@@ -136,9 +136,9 @@ async fn drill_consumer_skips_a_leaderless_partition_and_reads_the_others() {
     }
     let gone = leaders(&admin).await[1].expect("partition should have a leader");
     cluster
-        .kill_broker(gone)
+        .stop_broker(gone)
         .await
-        .expect("failed to kill the broker");
+        .expect("failed to stop the broker");
     let client = clients_of(&cluster, &ids);
     let admin = client.admin().await.expect("admin client should connect");
     while leaders(&admin).await[1].is_some() {
