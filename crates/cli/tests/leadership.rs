@@ -8,6 +8,7 @@ mod flags;
 mod json;
 mod monitoring;
 mod pace;
+mod ready;
 mod reassignments;
 mod recover;
 mod roll;

@@ -164,6 +164,20 @@ impl ClientError {
         }
     }
 
+    /// Whether connecting failed because every server lacks Metadata, as a controller's listener does.
+    #[doc(hidden)]
+    pub fn is_from_controller_listener(&self) -> bool {
+        match self {
+            Self::Unsupported { api, offered, .. } => {
+                *api == ApiKey::METADATA && offered.is_empty()
+            }
+            Self::NoServer { failures } => {
+                !failures.is_empty() && failures.iter().all(Self::is_from_controller_listener)
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a retry may succeed.
     pub(crate) fn is_retriable(&self) -> bool {
         match self {

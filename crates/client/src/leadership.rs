@@ -31,7 +31,8 @@
 //!
 //! Decisions need [`read_view`], which verifies the metadata. For display, [`observe()`] reads one
 //! broker's metadata, and [`observe_merged`] that of all brokers. [`Check`] decides whether a
-//! cluster is healthy, or whether nodes can stop.
+//! cluster is healthy, or whether nodes can stop, and [`ReadinessCheck`] whether a broker is back in
+//! its ISRs.
 
 mod admission;
 mod check;
@@ -41,6 +42,7 @@ mod moves;
 mod poll;
 mod postcondition;
 mod read;
+mod readiness;
 mod reassign;
 mod recovery;
 mod roll;
@@ -77,6 +79,7 @@ pub use read::view::{
 };
 #[doc(hidden)]
 pub use read::voters::unreachable_voters;
+pub use readiness::{Readiness, ReadinessCheck};
 pub use reassign::{
     CancelResult, Cancellation, Incompatibility, ReassignError, ReassignEvent, ReassignOptions,
     ReassignReport, Reassigner,

@@ -1,10 +1,12 @@
-//! `klamm check`: reports by exit status whether the cluster is healthy, or whether nodes can stop.
+//! `klamm check`: reports by exit status whether the cluster is healthy, whether nodes can stop, or
+//! whether a broker is ready.
 
 mod brokers;
 mod causes;
 mod corrections;
 mod cures;
 mod metrics;
+mod ready;
 mod report;
 mod risks;
 mod steps;
@@ -44,7 +46,7 @@ Example:
 Exit status:
   0         the check passed
   1         the check failed, or the cluster's state could not be read
-  2         invalid arguments
+  2         invalid arguments, or --ready for a dedicated controller
   128+N     interrupted by signal N
 
 Reference: docs/reference/klamm-check.md")]
@@ -55,6 +57,15 @@ pub(crate) struct CheckArgs {
     /// does not work, or if the controller quorum would have no majority.
     #[arg(long, value_name = "NODE", num_args = 1.., value_delimiter = ',', value_parser = node_id)]
     stop: Vec<BrokerId>,
+
+    /// Check instead that this broker is back in its ISRs, as a startup probe.
+    ///
+    /// Passes once the broker is unfenced and in the ISR of each of its partitions that has a
+    /// leader. A voter must also have caught up with the quorum. Other brokers may be down. Missing
+    /// evidence always fails it. See docs/reference/klamm-check-ready.md.
+    #[arg(long, value_name = "NODE", value_parser = node_id)]
+    #[arg(conflicts_with_all = ["stop", "topic", "no_topic_configs", "settle"])]
+    ready: Option<BrokerId>,
 
     /// Check only topics that match this name or pattern (* and ?); may be repeated.
     ///
@@ -81,7 +92,7 @@ pub(crate) struct CheckArgs {
 
     /// Repeat the check until it passes, for up to this long: 30s, 10m.
     ///
-    /// Without --stop, this also waits for running reassignments.
+    /// Without --stop or --ready, this also waits for running reassignments.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     wait: Option<Duration>,
 
@@ -107,11 +118,15 @@ enum Format {
     Json,
     /// Lines of key=value fields, for grep and awk.
     Plain,
-    /// Metrics for the node exporter's textfile collector; not with --stop.
+    /// Metrics for the node exporter's textfile collector; not with --stop or --ready.
     Prometheus,
 }
 
 pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
+    if let Some(node) = args.ready {
+        return ready::run(args, node, out);
+    }
+
     if args.output == Format::Prometheus && !args.stop.is_empty() {
         return Err(
             Problem::misuse("--output prometheus cannot be used with --stop")

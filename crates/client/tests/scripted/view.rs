@@ -8,6 +8,7 @@ mod large;
 mod offsets;
 mod pace;
 mod platforms;
+mod readiness;
 mod recovery;
 mod roll;
 mod states;

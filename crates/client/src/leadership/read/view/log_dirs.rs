@@ -110,7 +110,7 @@ async fn list_replicas(
     describe_log_dirs(&broker, None).await.map(Some)
 }
 
-async fn describe_log_dirs(
+pub(super) async fn describe_log_dirs(
     broker: &Admin,
     topics: Option<Vec<DescribableLogDirTopic>>,
 ) -> Result<Vec<LogDir>, ClientError> {

@@ -29,7 +29,7 @@ const MIN_ROUNDS: usize = 4;
 
 /// How far a broker's offset may stay below the quorum's high watermark. Brokers learn of a commit
 /// late, and an idle controller writes this many records in ten seconds.
-const MAX_UNPUBLISHED: i64 = 20;
+pub(super) const MAX_UNPUBLISHED: i64 = 20;
 
 /// How often the topics are requested from the most advanced broker.
 const MAX_ATTEMPTS: u32 = 3;

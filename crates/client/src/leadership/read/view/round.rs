@@ -204,7 +204,7 @@ impl Round {
 }
 
 /// Only a timeout is an error, because a proxy may reject a second ApiVersions request.
-async fn read_offset(broker: &Admin) -> Result<Option<i64>, ClientError> {
+pub(super) async fn read_offset(broker: &Admin) -> Result<Option<i64>, ClientError> {
     let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
     let reply = call.make(
         &broker.client,

@@ -1,0 +1,249 @@
+//! Reads the part of a view that shows whether one broker is ready.
+//!
+//! The metadata comes from that broker itself. After a crash, the others list it in their ISRs until
+//! its session expires, whereas its new process serves no metadata from before its registration.
+//!
+//! A startup probe repeats this read every few seconds, in a new process that cannot remember a
+//! timeout. So it sends no ListOffsets, and sends DescribeLogDirs, which blocks a request handler on
+//! a hung disk, only once everything else has passed.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{Cluster, Partition, View};
+use klamm_protocol::ErrorCode;
+
+use super::brokers::{evidence_timeout, forwarder, pinned};
+use super::identity::{Identity, identify, read_setting};
+use super::log_dirs::describe_log_dirs;
+use super::metadata::MAX_UNPUBLISHED;
+use super::round::read_offset;
+use super::{ViewOptions, platform, quorum};
+use crate::leadership::read::metadata::require_complete;
+use crate::leadership::{LeadershipError, Readiness, observe, topic_partition};
+use crate::metadata::Cluster as Listing;
+use crate::{Admin, BrokerId, ClientError, DescribeClusterOptions, TopicPartition, TopicSelection};
+
+/// Tests the conditions of readiness once, the cheapest first.
+pub(crate) async fn read_readiness(
+    admin: &Admin,
+    node: BrokerId,
+    is_checked: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Readiness, LeadershipError> {
+    let listing = admin.client.discover(&admin.deadline(None)).await?;
+    require_supported(admin, &listing).await?;
+    if !listing.nodes.contains_key(&node) {
+        return Ok(classify_unlisted(admin, node).await?);
+    }
+
+    let broker = connect_to(admin, &listing, node).await?;
+    if let Some(lag) = find_metadata_lag(&broker, node).await? {
+        return Ok(lag);
+    }
+
+    let mut cluster = observe(&broker, &TopicSelection::All).await?;
+    cluster.topics.retain(|name, _| is_checked(name));
+    cluster.topic_errors.retain(|name, _| is_checked(name));
+    require_complete(&cluster)?;
+
+    // An advertised address such as `localhost` can lead to another cluster's broker of this id.
+    if listing.id.as_deref() != Some(&cluster.id) {
+        let cause = format!("its address leads to another cluster, {}", cluster.id);
+        return Err(unreadable_metadata(node, cause));
+    }
+    // The listing may have come from another broker.
+    if !cluster.brokers.contains_key(&node) {
+        return Ok(Readiness::Unlisted);
+    }
+    if let Some(out_of_sync) = find_out_of_sync(admin, &cluster, node).await? {
+        return Ok(out_of_sync);
+    }
+
+    let may_be_hidden = |name: &str| is_checked(name) && !cluster.topics.contains_key(name);
+    let hidden = find_hidden(&broker, may_be_hidden).await?;
+    Ok(hidden.unwrap_or(Readiness::Ready))
+}
+
+/// Refuses the platforms that the cluster id reveals. This sends no request.
+async fn require_supported(admin: &Admin, listing: &Listing) -> Result<(), LeadershipError> {
+    let view = View::new(Cluster::new(listing.id.as_deref().unwrap_or_default()));
+    let query = ViewOptions::unprivileged(false).into();
+    Ok(platform::require_supported(admin, &view, query).await?)
+}
+
+/// Distinguishes a dedicated controller from a broker that may still become ready.
+async fn classify_unlisted(admin: &Admin, node: BrokerId) -> Result<Readiness, ClientError> {
+    let admin = forwarder(admin);
+    let options = DescribeClusterOptions {
+        include_fenced: true,
+        ..Default::default()
+    };
+    let registered = admin.describe_cluster(options).await?.brokers;
+    if registered.iter().any(|broker| broker.id == node) {
+        return Ok(Readiness::Unlisted);
+    }
+
+    let quorum = quorum::describe(&admin).await.transpose()?;
+    let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();
+    let Some(voter) = voters.into_iter().find(|voter| voter.id == node) else {
+        return Ok(Readiness::Unlisted);
+    };
+
+    // Before Kafka 4.0, only its replicas reveal a fenced broker.
+    let cluster = observe(&admin, &TopicSelection::All).await?;
+    if cluster.broker_ids().contains(&node) {
+        return Ok(Readiness::Unlisted);
+    }
+
+    // A new combined node is a voter before it registers as a broker.
+    for endpoint in voter.endpoints.into_values() {
+        let controller = pinned(&admin, endpoint, evidence_timeout(&admin));
+        // In the shared pool, this connection would receive requests that are meant for brokers.
+        let client = controller.client.with_own_pool();
+        match read_setting(Admin { client }, node, "process.roles").await {
+            Some(roles) if roles.contains("broker") => return Ok(Readiness::Unlisted),
+            Some(_) => return Ok(Readiness::NotBroker { is_confirmed: true }),
+            None => {}
+        }
+    }
+    Ok(Readiness::NotBroker {
+        is_confirmed: false,
+    })
+}
+
+/// Returns a client that sends everything to `node`, which `listing` must include.
+async fn connect_to(
+    admin: &Admin,
+    listing: &Listing,
+    node: BrokerId,
+) -> Result<Admin, LeadershipError> {
+    let config = admin.client.config();
+    let timeout = config.request_timeout.min(config.default_api_timeout);
+
+    // A probe connects to localhost, because the advertised address may not work in the broker's pod.
+    let origin = &listing.server;
+    let is_alias = listing.nodes.values().all(|address| address != origin);
+    if is_alias {
+        let broker = pinned(admin, origin.clone(), timeout);
+        match identify(broker.clone(), node, None).await {
+            Identity::Verified { .. } => return Ok(broker),
+            Identity::Unknown(cause) => return Err(unreadable_metadata(node, cause)),
+            Identity::OtherBroker | Identity::NoResponse(_) => {}
+        }
+    }
+
+    let address = &listing.nodes[&node];
+    let broker = pinned(admin, address.clone(), timeout);
+    let cause = match identify(broker.clone(), node, None).await {
+        Identity::Verified { .. } => return Ok(broker),
+        Identity::NoResponse(cause) | Identity::Unknown(cause) => cause,
+        Identity::OtherBroker => {
+            // The address may lead to the right broker later, but an open connection never will.
+            admin.client.pool().disconnect(address);
+            format!("its address, {address}, leads to another broker")
+        }
+    };
+    Err(unreadable_metadata(node, cause))
+}
+
+/// Tests that the node has the metadata log as a voter, and has applied it as a broker. The broker
+/// forwards DescribeQuorum, so this fails if it is cut off from the controllers.
+async fn find_metadata_lag(
+    broker: &Admin,
+    node: BrokerId,
+) -> Result<Option<Readiness>, ClientError> {
+    // ZooKeeper mode has no metadata log.
+    let Some(quorum) = quorum::describe(broker).await.transpose()? else {
+        return Ok(None);
+    };
+
+    // After the loss of its disk, the node also fetches as an observer, which has no vote.
+    let voter = quorum.voters.iter().find(|voter| voter.id == node);
+    if voter.is_some_and(|voter| !quorum.is_caught_up(voter)) {
+        return Ok(Some(Readiness::VoterLagging));
+    }
+
+    // A broker with a hung disk can keep reporting the ISRs that it has left.
+    let required = quorum.high_watermark.map(|end| end - MAX_UNPUBLISHED);
+    let applied = read_offset(broker).await?;
+    let is_unapplied = applied.is_some() && applied < required;
+    let is_stale = is_unapplied || quorum::is_lagging(&quorum, node, None);
+
+    Ok(is_stale.then_some(Readiness::StaleMetadata))
+}
+
+/// Finds the partitions whose ISR the broker has yet to rejoin.
+async fn find_out_of_sync(
+    admin: &Admin,
+    cluster: &Cluster,
+    node: BrokerId,
+) -> Result<Option<Readiness>, ClientError> {
+    // An offline partition may need another broker, whose start must not wait for this one.
+    let is_awaited = |partition: &Partition| {
+        let is_out_of_sync = partition.replicas.contains(&node) && !partition.isr.contains(&node);
+        is_out_of_sync && !partition.is_offline()
+    };
+    let mut awaited = Vec::new();
+    for (name, _, partition) in cluster.partitions() {
+        if is_awaited(partition) {
+            let id = TopicPartition::new(name.clone(), partition.index);
+            awaited.push((id, partition.leader));
+        }
+    }
+    if awaited.is_empty() {
+        return Ok(None);
+    }
+
+    // A new replica can take hours to copy, and its partition still has all the old ones.
+    let reassignments = forwarder(admin)
+        .list_partition_reassignments(None, Default::default())
+        .await?;
+    awaited.retain(|(id, _)| {
+        let reassignment = reassignments.get(id);
+        reassignment.is_none_or(|reassignment| !reassignment.adding.contains(&node))
+    });
+
+    let count = awaited.len();
+    let first = awaited.into_iter().next();
+    Ok(first.map(|(partition, leader)| Readiness::OutOfSync {
+        partition,
+        leader,
+        count,
+    }))
+}
+
+/// Finds the broker's partitions that Metadata omits for lack of a permission.
+async fn find_hidden(
+    broker: &Admin,
+    may_be_hidden: impl Fn(&str) -> bool,
+) -> Result<Option<Readiness>, LeadershipError> {
+    let dirs = describe_log_dirs(broker, None).await?;
+    if dirs.is_empty() {
+        let cause = "the broker reports none";
+        return Err(LeadershipError::unreadable("the log directories", cause));
+    }
+
+    let mut unlisted: BTreeSet<_> = dirs
+        .iter()
+        .flat_map(|dir| dir.replicas.keys())
+        .filter(|(name, _)| may_be_hidden(name))
+        .collect();
+    if unlisted.is_empty() {
+        return Ok(None);
+    }
+
+    // The topic may also have just been created or deleted. A request by name shows which.
+    let names: BTreeSet<_> = unlisted.iter().map(|(name, _)| name.clone()).collect();
+    let described = observe(broker, &TopicSelection::named(names)).await?;
+    unlisted.retain(|(name, _)| {
+        described.topic_errors.get(name) == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    });
+
+    Ok(unlisted.first().map(|first| Readiness::HiddenPartitions {
+        partition: topic_partition(first),
+        count: unlisted.len(),
+    }))
+}
+
+fn unreadable_metadata(node: BrokerId, cause: String) -> LeadershipError {
+    LeadershipError::unreadable(format!("the metadata of broker {node}"), cause)
+}
