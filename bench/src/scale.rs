@@ -36,7 +36,7 @@ pub(crate) struct Options {
     /// Run only with this load [default: both]
     #[arg(long)]
     load: Option<Load>,
-    /// Also measure this binary as the peer, except in `million`
+    /// Also measure this binary as the peer, except in `ready` and `million`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Replace the scenario's number of brokers
@@ -68,6 +68,8 @@ enum Scenario {
     Roll,
     /// `reassignments --generate --add-broker` for a 31st broker, at 10,000 and 100,000 partitions
     Generate,
+    /// `check --ready` with `check` as its peer, at 30 brokers, with 10,000 and 100,000 partitions
+    Ready,
     /// The download rate of a waiting `roll`, at 100 brokers and 100,000 partitions
     Waiting,
     /// `check` at 100 brokers and 100,000 partitions
@@ -107,6 +109,12 @@ impl Runner<'_> {
         };
         match scenario {
             Scenario::Waiting => report.extend(self.compare(scenario, spec).rates(&limits)),
+            Scenario::Ready => {
+                for partitions in [spec.partitions / GROWTH, spec.partitions] {
+                    let comparison = self.compare_probe(Spec { partitions, ..spec });
+                    report.extend(comparison.costs(&limits));
+                }
+            }
             Scenario::Large | Scenario::Million => {
                 report.extend(self.compare(scenario, spec).costs(&limits));
             }
@@ -137,6 +145,17 @@ impl Runner<'_> {
         }
     }
 
+    /// Measures a probe that passes, which is its most expensive outcome.
+    fn compare_probe(&mut self, spec: Spec) -> Comparison {
+        let binary = klamm_harness::binary();
+
+        Comparison {
+            name: format!("`check --ready` against `check`, {spec}"),
+            klamm: self.measure(binary, Command::Ready, spec),
+            baseline: self.measure(binary, Command::Check, spec),
+        }
+    }
+
     fn measure(&mut self, binary: &Path, command: Command, spec: Spec) -> Option<Cost> {
         let result = command.measure(binary, spec, &self.options.arguments);
         if let Err(error) = &result {
@@ -159,6 +178,7 @@ impl Scenario {
             // These elections run one at a time, with a pause after each.
             Self::ElectShort => (30, 30_000),
             Self::Generate => (31, 100_000),
+            Self::Ready => (30, 100_000),
             _ => (30, 90_000),
         };
         Spec {
@@ -176,6 +196,7 @@ impl Scenario {
     fn command(self, options: &Options) -> Command {
         match self {
             Self::Check | Self::Large | Self::Million => Command::Check,
+            Self::Ready => Command::Ready,
             Self::Drain => Command::Drain,
             Self::Generate => Command::Generate,
             Self::Elect | Self::ElectShort => Command::Elect,
@@ -195,6 +216,11 @@ impl Scenario {
         match self {
             Self::Waiting => Limits {
                 rate: Target::most(1.0),
+                ..Limits::default()
+            },
+            Self::Ready => Limits {
+                cpu: Target::ratio(1.0),
+                memory: Target::ratio(1.0),
                 ..Limits::default()
             },
             Self::Large => Limits {

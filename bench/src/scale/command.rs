@@ -11,7 +11,7 @@ use super::traffic::Traffic;
 use crate::process::{self, Sample};
 use crate::{Result, usage};
 
-/// The broker that is drained, elected or restarted.
+/// The broker that is probed, drained, elected or restarted.
 const BROKER: i32 = 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -24,6 +24,7 @@ pub(super) const PHASES: [(Status, &str); 2] = [
 #[derive(Clone, Copy)]
 pub(super) enum Command {
     Check,
+    Ready,
     Drain,
     Elect,
     Generate,
@@ -57,7 +58,7 @@ pub(super) struct PhaseTraffic {
 impl Command {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Check => "check",
+            Self::Check | Self::Ready => "check",
             Self::Drain => "drain",
             Self::Elect => "elect",
             Self::Generate => "reassignments",
@@ -126,6 +127,7 @@ impl Command {
         let restart = &format!("echo $KLAMM_NODE_ID >>'{}'", restarts.display());
         let words: &[&str] = match self {
             Self::Check => &["--strict"],
+            Self::Ready => &["--ready", broker],
             Self::Drain => &[broker, "--plan", plan],
             Self::Elect => &[
                 "--election-type=preferred",
@@ -141,7 +143,7 @@ impl Command {
     /// Checks the final state of a cluster in which [`BROKER`] first led `led` partitions.
     pub(super) fn verify(self, cluster: &Cluster, led: usize) -> Result<()> {
         let (leaders, elections) = match self {
-            Self::Check | Self::Generate => (led, 0),
+            Self::Check | Self::Ready | Self::Generate => (led, 0),
             Self::Drain => (0, led),
             Self::Elect | Self::Roll(_) => (led, led),
         };
@@ -152,7 +154,7 @@ impl Command {
         let unread = cluster.partitions().filter(|it| match self {
             Self::Check => !it.was_read(),
             Self::Roll(_) => it.replicas.contains(&BROKER) && !it.was_read(),
-            Self::Drain | Self::Elect | Self::Generate => false,
+            Self::Ready | Self::Drain | Self::Elect | Self::Generate => false,
         });
         for (what, found, expected) in [
             ("elections", cluster.elections, elections),
