@@ -15,16 +15,18 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 const MANUAL: &str = "share/man/man1";
 /// The manual, its examples and the alert rules. They keep their paths, so that links work.
-const DOCUMENTS: [&str; 14] = [
+const DOCUMENTS: [&str; 16] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "README.md",
     "SECURITY.md",
     "ansible",
+    "container/toolkit.Dockerfile",
     "docs",
     "java/example/pom.xml",
     "java/example/src",
+    "kubernetes",
     "monitoring",
     "release/klamm-check.service",
     "release/klamm-controller.service",
