@@ -122,6 +122,9 @@ const REQUEST_TIMEOUT_MS: u16 = 60_000;
 ///
 /// The nodes are complete: they use the Kafka protocol over TCP and Kafka's file formats, in a
 /// temporary directory by default. Dropping the cluster stops it like a crash.
+///
+/// Starting a cluster [raises](crate::raise_limit) the process's open file limit, so that many
+/// tests can run in parallel.
 #[derive(Debug)]
 pub struct EmbeddedCluster {
     /// Properties appended to every node's configuration.

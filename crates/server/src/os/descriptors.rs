@@ -1,7 +1,7 @@
 //! Divides the process's file descriptor limit (`RLIMIT_NOFILE`) into budgets. All nodes in the
 //! process share these budgets.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Once};
 
 use klamm_log::OpenFiles;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -23,8 +23,10 @@ const MAX_OPEN_FILES: usize = 2_048;
 const MAX_FILE_REGIONS: usize = 256;
 
 /// Raises the process's open file limit as far as the system allows, and warns if it remains low.
-/// Call this before starting the first node.
+/// The first node of a process calls this as it starts.
 pub fn raise_limit() {
+    static WARNING: Once = Once::new();
+
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     for cap in [MAX_LIMIT, OPEN_MAX] {
         let wanted = maximum.map_or(cap, |maximum| maximum.min(cap));
@@ -37,13 +39,16 @@ pub fn raise_limit() {
             break;
         }
     }
+
     let limit = limit();
     if limit < LOW_LIMIT {
-        tracing::warn!(
-            limit,
-            "the open file limit is low, which limits connections; raise the hard \
-             limit (ulimit -Hn, LimitNOFILE of systemd)"
-        );
+        WARNING.call_once(|| {
+            tracing::warn!(
+                limit,
+                "the open file limit is low, which limits connections; raise the hard \
+                 limit (ulimit -Hn, LimitNOFILE of systemd)"
+            );
+        });
     }
 }
 
@@ -66,10 +71,12 @@ pub(crate) struct Descriptors {
 }
 
 impl Descriptors {
-    /// The file descriptor budgets of this process, based on its open file limit at the first call.
+    /// The file descriptor budgets of this process. The first call raises its open file limit.
     pub(crate) fn of_process() -> &'static Self {
-        static OF_PROCESS: LazyLock<Descriptors> =
-            LazyLock::new(|| Descriptors::within(limit() as usize));
+        static OF_PROCESS: LazyLock<Descriptors> = LazyLock::new(|| {
+            raise_limit();
+            Descriptors::within(limit() as usize)
+        });
         &OF_PROCESS
     }
 
