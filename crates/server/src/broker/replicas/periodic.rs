@@ -14,6 +14,8 @@ use super::{Shared, cleaner, flush, removal};
 
 /// Interval between checks for expired producers.
 const PRODUCERS_EVERY: Duration = Duration::from_secs(600);
+/// The default of Apache Kafka's internal `log.initial.task.delay.ms`.
+const FIRST_RETENTION_CHECK: Duration = Duration::from_secs(30);
 
 /// Runs the periodic tasks until the replica manager closes.
 pub(super) async fn run(shared: Weak<Shared>) {
@@ -39,6 +41,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
     let mut recovery_points = every(settings.recovery_point_interval);
     let mut log_starts = every(settings.log_start_interval);
     let mut retention = every(settings.retention_check_interval);
+    retention.reset_after(FIRST_RETENTION_CHECK.min(retention.period()));
     let mut producers = every(PRODUCERS_EVERY);
     loop {
         let round: fn(&Shared) = tokio::select! {
