@@ -342,7 +342,10 @@ async fn embedded_cluster_applies_the_topic_and_advertised_host_flags_across_res
         assert_eq!(finish(child).await.code, Some(0));
     }
     for (topic, error) in [
-        ("orders:5", "already exists with a partition count of 4"),
+        (
+            "twice:4 --topic twice:5",
+            "already exists with a partition count of 4",
+        ),
         (
             "new:1 --property default.replication.factor=3",
             "INVALID_REPLICATION_FACTOR",
@@ -354,5 +357,33 @@ async fn embedded_cluster_applies_the_topic_and_advertised_host_flags_across_res
         let finished = klamm(&format!("up --port 0 {flags} --topic {topic}")).await;
         assert_eq!(finished.code, Some(2), "{finished}");
         assert!(finished.stderr.contains(error), "{finished}");
+    }
+}
+
+#[tokio::test]
+async fn reopened_cluster_keeps_its_brokers_and_warns_of_a_topic_that_differs() {
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+    for (flags, warning) in [
+        ("--topic orders:4 --brokers 1", None),
+        (
+            "--topic orders:2 --topic new:1",
+            Some("a partition count of 4"),
+        ),
+        (
+            "--topic orders:4 --topic-config orders:retention.ms=1",
+            Some("another value of retention.ms"),
+        ),
+        ("--topic orders:4 --brokers 1", None),
+    ] {
+        let (child, ready) = up(&format!("--dir {} {flags}", dir.path().display())).await;
+        assert_eq!(ready["brokers"].as_array().map(Vec::len), Some(1));
+
+        signal(&child, Signal::INT);
+        let finished = finish(child).await;
+        assert_eq!(finished.code, Some(0), "{finished}");
+        match warning {
+            Some(warning) => assert!(finished.stderr.contains(warning), "{finished}"),
+            None => assert!(!finished.stderr.contains("ignoring"), "{finished}"),
+        }
     }
 }

@@ -7,6 +7,7 @@ mod faults;
 mod hung;
 mod quorum;
 mod released;
+mod reopening;
 mod secured;
 
 use std::future::{Future, poll_fn};

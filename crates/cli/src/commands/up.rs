@@ -5,8 +5,7 @@
 //! fenced yet.
 //!
 //! After `kill -9`, a restart with the same `--dir` warns of unclean elections, because every
-//! replica shut down uncleanly. Only a crash of the machine loses the unflushed records. One broker
-//! may then lead every partition until the next preferred leader election.
+//! replica shut down uncleanly. Only a crash of the machine loses the unflushed records.
 
 mod control;
 
@@ -48,10 +47,9 @@ Examples:
 
 Exit status: 0 stopped by a signal or --stop-on-eof, 1 fatal error, 2 invalid usage.")]
 pub(crate) struct UpArgs {
-    /// Number of brokers.
-    #[arg(long, value_name = "N", default_value_t = 3,
-        value_parser = number::between::<u16>(1, 99))]
-    brokers: u16,
+    /// Number of brokers; 3 by default, or as many as the cluster in --dir has.
+    #[arg(long, value_name = "N", value_parser = number::between::<u16>(1, 99))]
+    brokers: Option<u16>,
 
     /// Number of controllers; 1 by default, or as many as the cluster in --dir has.
     #[arg(long, value_name = "N", value_parser = number::between::<u16>(1, 9))]
@@ -193,7 +191,6 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
         None => None,
     };
     let mut builder = EmbeddedCluster::builder()
-        .brokers(args.brokers)
         .seed(args.seed)
         .racks(&args.racks)
         .bind(args.bind)
@@ -203,6 +200,9 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     }
     for (key, value) in &args.properties {
         builder = builder.property(key, value);
+    }
+    if let Some(count) = args.brokers {
+        builder = builder.brokers(count);
     }
     if let Some(count) = args.controllers {
         builder = builder.controllers(count);
@@ -273,7 +273,7 @@ async fn run_until_failure(
     };
     let options = control::Options {
         host: args.advertised_host.clone(),
-        replication_factor: replication_factor(args),
+        replication_factor: replication_factor(cluster, args),
     };
     control.serve(cluster, options).await
 }
@@ -313,29 +313,38 @@ fn parse_topic_config(text: &str) -> Result<(String, (String, String)), String> 
 }
 
 /// The replication factor of new topics; `None` selects `default.replication.factor`.
-fn replication_factor(args: &UpArgs) -> Option<i16> {
+fn replication_factor(cluster: &EmbeddedCluster, args: &UpArgs) -> Option<i16> {
     let mut properties = args.properties.iter();
     let has_default = properties.any(|(key, _)| key == "default.replication.factor");
-    (!has_default).then(|| args.brokers.min(3).cast_signed())
+    (!has_default).then(|| cluster.brokers().count().min(3) as i16)
 }
 
 async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), Problem> {
-    let replicas = replication_factor(args);
+    let replicas = replication_factor(cluster, args);
+    let before = cluster.metadata().latest();
     for (name, partitions) in &args.topics {
         let configs = args.topic_configs.iter().filter(|(topic, _)| topic == name);
         let configs: BTreeMap<_, _> = configs.map(|(_, entry)| entry.clone()).collect();
         let created = cluster.create_topic_with_configs(name, *partitions, replicas, &configs);
-        if let Err(error) = created.await {
-            let summary = format!("failed to create topic {name}");
-            let problem = match error {
-                CreateTopicError::Unavailable(_) => Problem::failure(summary),
-                _ if configs.is_empty() => {
-                    Problem::misuse(summary).next("correct --topic or --property")
-                }
-                _ => Problem::misuse(summary).next("correct --topic, --topic-config or --property"),
-            };
-            return Err(problem.because(error.to_string()));
-        }
+        let Err(error) = created.await else {
+            continue;
+        };
+
+        let has_existed = before.topics().by_name(name).is_some();
+        let summary = format!("failed to create topic {name}");
+        let problem = match error {
+            // An application may have changed the topic since the same command created it.
+            CreateTopicError::PartitionCount(_) | CreateTopicError::Config(_) if has_existed => {
+                tracing::warn!("ignoring --topic {name} and any --topic-config for it: {error}");
+                continue;
+            }
+            CreateTopicError::Unavailable(_) => Problem::failure(summary),
+            _ if configs.is_empty() => {
+                Problem::misuse(summary).next("correct --topic or --property")
+            }
+            _ => Problem::misuse(summary).next("correct --topic, --topic-config or --property"),
+        };
+        return Err(problem.because(error.to_string()));
     }
     Ok(())
 }
@@ -414,10 +423,10 @@ fn start_problem(error: &EmbeddedError, args: &UpArgs) -> Problem {
             problem.next("choose an address of this machine with --bind")
         }
         EmbeddedError::Listen { id, .. } if *id < EmbeddedCluster::CONTROLLER && args.port != 0 => {
-            let (first, last) = (args.port, args.port + (args.brokers - 1));
+            let first = args.port;
             let ports = match args.brokers {
-                1 => format!("a port other than {first}"),
-                _ => format!("a first port other than {first} (the brokers use {first} to {last})"),
+                Some(1) => format!("a port other than {first}"),
+                _ => format!("a first port other than {first} (the brokers use consecutive ports)"),
             };
             problem.next(format!(
                 "choose {ports} with --port, or use --port 0 for free ports"

@@ -15,9 +15,10 @@ use super::security::Credentials;
 use super::warnings::Warnings;
 use super::{Broker, CONTROLLER, Controller, DataDir, EmbeddedCluster, EmbeddedError, dir_name};
 use crate::format::{FormatError, InitialQuorum, Plan, Request};
-use crate::os::{Clock, random_uuid};
+use crate::os::{Clock, raise_limit, random_uuid};
 use crate::settings::NodeSettings;
 
+const DEFAULT_BROKERS: u16 = 3;
 /// The maximum number of brokers, which keeps broker IDs below the controller's ID.
 const MAX_BROKERS: u16 = 99;
 const MAX_CONTROLLERS: u16 = 9;
@@ -40,7 +41,7 @@ const DISABLED_FEATURES: [&str; 2] = ["share.version=0", "streams.version=0"];
 /// Configures an [`EmbeddedCluster`].
 #[derive(Clone, Debug)]
 pub struct EmbeddedClusterBuilder {
-    brokers: u16,
+    brokers: Option<u16>,
     controllers: Option<u16>,
     hosts: Hosts,
     first_port: u16,
@@ -57,7 +58,7 @@ pub struct EmbeddedClusterBuilder {
 impl Default for EmbeddedClusterBuilder {
     fn default() -> Self {
         Self {
-            brokers: 3,
+            brokers: None,
             controllers: None,
             hosts: Hosts::default(),
             first_port: 0,
@@ -74,10 +75,11 @@ impl Default for EmbeddedClusterBuilder {
 }
 
 impl EmbeddedClusterBuilder {
-    /// Sets the number of brokers (default 3). Their IDs start at 1.
+    /// Sets the number of brokers, whose IDs start at 1. By default, a new cluster has three, and an
+    /// existing cluster keeps its number.
     #[must_use]
     pub fn brokers(mut self, count: u16) -> Self {
-        self.brokers = count;
+        self.brokers = Some(count);
         self
     }
 
@@ -181,29 +183,33 @@ impl EmbeddedClusterBuilder {
 
     /// Starts the cluster and waits until every broker is ready and has discovered the others. Must
     /// be called within a tokio runtime.
+    ///
+    /// An existing cluster then gets up to 10 seconds to fill its ISRs, and elects its preferred
+    /// leaders. A partition that misses this time causes only a warning.
     pub async fn start(self) -> Result<EmbeddedCluster, EmbeddedError> {
-        if self.brokers == 0 || self.brokers > MAX_BROKERS {
-            return Err(EmbeddedError::Count(self.brokers));
-        }
-        if self.first_port.checked_add(self.brokers - 1).is_none() {
+        // Parallel tests can exhaust the limit before any of their nodes has started.
+        raise_limit();
+
+        let broker_count = self.broker_count()?;
+        if self.first_port.checked_add(broker_count - 1).is_none() {
             return Err(EmbeddedError::Ports {
                 first: self.first_port,
-                brokers: self.brokers,
+                brokers: broker_count,
             });
         }
         self.hosts.validate()?;
-        self.check_racks()?;
+        self.check_racks(broker_count)?;
         let mut racks = self.racks.iter().cloned();
-        let ids = || (1..=self.brokers).map(|id| BrokerId(id.into()));
+        let ids = || (1..=broker_count).map(|id| BrokerId(id.into()));
         let brokers: BTreeMap<BrokerId, Broker> = ids()
-            .zip(self.ports())
+            .zip(self.ports(broker_count))
             .map(|(id, port)| (id, Broker::new(port, racks.next())))
             .collect();
         let controllers = self.controller_ids()?;
         let mut cluster = EmbeddedCluster {
             data_dir: DataDir::new(self.dir.as_deref())?,
             fsync: self.fsync,
-            properties: lines(&self.properties_with_defaults())?,
+            properties: lines(&self.properties_with_defaults(broker_count))?,
             warnings: Warnings::default(),
             has_kafka_failover: self.has_kafka_failover,
             has_startup_errors: self.has_startup_errors,
@@ -217,9 +223,7 @@ impl EmbeddedClusterBuilder {
         };
         let dir = cluster.dir().to_owned();
         let known = existing_cluster_id(&dir.join("controller"))?;
-        if known.is_some() {
-            self.check_count(&dir)?;
-        }
+        let is_reopened = known.is_some();
         cluster.credentials =
             Credentials::open(&dir, &self.hosts.advertised_host(), self.is_secure)?;
         let cluster_id = match known {
@@ -240,9 +244,12 @@ impl EmbeddedClusterBuilder {
         for id in controllers {
             cluster.start_controller_node(id).await?;
         }
+        // A failed start must leave all directories, because the next one counts them.
         for id in ids() {
             let broker = cluster.broker_properties(id)?;
             format(id, &broker, &cluster_id, InitialQuorum::Unsaid, self.fsync)?;
+        }
+        for id in ids() {
             cluster.spawn_broker(id).await?;
         }
         for warning in cluster.property_warnings() {
@@ -256,10 +263,33 @@ impl EmbeddedClusterBuilder {
         for id in ids() {
             cluster.wait_for_brokers(id, &all).await?;
         }
+        if is_reopened {
+            cluster.restore_preferred_leaders().await;
+        }
         if let Some(credentials) = &cluster.credentials {
             credentials.write_client_files(&cluster.bootstrap_servers())?;
         }
         Ok(cluster)
+    }
+
+    /// An existing cluster must not shrink, because partitions would lose replicas.
+    fn broker_count(&self) -> Result<u16, EmbeddedError> {
+        let existing = self.dir.as_ref().and_then(|dir| {
+            (1..=MAX_BROKERS).rfind(|&id| dir.join(dir_name(BrokerId(id.into()))).exists())
+        });
+        let count = self.brokers.or(existing).unwrap_or(DEFAULT_BROKERS);
+        if !(1..=MAX_BROKERS).contains(&count) {
+            return Err(EmbeddedError::Count(count));
+        }
+
+        match (&self.dir, existing) {
+            (Some(dir), Some(found)) if found > count => Err(EmbeddedError::OtherCount {
+                path: dir.clone(),
+                found,
+                wanted: count,
+            }),
+            _ => Ok(count),
+        }
     }
 
     /// The IDs of the controllers. Changing the size of an existing quorum is an error, because a
@@ -287,14 +317,11 @@ impl EmbeddedClusterBuilder {
         ))
     }
 
-    fn check_racks(&self) -> Result<(), EmbeddedError> {
+    fn check_racks(&self, broker_count: u16) -> Result<(), EmbeddedError> {
         let what = if self.racks.is_empty() {
             return Ok(());
-        } else if self.racks.len() != usize::from(self.brokers) {
-            format!(
-                "must name one rack for each broker, {} in all",
-                self.brokers
-            )
+        } else if self.racks.len() != usize::from(broker_count) {
+            format!("must name one rack for each broker, {broker_count} in all")
         } else if self.racks.iter().any(|rack| rack.trim().is_empty()) {
             "a rack must not be empty".to_owned()
         } else if self.properties.iter().any(|(key, _)| key == RACK) {
@@ -313,8 +340,8 @@ impl EmbeddedClusterBuilder {
     /// Returns the caller's properties, plus defaults for a small cluster. Internal topics get few
     /// partitions, so that they are created quickly. Their replication factor does not exceed the
     /// broker count.
-    fn properties_with_defaults(&self) -> Vec<(String, String)> {
-        let replicas = self.brokers.min(3);
+    fn properties_with_defaults(&self, broker_count: u16) -> Vec<(String, String)> {
+        let replicas = broker_count.min(3);
         let defaults = [
             ("group.initial.rebalance.delay.ms", 0),
             ("offsets.topic.num.partitions", 3),
@@ -330,24 +357,9 @@ impl EmbeddedClusterBuilder {
         self.properties.iter().cloned().chain(unset).collect()
     }
 
-    fn ports(&self) -> impl Iterator<Item = u16> {
+    fn ports(&self, broker_count: u16) -> impl Iterator<Item = u16> {
         let first = self.first_port;
-        (0..self.brokers).map(move |index| if first == 0 { 0 } else { first + index })
-    }
-
-    /// Fails if `dir` holds a cluster with more brokers than requested, because partitions would
-    /// lose replicas.
-    fn check_count(&self, dir: &Path) -> Result<(), EmbeddedError> {
-        let exists = |id: &u16| dir.join(format!("broker-{id}")).exists();
-        let found = (1..=MAX_BROKERS).filter(exists).count();
-        match u16::try_from(found) {
-            Ok(found) if found > self.brokers => Err(EmbeddedError::OtherCount {
-                path: dir.to_owned(),
-                found,
-                wanted: self.brokers,
-            }),
-            _ => Ok(()),
-        }
+        (0..broker_count).map(move |index| if first == 0 { 0 } else { first + index })
     }
 }
 

@@ -15,6 +15,9 @@ use super::{EmbeddedCluster, REQUEST_TIMEOUT_MS};
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
+/// How long a reopened cluster waits for full ISRs. An offline partition never gets one.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The result of each election, by topic and partition.
 type Results = BTreeMap<(String, PartitionIndex), ErrorCode>;
 
@@ -53,6 +56,23 @@ impl EmbeddedCluster {
     /// Like [`elect_unclean_leaders`](Self::elect_unclean_leaders), for one topic.
     pub async fn elect_unclean_leaders_of(&self, topic: &str) -> Result<Results, ElectionError> {
         self.elect_leaders(UNCLEAN, Some(topic)).await
+    }
+
+    /// Undoes the effects of a shutdown, after which the last broker is the leader and the only
+    /// in-sync replica of all its partitions.
+    pub(super) async fn restore_preferred_leaders(&self) {
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let caught_up = self.wait_for_metadata(deadline, |image| unready_count(image) == 0);
+        if caught_up.await.is_err() {
+            tracing::warn!(
+                partitions = unready_count(&self.metadata.latest()),
+                "starting with offline or under-replicated partitions; klamm check lists them"
+            );
+        }
+
+        if let Err(error) = self.elect_preferred_leaders().await {
+            tracing::warn!(%error, "failed to elect the preferred leaders");
+        }
     }
 
     async fn elect_leaders(
@@ -136,4 +156,17 @@ impl EmbeddedCluster {
             ))
         })
     }
+}
+
+/// Counts the partitions that are offline or under-replicated.
+fn unready_count(image: &Image) -> usize {
+    let is_ready = |partition: &Partition| {
+        partition.leader().known().is_some() && partition.isr().len() == partition.replicas().len()
+    };
+    image
+        .topics()
+        .iter()
+        .flat_map(Topic::partitions)
+        .filter(|(_, partition)| !is_ready(partition))
+        .count()
 }

@@ -1,0 +1,65 @@
+//! The state in which an existing cluster is ready.
+
+use klamm_client::Admin;
+use klamm_protocol::BrokerId;
+use klamm_server::EmbeddedCluster;
+
+use super::{TOPIC, clients};
+use crate::fixture::clients::{assigned_topic, create_topic};
+
+fn assert_preferred_leaders_and_full_isrs(cluster: &EmbeddedCluster) {
+    for (id, _) in cluster.brokers() {
+        let image = cluster.metadata().of_broker(id).unwrap();
+        for (_, partition) in image.topics().by_name(TOPIC).unwrap().partitions() {
+            assert_eq!(Some(partition.leader()), partition.preferred_leader());
+            assert_eq!(partition.isr().len(), partition.replicas().len());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reopened_cluster_has_its_brokers_full_isrs_and_preferred_leaders() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = EmbeddedCluster::builder().dir(dir.path()).skip_fsync();
+    let cluster = builder.clone().brokers(2).start().await.unwrap();
+    cluster.create_topic(TOPIC, 4, Some(2)).await.unwrap();
+    cluster.stop().await.unwrap();
+
+    let mut cluster = builder.clone().start().await.unwrap();
+    assert_eq!(cluster.brokers().count(), 2);
+    assert_preferred_leaders_and_full_isrs(&cluster);
+
+    cluster.stop_controller().await.unwrap();
+    for id in [1, 2] {
+        cluster.kill_broker(BrokerId(id)).await.unwrap();
+    }
+    cluster.stop().await.unwrap();
+    assert_preferred_leaders_and_full_isrs(&builder.start().await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_with_an_offline_partition_reopens() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = EmbeddedCluster::builder().dir(dir.path()).skip_fsync();
+    let cluster = builder.clone().brokers(2).start().await.unwrap();
+    cluster.create_topic(TOPIC, 4, Some(2)).await.unwrap();
+    cluster.stop().await.unwrap();
+
+    let cluster = builder.clone().brokers(3).start().await.unwrap();
+    let admin = Admin::connect(clients(&cluster)).await.unwrap();
+    create_topic(&admin, assigned_topic("lost", &[3])).await;
+    cluster.stop().await.unwrap();
+    std::fs::remove_dir_all(dir.path().join("broker-3")).unwrap();
+
+    let cluster = builder.start().await.unwrap();
+    let image = cluster.metadata().latest();
+    let (_, lost) = image
+        .topics()
+        .by_name("lost")
+        .unwrap()
+        .partitions()
+        .next()
+        .unwrap();
+    assert_eq!(lost.leader().known(), None);
+    assert_preferred_leaders_and_full_isrs(&cluster);
+}
