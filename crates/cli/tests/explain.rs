@@ -227,10 +227,7 @@ async fn explain_html_output_is_a_standalone_page() {
 }
 
 /// A capture of a real client.
-pub(crate) const CAPTURE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../explain/tests/captures/java.pcap"
-);
+pub(crate) const CAPTURE: &str = "../explain/tests/captures/java.pcap";
 
 #[tokio::test]
 async fn packet_capture_is_summarized_and_filtered() {
@@ -305,4 +302,18 @@ async fn explain_fails_on_a_truncated_pcap_file_or_on_misused_packet_capture_fla
         assert_eq!(finished.code, Some(2), "{finished}");
         assert!(finished.stderr.contains(text), "{words}: {finished}");
     }
+}
+
+#[tokio::test]
+async fn response_without_its_flag_names_that_flag() {
+    let heartbeat = "explain --hex 0000000a00000005000000000000";
+    let failed = klamm(heartbeat).await;
+    assert_eq!(failed.code, Some(1), "{failed}");
+    assert!(failed.stderr.contains("--response and --api"), "{failed}");
+
+    let decoded = klamm(&format!(
+        "{heartbeat} --response --api Heartbeat --version 1"
+    ))
+    .await;
+    assert_eq!((decoded.code, &*decoded.stderr), (Some(0), ""), "{decoded}");
 }

@@ -156,7 +156,7 @@ impl Conversation {
         sink: &mut dyn FnMut(Event),
     ) {
         if self.carries == Carries::Unknown {
-            self.detect_protocol(from, data);
+            self.detect_protocol(from, data, shared);
             if self.carries == Carries::Unknown && self.client.is_some_and(|side| side != from) {
                 // Data that the server sends before any request cannot be matched.
                 self.incoming(from).lost = Some(0);
@@ -248,11 +248,15 @@ impl Conversation {
     }
 
     /// Tries to detect the protocol from these bytes.
-    fn detect_protocol(&mut self, from: Side, data: &[u8]) {
+    fn detect_protocol(&mut self, from: Side, data: &[u8], shared: &mut Shared) {
         self.undecided += data.len() as u64;
-        let is_client = self.client.is_none_or(|client| client == from);
         let is_lost = self.incoming(from).lost.is_some();
-        if is_client && is_lost && head::find_request(data).is_some() {
+        let has_request = is_lost
+            && match self.client {
+                Some(client) => client == from && head::find_request(data).is_some(),
+                None => head::identifies_client(data, &mut shared.plans),
+            };
+        if has_request {
             self.carries = Carries::Kafka;
             self.client = Some(from);
         } else if head::is_tls(data) {

@@ -2,6 +2,9 @@
 
 use klamm_protocol::{ApiKey, ApiVersion};
 
+use super::scan::{Progress, Scan};
+use super::shared::Plans;
+use crate::Direction;
 use crate::catalog::is_removed;
 
 /// The length of the size prefix.
@@ -18,6 +21,10 @@ const MAX_LIKELY_BYTES: u32 = 128 << 20;
 /// The smallest request size: API key, version, correlation ID and a null client ID.
 const MIN_REQUEST_BYTES: u32 = 10;
 const MIN_RESPONSE_BYTES: u32 = 4;
+/// The most requests that are decoded in one TCP segment in order to identify the client.
+const MAX_CANDIDATES: usize = 16;
+/// The size of a record batch's header, which every useful Produce request has.
+const MIN_PRODUCE_BYTES: u32 = 61;
 
 /// The fixed-size fields at the start of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +95,46 @@ impl ResponseHead {
 /// Finds the byte position of the first request in data that may start mid-frame.
 pub(super) fn find_request(bytes: &[u8]) -> Option<usize> {
     (0..bytes.len()).find(|at| begins_request(&bytes[*at..]))
+}
+
+/// Whether `bytes` has a request that shows its sender to be the client.
+///
+/// A plausible header does not suffice: a response's correlation ID of 3 also reads as Produce v3,
+/// and its first topic name as a client ID.
+pub(super) fn identifies_client(bytes: &[u8], plans: &mut Plans) -> bool {
+    (0..bytes.len())
+        .filter(|&at| begins_request(&bytes[at..]))
+        .take(MAX_CANDIDATES)
+        .any(|at| matches_schema(bytes, at, plans))
+}
+
+/// Whether the request at a position of a TCP segment matches its schema, as far as it is there.
+fn matches_schema(segment: &[u8], position: usize, plans: &mut Plans) -> bool {
+    let bytes = &segment[position..];
+    let Some(head) = bytes.first_chunk().map(RequestHead::parse) else {
+        return false;
+    };
+    let Some(plan) = plans.find(head.api, Direction::Request) else {
+        return false;
+    };
+
+    let end = SIZE + head.size as usize;
+    let is_complete = bytes.len() >= end;
+    let mut scan = Scan::default();
+    scan.push(plans.get(plan), &bytes[SIZE..end.min(bytes.len())]);
+
+    let lacks_records = head.api.key == ApiKey::PRODUCE && head.size < MIN_PRODUCE_BYTES;
+    let has_valid_acks = matches!(scan.findings.acks, Some(-1..=1));
+    match scan.progress {
+        // The zeros of a short response can decode as an empty Produce request.
+        Progress::Done { left_over } => is_complete && left_over == 0 && !lacks_records,
+        // Almost any bytes can begin a long request, so this needs more evidence. Only a producer
+        // sends so much that none of its requests may start a segment.
+        Progress::Within => !is_complete && (position == 0 || has_valid_acks),
+        Progress::Broken => false,
+        // klamm has no schema of this version.
+        Progress::Lost => true,
+    }
 }
 
 /// Whether `bytes` appears to start with a Kafka request. The fixed header fields must be

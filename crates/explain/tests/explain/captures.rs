@@ -2,6 +2,7 @@
 
 pub(crate) mod build;
 mod conversations;
+mod cuts;
 mod damage;
 mod forms;
 mod real;

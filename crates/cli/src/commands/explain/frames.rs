@@ -33,6 +33,10 @@ impl Explain<'_> {
                 exit = Exit::Failed;
             }
         }
+        if exit == Exit::Failed && !args.response {
+            self.out
+                .talk("If the input is a response, add --response and --api NAME.");
+        }
         Ok(exit)
     }
 
