@@ -224,7 +224,7 @@ async fn confirm<'a>(
     let mut options = options(args);
     options.goal = file.goal();
     options.topic_ids.clone_from(&file.topic_ids);
-    options.skip_deleted = file.is_generated() || rollback::exists(targets, journal);
+    options.skip_deleted = rollback::exists(targets, journal);
     // A pipe cannot be read again.
     if let Some(path) = path.canonicalize().ok().filter(|it| it.is_file()) {
         options.command = arguments(&path.to_string_lossy(), args);
@@ -232,7 +232,9 @@ async fn confirm<'a>(
     let prepare = async |mut reassigner: Reassigner<'a>| {
         args.strict.enforce(&reassigner.view().unverified, out)?;
         file.require_no_directory_move(path, reassigner.view())?;
-        if let Err(error) = reassigner.prepare_with(targets, options.clone()).await {
+        let mut options = options.clone();
+        options.skip_deleted |= file.proves_deletions(&reassigner.view().cluster);
+        if let Err(error) = reassigner.prepare_with(targets, options).await {
             // A file that has become invalid must not keep an earlier run's configs in place.
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;

@@ -12,7 +12,6 @@ use self::goal::Goal;
 use super::kafka_tool;
 use crate::ui::errors::Problem;
 use crate::ui::input;
-use crate::ui::patterns::check_name;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const EXAMPLE: &str =
@@ -96,14 +95,24 @@ impl File {
         self.goal.clone().unwrap_or_default().into()
     }
 
-    /// Whether klamm has written the file, so that each of its topics has existed. An invalid name
-    /// shows that it was edited since.
-    pub(super) fn is_generated(&self) -> bool {
-        self.cluster_id.is_some()
-            && self
-                .partitions
-                .iter()
-                .all(|it| check_name(&it.topic).is_ok())
+    /// Whether each partition that `cluster` lacks was deleted since klamm wrote the file. An entry
+    /// that was added to the file later may be misspelt instead.
+    pub(super) fn proves_deletions(&self, cluster: &Cluster) -> bool {
+        // Before Kafka 2.8, topics have no ids, so an added entry cannot be recognised.
+        if self.topic_ids.is_empty() {
+            return self.cluster_id.is_some();
+        }
+
+        let is_deleted = |name: &str| {
+            let present_id = cluster.topics.get(name).and_then(|topic| topic.id);
+            let present_id = present_id.map(|id| id.to_string());
+            let recorded_id = self.topic_ids.get(name);
+            recorded_id.is_some() && recorded_id != present_id.as_ref()
+        };
+        self.partitions
+            .iter()
+            .filter(|entry| cluster.partition(&entry.topic, entry.partition).is_none())
+            .all(|entry| is_deleted(&entry.topic))
     }
 
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {

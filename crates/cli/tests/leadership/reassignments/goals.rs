@@ -90,12 +90,13 @@ async fn deleted_topic_is_skipped() {
         .await;
     f.expect(&EXECUTE.replace("@journal", "@lost"), 0, SKIPPED)
         .await;
-    fs::write(
-        f.expand("@file"),
-        generated.to_string().replace("\"old\"", "\"t \""),
-    )
-    .unwrap();
-    f.expect(EXECUTE, 1, "does not exist").await;
+    for (topic, partition) in [("t ", 0), ("tt", 0), ("t", 1)] {
+        let mut edited = generated.clone();
+        edited["partitions"][0] =
+            serde_json::json!({"topic": topic, "partition": partition, "replicas": [1, 3]});
+        fs::write(f.expand("@file"), edited.to_string()).unwrap();
+        f.expect(EXECUTE, 1, "does not exist").await;
+    }
     let report: Value = serde_json::from_str(&finished.stdout).unwrap();
     f.expect(
         &EXECUTE.replace("@file", report["rollback_file"].as_str().unwrap()),
