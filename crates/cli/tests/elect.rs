@@ -138,7 +138,7 @@ async fn connection_settings_are_read_from_a_properties_file() {
         config.display()
     );
     let shown = klamm(&line).await.shown(cluster.port());
-    let shown = shown.replace(env!("CARGO_TARGET_TMPDIR"), "DIR");
+    let shown = config.hide_dir(&shown);
     expect![[r#"
         topic=payments partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=1
         --- stderr

@@ -18,7 +18,7 @@ async fn hex_and_base64_input_files_are_parsed_in_utf8_and_utf16() {
             text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ] {
-            std::fs::write(&path, bytes).expect("failed to write the input file");
+            std::fs::write(&*path, bytes).expect("failed to write the input file");
             let finished = klamm(&format!("explain --file {}", path.display())).await;
             assert_eq!(
                 (finished.code, &finished.stdout),

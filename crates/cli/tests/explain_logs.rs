@@ -5,7 +5,7 @@ use expect_test::expect;
 use crate::support::klamm;
 
 /// Partition directories recorded from a real broker.
-const LOGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../explain/tests/logs");
+const LOGS: &str = "../explain/tests/logs";
 
 #[tokio::test]
 async fn each_file_of_a_partition_directory_is_decoded() {

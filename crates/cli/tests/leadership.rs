@@ -764,7 +764,7 @@ async fn restore_distinguishes_unauthorized_topics_from_deleted_topics() {
         });
         let finished = klamm(&command).await;
         assert_eq!(finished.code, Some(status), "{finished}");
-        assert!(fs::read_to_string(&path).unwrap().contains(state));
+        assert!(fs::read_to_string(&*path).unwrap().contains(state));
     }
 }
 

@@ -1,5 +1,4 @@
 use std::fmt::Write as _;
-use std::path::PathBuf;
 
 use expect_test::expect;
 
@@ -239,7 +238,7 @@ async fn input_file_errors_include_path_and_line() {
         assert_eq!(finished.code, Some(2), "{finished}");
         shown.push_str(&finished.stderr);
     }
-    let shown = shown.replace(env!("CARGO_TARGET_TMPDIR"), "DIR");
+    let shown = list.hide_dir(&config.hide_dir(&shown));
     expect![[r#"
         error: DIR/list.json:2:15: missing field `partition`
           next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}
@@ -253,13 +252,16 @@ async fn input_file_errors_include_path_and_line() {
 
 #[tokio::test]
 async fn process_roles_mismatch_error_suggests_the_subcommand_for_the_configured_role() {
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let config = |name: &str, roles: &str, listeners: &str| {
         let text = format!(
             "node.id=1\nprocess.roles={roles}\nlisteners={listeners}\n\
              controller.listener.names=CONTROLLER\n\
              controller.quorum.bootstrap.servers=127.0.0.1:1\nlog.dirs=/nonexistent\n"
         );
-        file(name, &text).display().to_string()
+        let path = dir.path().join(name);
+        std::fs::write(&path, text).expect("failed to write the properties file");
+        path.display().to_string()
     };
     let (of_broker, of_controller) = ("PLAINTEXT://127.0.0.1:0", "CONTROLLER://127.0.0.1:0");
     let both = format!("{of_broker},{of_controller}");
@@ -281,7 +283,7 @@ async fn process_roles_mismatch_error_suggests_the_subcommand_for_the_configured
         assert_eq!(finished.code, Some(2), "{finished}");
         let _ = writeln!(shown, "$ klamm {line}\n{}", finished.stderr);
     }
-    let shown = shown.replace(env!("CARGO_TARGET_TMPDIR"), "DIR");
+    let shown = shown.replace(&*dir.path().to_string_lossy(), "DIR");
     expect![[r#"
         $ klamm controller --config DIR/broker.properties
         error: DIR/broker.properties is not a valid configuration for a controller
@@ -337,7 +339,8 @@ async fn help_version_man_and_completions_print_to_stdout_and_exit_with_code_0()
 
 #[tokio::test]
 async fn man_command_writes_the_man_pages_to_the_given_directory() {
-    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+    let dir = dir.path();
     let finished = klamm(&format!("man --dir {}", dir.display())).await;
     assert_eq!(finished.code, Some(0), "{finished}");
     let page =

@@ -1,8 +1,11 @@
+use std::ffi::OsString;
 use std::fmt;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use rustix::process::{Pid, kill_process};
+use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
@@ -45,7 +48,7 @@ pub(crate) fn start(words: &str) -> Child {
 
 /// Like [`start`], with `TMPDIR` set to `temporary`.
 pub(crate) fn start_in(words: &str, temporary: &Path) -> Child {
-    let mut command = Command::new(KLAMM);
+    let mut command = isolated(KLAMM);
     command.env("TMPDIR", temporary);
     spawn(&mut command, words)
 }
@@ -54,24 +57,49 @@ pub(crate) fn start_in(words: &str, temporary: &Path) -> Child {
 /// simulates a full disk.
 pub(crate) fn start_within(limit: &str, words: &str) -> Child {
     let limited = format!("trap '' XFSZ; ulimit {limit} && exec \"$0\" \"$@\"");
-    let mut shell = Command::new("sh");
+    let mut shell = isolated("sh");
     shell.args(["-c", &limited, KLAMM]);
     spawn(&mut shell, words)
 }
 
 /// Starts klamm in a working directory, with `NAME=VALUE` environment variables.
 pub(crate) fn start_with_env(words: &str, directory: &Path, variables: &[String]) -> Child {
-    let mut env = Command::new("env");
+    let mut env = isolated("env");
     env.current_dir(directory).args(variables).arg(KLAMM);
     spawn(&mut env, words)
 }
 
+/// The variables that klamm inherits from the tests. Others could change its output or its cluster.
+pub(super) fn inherited_variables() -> impl Iterator<Item = (OsString, OsString)> {
+    const PREFIXES: [&str; 8] = [
+        "DYLD_",
+        "FAKETIME",
+        "HOME",
+        "LD_",
+        "OPENSSL_",
+        "PATH",
+        "RUST_BACKTRACE",
+        "TMPDIR",
+    ];
+    std::env::vars_os().filter(|(name, _)| {
+        let name = name.to_string_lossy();
+        PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    })
+}
+
+fn isolated(program: &str) -> Command {
+    // Parallel tests hold the pipes of many processes.
+    klamm_server::raise_limit();
+
+    let mut command = Command::new(program);
+    command.env_clear().envs(inherited_variables());
+    command
+}
+
+/// Splits `words` at whitespace, so they must not contain the checkout's path, which may have some.
 fn spawn(command: &mut Command, words: &str) -> Child {
     command
         .args(words.split_whitespace())
-        .env_remove("NO_COLOR")
-        .env_remove("KLAMM_BOOTSTRAP_SERVER")
-        .env_remove("KLAMM_COMMAND_CONFIG")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -118,9 +146,31 @@ pub(crate) fn signal(child: &Child, signal: Signal) {
     kill_process(id, signal).expect("failed to send the signal to klamm");
 }
 
-/// Writes a file in Cargo's temporary directory for tests.
-pub(crate) fn file(name: &str, text: &str) -> PathBuf {
-    let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
+/// The path of a file that is deleted when this is dropped.
+pub(crate) struct TempFile {
+    path: PathBuf,
+    dir: TempDir,
+}
+
+impl TempFile {
+    /// Replaces the file's directory with `DIR`, for a snapshot.
+    pub(crate) fn hide_dir(&self, text: &str) -> String {
+        text.replace(&*self.dir.path().to_string_lossy(), "DIR")
+    }
+}
+
+impl Deref for TempFile {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// Writes a file in a new temporary directory.
+pub(crate) fn file(name: &str, text: &str) -> TempFile {
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+    let path = dir.path().join(name);
     std::fs::write(&path, text).expect("failed to write the temporary file");
-    path
+    TempFile { path, dir }
 }

@@ -38,9 +38,8 @@ impl Terminal {
             .expect("pseudo-terminal should resize");
         let child = pty_process::Command::new(env!("CARGO_BIN_EXE_klamm"))
             .args(words.split_whitespace())
-            .env_remove("NO_COLOR")
-            .env_remove("KLAMM_BOOTSTRAP_SERVER")
-            .env_remove("KLAMM_COMMAND_CONFIG")
+            .env_clear()
+            .envs(super::process::inherited_variables())
             .env("TERM", term)
             .kill_on_drop(true)
             .spawn(pts)
