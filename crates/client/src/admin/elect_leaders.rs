@@ -140,6 +140,7 @@ fn decided_text(decided: &BTreeMap<TopicPartition, Result<(), PartitionError>>) 
 /// A handle to a running or completed [`Admin::elect_leaders`] call. It can be awaited repeatedly.
 /// Dropping it does not cancel the election.
 #[derive(Clone, Debug)]
+#[must_use = "the election runs in the background, and only this handle reports its errors"]
 pub struct ElectLeadersResult {
     outcome: watch::Receiver<Option<Arc<Outcome>>>,
     decided: Decided,
@@ -204,7 +205,7 @@ impl ElectLeadersResult {
         let mut outcome = self.outcome.clone();
         let stopped = || ElectLeadersError::Call {
             cause: ClientError::Stopped,
-            decided: BTreeMap::new(),
+            decided: self.decided.lock().clone(),
         };
         let outcome = outcome
             .wait_for(Option::is_some)

@@ -1,9 +1,10 @@
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use expect_test::expect;
 use klamm_client::{
-    ApiKey, ElectLeadersError, ElectLeadersOptions, ElectionScope, ElectionType, ErrorCode,
-    MAX_ELECTIONS_PER_REQUEST, TopicPartition,
+    ApiKey, ElectLeadersError, ElectLeadersOptions, ElectLeadersResult, ElectionScope,
+    ElectionType, ErrorCode, MAX_ELECTIONS_PER_REQUEST, TopicPartition,
 };
 use klamm_net::testing::{FakeNetwork, FakeServer, Reply};
 use klamm_protocol::messages::describe_cluster::{
@@ -110,9 +111,20 @@ async fn batched_elect_leaders_keeps_earlier_results_when_a_later_request_fails(
     expect!["broker-1:9092: not authorized: ElectLeaders (43) failed with CLUSTER_AUTHORIZATION_FAILED (31); 5000 partitions had already been processed"].assert_eq(&text);
 }
 
-/// Returns the error message of a split election whose second request fails with `code`.
-async fn second_part_refused(code: ErrorCode) -> String {
+#[tokio::test(start_paused = true)]
+async fn error_of_a_stopped_election_has_the_decided_partitions() {
     let cluster = Cluster::new(1);
+    let result = start_split_election(&cluster, ErrorCode::NOT_CONTROLLER).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    let stopped = result.stop();
+    assert_eq!(stopped.len(), 5_000);
+    let error = result.partitions().await.unwrap_err();
+    assert!(matches!(error, ElectLeadersError::Call { decided, .. } if decided == stopped));
+}
+
+/// Starts an election whose second request fails with `code`.
+async fn start_split_election(cluster: &Cluster, code: ErrorCode) -> ElectLeadersResult {
     cluster
         .broker(1)
         .on(move |_, request: ElectLeadersRequest| {
@@ -129,7 +141,13 @@ async fn second_part_refused(code: ErrorCode) -> String {
     let named = (0..5_002).map(|index| partition("a", index)).collect();
     let options = ElectLeadersOptions::default();
     let scope = ElectionScope::Partitions(named);
-    let result = admin.elect_leaders(ElectionType::Preferred, scope, options);
+    admin.elect_leaders(ElectionType::Preferred, scope, options)
+}
+
+/// Returns the error message of a split election whose second request fails with `code`.
+async fn second_part_refused(code: ErrorCode) -> String {
+    let cluster = Cluster::new(1);
+    let result = start_split_election(&cluster, code).await;
     let error = result.partitions().await.unwrap_err();
     let text = error.to_string();
     assert!(matches!(error, ElectLeadersError::Call { decided, .. } if decided.len() == 5_000));
