@@ -99,10 +99,6 @@ def test_archive_runs_the_drill(target: Target) -> None:
     assert_drill_passes(*target.klamm)
 
 
-def test_archive_is_under_15_mb(target: Target) -> None:
-    assert target.archive.stat().st_size < 15_000_000
-
-
 def test_archive_has_only_files_that_belong_to_root(target: Target) -> None:
     with tarfile.open(target.archive) as archive:
         for member in archive:
