@@ -40,7 +40,7 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: brew install openssl@3
       - run: cargo run --locked -- drill
-      - run: ulimit -n 10240 && cargo test --workspace --all-targets --locked --no-fail-fast
+      - run: cargo test --workspace --all-targets --locked --no-fail-fast
 
   checks:
     runs-on: ubuntu-latest
@@ -90,6 +90,7 @@ jobs:
       matrix:
         suites:
           - tests
+          - workstation
           - codec controller twins
           - safety
           - lifecycle

@@ -49,13 +49,11 @@ jobs:
           pip install --requirement release/requirements.txt
       - name: Run the toolkit's tests
         run: |
-          ulimit -n 10240
           cargo test --locked --all-targets --package klamm-plan --package klamm-client --package klamm-toolkit-sim
           cargo test --locked --package klamm-cli --test e2e -- elect:: leaders:: leadership:: walk_through::
       - run: cargo xtask dist --target macos
       - name: Run the drill from the archive and from the wheel
         run: |
-          ulimit -n 10240
           cd "$RUNNER_TEMP"
           mkdir archive
           tar -xzf "$GITHUB_WORKSPACE"/target/artifacts/*.tar.gz --strip-components=1 -C archive

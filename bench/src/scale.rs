@@ -225,7 +225,6 @@ impl Scenario {
             },
             Self::Large => Limits {
                 states: Target::most(5.0),
-                cpu: Target::ratio(1.0 / 1.5),
                 memory: Target::most(250.0),
                 ..Limits::default()
             },

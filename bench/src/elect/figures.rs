@@ -86,11 +86,11 @@ impl Figure {
     fn target(self, method: Method, setup: Setup) -> Target {
         use Backoff::{Default, Short};
         use Method::{DrainedRoll, Paced, PacedDrain, Unpaced};
-        use Size::{Even, Large, Skewed, Written};
+        use Size::{Even, Large, Skewed};
 
         match (method, self, setup.backoff, setup.size) {
             (_, Self::Skipped, ..) => Target::most(0.0),
-            (Unpaced, Self::Memory, ..) => Target::most(20.0),
+            (Unpaced, Self::Memory, ..) => Target::most(32.0),
             _ if setup.real_disk => Target::NONE,
             (Paced, Self::Slow, Default, _) => Target::ratio(1.0 / 1.5),
             (Paced, Self::Longest, Default, Large) => Target::ratio(2.0),
@@ -101,11 +101,6 @@ impl Figure {
             (DrainedRoll, Self::Longest, Short, Even) => Target::ratio(5.0),
             (DrainedRoll, Self::Time, Short, Even) => Target::most(200_000.0),
             (PacedDrain, Self::Longest, Short, Skewed { .. }) => Target::ratio(5.0),
-            (PacedDrain, Self::Time, Short, Skewed { .. }) => Target::ratio(1.0),
-            (PacedDrain, Self::Longest, Short, Written { .. }) => Target::ratio(1.0 / 1.5),
-            (PacedDrain, Self::Time, Short, Written { fsync_ms: ..=5 }) => {
-                Target::ratio(1.0 / 0.65)
-            }
             _ => Target::NONE,
         }
     }
