@@ -18,8 +18,6 @@ use crate::fixture::{CONTROLLER, Cluster, Role, file_names};
 fn prepare() -> Cluster {
     let mut cluster = Cluster::controller();
     cluster.set("klamm.http.listener", "127.0.0.1:0");
-    // Sessions never expire during a test.
-    cluster.set("broker.session.timeout.ms", "3600000");
     cluster
 }
 

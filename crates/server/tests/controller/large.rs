@@ -15,8 +15,6 @@ const TOPIC_PARTITIONS: i32 = 5_000;
 #[tokio::test]
 async fn one_elect_leaders_request_handles_20_000_partitions() {
     let mut cluster = Cluster::controller();
-    // The brokers of this test send no heartbeats by themselves.
-    cluster.set("broker.session.timeout.ms", "3600000");
     cluster.start(CONTROLLER).await;
     let _one = cluster.scripted_broker(1).await;
     let _two = cluster.scripted_broker(2).await;

@@ -11,7 +11,6 @@ use crate::fixture::{CONTROLLER, Cluster};
 #[tokio::test]
 async fn controller_mutation_quota_applies_per_client_principal_to_forwarded_requests() {
     let mut cluster = Cluster::controller();
-    cluster.set("broker.session.timeout.ms", "3600000");
     // At the rate below, a bucket holds 2 tokens and gains one every 1,000 seconds.
     cluster.set("controller.quota.window.num", "4");
     cluster.set("controller.quota.window.size.seconds", "500");

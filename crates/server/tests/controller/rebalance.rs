@@ -8,8 +8,6 @@ async fn auto_rebalance_elects_preferred_leaders() {
     let mut cluster = Cluster::controller();
     cluster.set("auto.leader.rebalance.enable", "true");
     cluster.set("leader.imbalance.check.interval.seconds", "1");
-    // The brokers of this test send no heartbeats by themselves.
-    cluster.set("broker.session.timeout.ms", "3600000");
     cluster.start(CONTROLLER).await;
     let _one = cluster.scripted_broker(1).await;
     let _two = cluster.scripted_broker(2).await;

@@ -243,7 +243,6 @@ async fn legacy_bootstrap_checkpoint_file_is_loaded() {
 async fn controller_restarts_when_the_bootstrap_records_exceed_one_batch() {
     let mut cluster = Cluster::controller();
     cluster.set("internal.metadata.max.batch.size.in.bytes", "200");
-    cluster.set("broker.session.timeout.ms", "3600000");
     cluster.start(CONTROLLER).await;
     let _broker = cluster.scripted_broker(1).await;
     cluster.stop(CONTROLLER).await;
