@@ -30,6 +30,7 @@ fn main() -> ExitCode {
     let tests = tests![
         V4_4: replication::busy_leader_is_cut_off,
             replication::quiet_leader_is_cut_off,
+            replication::leader_is_firewalled,
             replication::one_link_is_cut,
             replication::restarted_broker_reaches_no_leader,
             replication::leader_has_a_corrupt_record,

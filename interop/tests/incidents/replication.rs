@@ -3,7 +3,7 @@
 use klamm_protocol::ApiKey;
 
 use crate::clients::plain;
-use crate::site::{BROKERS, CONTROLLER, LISTS, ORDERS, Site};
+use crate::site::{BROKERS, CLIENTS, CONTROLLER, LISTS, ORDERS, Site};
 
 pub(crate) fn busy_leader_is_cut_off(site: &Site) {
     site.cut_off(&[2, 3]);
@@ -18,6 +18,15 @@ pub(crate) fn quiet_leader_is_cut_off(site: &Site) {
     site.link(3, 1).close();
     site.elect(ORDERS, &LISTS);
     site.wait_for_isrs(1);
+    stop_the_leader(site);
+}
+
+/// klamm cannot connect to the leader either, so only the followers show the fault.
+pub(crate) fn leader_is_firewalled(site: &Site) {
+    site.cut_off(&[2, 3]);
+    site.link(CLIENTS, 1).close();
+
+    assert_eq!(site.check("--stop 3")["verdict"], "unsafe");
     stop_the_leader(site);
 }
 

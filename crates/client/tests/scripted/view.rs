@@ -12,6 +12,7 @@ mod readiness;
 mod recovery;
 mod roll;
 mod states;
+mod unreachable;
 mod unserved;
 mod waves;
 

@@ -4,6 +4,9 @@
 //! An old leader that cannot reach the new one keeps its uncommitted records, so its log can look
 //! complete. A high watermark below the log end of a full ISR is therefore a debt too, of an unknown
 //! follower. A debt that stands unchanged for the stall window is a stall.
+//!
+//! The metadata alone shows the debt of a follower outside the ISR. That debt is therefore followed
+//! even if this client cannot reach the leader, as when a firewall blocks all of the leader's ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,8 +49,9 @@ pub struct Debt {
     pub is_in_sync: bool,
     /// The follower's log end, or else the high watermark.
     pub(super) offset: Result<i64, ErrorCode>,
-    pub(super) leader_end: i64,
-    /// The leader's log end in the first sample, or zero if it has changed its epoch since.
+    /// The leader's log end, or `None` if this client cannot reach the leader.
+    pub(super) leader_end: Option<i64>,
+    /// The leader's log end in the first sample, or zero if that is unknown or of an earlier epoch.
     pub(super) target: i64,
     epoch: Option<LeaderEpoch>,
     pub(super) state: State,
@@ -80,6 +84,8 @@ pub enum DebtExcuse {
     MayBeThrottled,
     /// The replica may be rebuilding its state from remote storage.
     Tiered,
+    /// The leader is unreachable, and a reassignment is adding the replica or could not be ruled out.
+    MayBeAdded,
 }
 
 /// The open debts of a view.
@@ -259,7 +265,7 @@ impl Debts {
     /// Records the excuses that `find` returns. They explain nothing about a broker whose excused
     /// replicas lack no record.
     pub fn excuse(&mut self, find: impl Fn(&Debt) -> Option<DebtExcuse>) {
-        let copying = self.iter().filter(|it| it.lacks_records());
+        let copying = self.iter().filter(|debt| debt.may_lack_records());
         let copying = copying.filter_map(|it| find(it).and(it.follower));
         let copying = BTreeSet::from_iter(copying);
         self.open.retain_mut(|debt| {
@@ -285,10 +291,12 @@ impl Debts {
         })
     }
 
-    /// Ends the debts of the replicas that have caught up, and only wait to join the ISR.
+    /// Ends the debts of the replicas that may have caught up, and only wait to join the ISR.
     pub fn forgive_joins(&mut self) {
-        self.open.retain(|it| {
-            it.is_in_sync || it.state != State::LeftOut && it.offset != Ok(it.leader_end)
+        self.open.retain(|debt| {
+            let may_be_level = debt.leader_end.is_none_or(|end| debt.offset == Ok(end));
+            let may_wait_to_join = may_be_level || debt.state == State::LeftOut;
+            debt.is_in_sync || !may_wait_to_join
         });
     }
 
@@ -307,13 +315,24 @@ impl Debt {
         sample: &impl OffsetSample,
     ) -> Option<Self> {
         let leader = partition.leader.filter(|&id| Some(id) != follower)?;
-        let (leader_end, epoch) = sample.log_end(name, partition.index, leader)?.ok()?;
         let is_in_sync = follower.is_none_or(|id| partition.reported_isr.contains(&id));
+
+        // Any other leader that does not respond has a fault of its own, which explains the debt.
+        let is_leader_unreachable = view.status(leader) == Some(BrokerStatus::Unreachable);
+        let leader_log = if is_leader_unreachable && !is_in_sync {
+            None
+        } else {
+            Some(sample.log_end(name, partition.index, leader)?.ok()?)
+        };
+        let leader_end = leader_log.map(|(end, _)| end);
+
         let offset = match follower {
             Some(id) => {
-                let end = sample.log_end(name, partition.index, id)?.map(|it| it.0);
+                let end = sample
+                    .log_end(name, partition.index, id)?
+                    .map(|(end, _)| end);
                 let owes = match is_in_sync {
-                    true => end.unwrap_or(0) != leader_end,
+                    true => Some(end.unwrap_or(0)) != leader_end,
                     false => end.is_ok(),
                 };
                 // An earlier view has already waited for a slow broker.
@@ -321,6 +340,7 @@ impl Debt {
             }
             None => pending_high_watermark(view, name, partition, sample)?,
         };
+
         Some(Self {
             partition: (name.clone(), partition.index),
             leader,
@@ -328,8 +348,8 @@ impl Debt {
             is_in_sync,
             offset,
             leader_end,
-            target: leader_end,
-            epoch,
+            target: leader_end.unwrap_or(0),
+            epoch: leader_log.and_then(|(_, epoch)| epoch),
             state: State::Standing,
             excuse: None,
             is_alone: false,
@@ -339,16 +359,25 @@ impl Debt {
     /// Adopts the offsets of `latest`, and returns whether the debt remains open.
     fn advance(&mut self, latest: &Self) -> bool {
         let has_moved = latest.offset != self.offset;
-        if latest.epoch != self.epoch || latest.leader_end < self.target {
+        let stands_still = !has_moved && matches!(self.state, State::Standing | State::Stalled(_));
+        self.offset = latest.offset;
+        self.leader_end = latest.leader_end;
+
+        // Without the leader's offset, nothing shows whether a replica that moves should have joined.
+        let Some(leader_end) = self.leader_end else {
+            return stands_still;
+        };
+        // The leader may have truncated its log, so that no follower will reach the old target.
+        if latest.epoch != self.epoch || leader_end < self.target {
             self.target = 0;
         }
-        (self.offset, self.leader_end) = (latest.offset, latest.leader_end);
+        if stands_still {
+            return true;
+        }
+
         let end = self.offset.unwrap_or(0);
         match &mut self.state {
-            State::Standing | State::Stalled(_) if !has_moved => return true,
-            State::Joining { level_samples } => {
-                *level_samples += usize::from(end >= self.leader_end);
-            }
+            State::Joining { level_samples } => *level_samples += usize::from(end >= leader_end),
             State::LeftOut => {}
             state if self.is_in_sync => {
                 *state = State::Advancing;
@@ -364,7 +393,7 @@ impl Debt {
         Self {
             follower: Some(follower),
             is_in_sync: false,
-            offset: Ok(self.leader_end),
+            offset: self.leader_end.map_or(self.offset, Ok),
             ..self.clone()
         }
     }
@@ -383,9 +412,15 @@ impl Debt {
         [self.leader].into_iter().chain(self.follower)
     }
 
-    /// Whether the follower is known, and its log is shorter than its leader's.
-    pub fn lacks_records(&self) -> bool {
-        self.follower.is_some() && self.offset.is_ok_and(|end| end < self.leader_end)
+    /// Whether this client cannot reach the leader, so that only the follower was sampled.
+    pub fn has_unreachable_leader(&self) -> bool {
+        self.leader_end.is_none()
+    }
+
+    /// Whether the follower is known, and its log is or may be shorter than its leader's.
+    pub fn may_lack_records(&self) -> bool {
+        let may_be_shorter = |end| self.leader_end.is_none_or(|leader_end| end < leader_end);
+        self.follower.is_some() && self.offset.is_ok_and(may_be_shorter)
     }
 
     pub(super) fn is_behind(&self) -> bool {

@@ -5,6 +5,7 @@
 //! | It has stood for the window | A stalled link |
 //! | The same, on several links that carry nothing else, and share one broker | That broker is hung |
 //! | The same, but a throttle or remote storage may explain it | Not verified |
+//! | The same, but the leader is unreachable, and the replica may be new | Not verified |
 //! | An in-sync replica stays behind, but advances or is throttled | Its broker is slow |
 //! | A replica keeps up with its leader, but stays outside the ISR | The leader's ISR is stuck |
 //!
@@ -28,7 +29,11 @@ impl Debts {
         self.record_followers(view);
         view.stalled_links = self.stalled_links(view);
         self.record_doubts(view);
-        blame(view);
+        let culprit = find_culprit(&view.stalled_links);
+        record_suspects(view, culprit);
+        if let Some(id) = culprit {
+            mark_hung(view, id);
+        }
         for debt in self.iter().filter(|it| it.state == State::LeftOut) {
             let link = debt.follower.map(|id| (debt.leader, id));
             (view.left_out).extend(link.map(|it| (it, debt.partition.clone())));
@@ -143,28 +148,36 @@ impl Debts {
     }
 
     fn describe(&self, debt: &Debt) -> String {
-        let ((name, index), seconds) = (&debt.partition, self.seconds_behind(debt));
-        let observation = match (debt.follower, debt.offset) {
-            (None, _) => {
+        let (name, index) = &debt.partition;
+        let seconds = self.seconds_behind(debt);
+
+        let observation = match (debt.follower, debt.offset, debt.leader_end) {
+            (None, ..) => {
                 format!("{name}-{index} committed none of its pending records for {seconds} s")
             }
-            (_, Err(code)) => format!("ListOffsets for {name}-{index} failed with {code}"),
-            (_, Ok(end)) if end == debt.leader_end => format!(
+            (_, Err(code), _) => format!("ListOffsets for {name}-{index} failed with {code}"),
+            (_, Ok(end), None) => format!(
+                "its replica of {name}-{index} stayed outside the ISR at offset {end} for {seconds} \
+                 s, while klamm could not connect to broker {}",
+                debt.leader
+            ),
+            (_, Ok(end), Some(leader_end)) if end == leader_end => format!(
                 "its replica of {name}-{index} is outside the ISR, and stayed at the leader's \
                  offset {end} for {seconds} s"
             ),
-            (_, Ok(end)) => format!(
+            (_, Ok(end), Some(leader_end)) => format!(
                 "its replica of {name}-{index} stayed at offset {end} for {seconds} s, while the \
-                 leader was at {}",
-                debt.leader_end
+                 leader was at {leader_end}"
             ),
         };
-        observation
-            + match debt.excuse {
-                Some(DebtExcuse::MayBeThrottled) => ", and the throttles could not be read",
-                Some(DebtExcuse::Tiered) => ", but it may be rebuilding from remote storage",
-                _ => "",
-            }
+        let doubt = match debt.excuse {
+            Some(DebtExcuse::MayBeThrottled) => ", and the throttles could not be read",
+            Some(DebtExcuse::Tiered) => ", but it may be rebuilding from remote storage",
+            Some(DebtExcuse::MayBeAdded) => ", but a reassignment may be adding that replica",
+            Some(DebtExcuse::Throttled) | None => "",
+        };
+
+        observation + doubt
     }
 }
 
@@ -180,29 +193,68 @@ impl Debt {
     }
 }
 
-/// Marks the broker that alone is on every stalled link as hung, which takes several links.
-fn blame(view: &mut View) {
-    let is_cut = |link: &&StalledLink| link.follower.is_some() && !link.is_partial;
-    let cut = Vec::from_iter(view.stalled_links.iter().filter(is_cut));
-    let is_on_all = |&id: &BrokerId| cut.iter().all(|link| link.ends().any(|it| it == id));
-    let candidates = cut.first().into_iter().flat_map(|it| it.ends());
-    let shared = Vec::from_iter(candidates.filter(is_on_all));
+/// Iterates over the links that carry no records, and whose follower is known.
+fn cut_links(links: &[StalledLink]) -> impl Iterator<Item = &StalledLink> {
+    links
+        .iter()
+        .filter(|link| link.follower.is_some() && !link.is_partial)
+}
+
+/// Returns the broker that alone explains all `links`, which takes several of them.
+fn find_culprit(links: &[StalledLink]) -> Option<BrokerId> {
+    let is_on_all = |&id: &BrokerId| cut_links(links).all(|link| link.ends().any(|end| end == id));
+    let shared: Vec<_> = cut_links(links).next()?.ends().filter(is_on_all).collect();
+    let [id] = shared[..] else {
+        return None;
+    };
+
+    // A fault of the whole cluster, such as a wrong ACL, may show only in the high watermarks of the
+    // other leaders until their ISRs shrink.
+    let has_other_stalls = links
+        .iter()
+        .any(|link| link.follower.is_none() && link.leader != id);
+
+    (!has_other_stalls).then_some(id)
+}
+
+/// Records the leader of each broker that follows in exactly one stalled link.
+fn record_suspects(view: &mut View, culprit: Option<BrokerId>) {
     for (&id, broker) in &mut view.brokers {
-        let followed = (view.stalled_links.iter()).filter(|it| it.follower == Some(id));
-        if let [link] = Vec::from_iter(followed)[..] {
+        let followed: Vec<_> = view
+            .stalled_links
+            .iter()
+            .filter(|link| link.follower == Some(id))
+            .collect();
+
+        if let [link] = followed[..] {
+            let is_unexplained = culprit.is_none() || link.is_partial;
             broker.stalled_behind = Some(link.leader);
-            broker.suspect = (shared.len() != 1 || link.is_partial).then_some(link.leader);
-        }
-        if shared == [id] && broker.status != BrokerStatus::Hung {
-            let (count, led) = (cut.len(), cut.iter().filter(|it| it.leader == id).count());
-            let summary = match led {
-                0 => format!("it receives no records from {count} leaders"),
-                _ if led == count => format!("{count} followers receive no records from it"),
-                _ => format!("it is on each of {count} stalled links"),
-            };
-            broker.status = BrokerStatus::Hung;
-            broker.serves_no_follower = led > 1;
-            broker.reason = format!("{summary}; {}", cut[0]);
+            broker.suspect = is_unexplained.then_some(link.leader);
         }
     }
+}
+
+fn mark_hung(view: &mut View, id: BrokerId) {
+    let Some(broker) = view.brokers.get_mut(&id) else {
+        return;
+    };
+    // A broker that was hung before keeps the evidence for that.
+    if broker.status == BrokerStatus::Hung {
+        return;
+    }
+
+    let cut: Vec<_> = cut_links(&view.stalled_links).collect();
+    let count = cut.len();
+    let led = cut.iter().filter(|link| link.leader == id).count();
+    let summary = match led {
+        0 => format!("it receives no records from {count} leaders"),
+        _ if led == count => format!("{count} followers receive no records from it"),
+        _ => format!("it is on each of {count} stalled links"),
+    };
+
+    broker.status = BrokerStatus::Hung;
+    broker.reason = format!("{summary}; {}", cut[0]);
+    broker.serves_no_follower = led > 1;
+    // The other brokers are witnesses, so this client's own network cannot be the cause.
+    broker.is_unconfirmed = false;
 }

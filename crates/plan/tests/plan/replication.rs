@@ -97,6 +97,22 @@ fn only_a_shared_broker_is_blamed() {
 }
 
 #[test]
+fn stall_of_every_leader_makes_no_broker_hung() {
+    // The last fetches from brokers 2 and 3 were answered, so only their high watermarks are behind.
+    let offsets = |_, index, id| 100 - i64::from(id == 0 || index == 0 && id != 1);
+    let view = diagnose(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &offsets);
+
+    let commits = |id| Cause::CommitsStalled(BrokerId(id));
+    assert_eq!(
+        causes(&view),
+        [link(1, 2), link(1, 3), commits(2), commits(3)]
+    );
+    for id in 1..=3 {
+        assert_eq!(view.check_stop(&ids(&[id])).verdict(), Verdict::Unsafe);
+    }
+}
+
+#[test]
 fn one_bad_partition_makes_no_broker_hung() {
     let offsets = |second, index, id| second * i64::from(index == 1 || id == 1);
     let first = diagnose(&[&[1], &[1, 2, 3]], &offsets);

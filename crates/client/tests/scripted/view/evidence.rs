@@ -53,7 +53,7 @@ pub(super) const FOLLOWER_THROTTLE: [&str; 2] = [
     "follower.replication.throttled.replicas",
     "follower.replication.throttled.rate",
 ];
-const LEADER_THROTTLE: [&str; 2] = [
+pub(super) const LEADER_THROTTLE: [&str; 2] = [
     "leader.replication.throttled.replicas",
     "leader.replication.throttled.rate",
 ];
@@ -74,7 +74,7 @@ pub(super) fn set_throttle(
     }
 }
 
-fn causes(view: &View) -> Vec<Cause> {
+pub(super) fn causes(view: &View) -> Vec<Cause> {
     let problems = view.check_health().problems.into_iter();
     let mut causes: Vec<_> = problems.map(|(cause, _)| cause).collect();
     causes.dedup();

@@ -1,5 +1,5 @@
 //! Reads the settings that can explain why a replica stands still: replication throttles, and
-//! tiered storage.
+//! tiered storage. Behind an unreachable leader, a reassignment can explain it too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,10 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::Brokers;
 use crate::leadership::read::view::settings::{FOLLOWER_RATE, LEADER_RATE, is_limit};
-use crate::{Admin, ClientError, ConfigEntry, ConfigResource, DescribeConfigsOptions, ItemError};
+use crate::{
+    Admin, ClientError, ConfigEntry, ConfigResource, DescribeConfigsOptions, ItemError,
+    OngoingReassignment, TopicPartition,
+};
 
 /// The topic config that lists the throttled replicas, and the broker config with their rate.
 struct Keys {
@@ -39,19 +42,30 @@ pub(super) async fn apply(
     topic_configs: bool,
     select: fn(&Debt) -> bool,
 ) {
-    let is_selected =
-        |debt: &Debt| select(debt) && debt.ends().all(|id| brokers.addresses.contains_key(&id));
-    let selected = Vec::from_iter(debts.iter().filter(|it| is_selected(it)));
-    if selected.iter().any(|it| it.lacks_records()) {
-        let settings = Settings::read(&brokers.forwarder(), &selected, topic_configs).await;
-        debts.excuse(|debt| settings.excuse(debt).filter(|_| is_selected(debt)));
+    let is_selected = |debt: &Debt| {
+        select(debt) && sampled_ends(debt).all(|id| brokers.addresses.contains_key(&id))
+    };
+    let selected: Vec<_> = debts.iter().filter(|debt| is_selected(debt)).collect();
+    if !selected.iter().any(|debt| debt.may_lack_records()) {
+        return;
     }
+
+    let settings = Settings::read(&brokers.forwarder(), &selected, topic_configs).await;
+    debts.excuse(|debt| settings.excuse(debt).filter(|_| is_selected(debt)));
+}
+
+/// Iterates over the ends of a debt, apart from an unreachable leader.
+fn sampled_ends(debt: &Debt) -> impl Iterator<Item = BrokerId> {
+    debt.ends()
+        .filter(|&id| id != debt.leader || !debt.has_unreachable_leader())
 }
 
 struct Settings {
     /// The topics' settings, or `None` if they were not requested.
     lists: Option<Configs>,
     rates: Configs,
+    /// The running reassignments, if they were needed and could be listed.
+    reassignments: Option<BTreeMap<TopicPartition, OngoingReassignment>>,
 }
 
 impl Settings {
@@ -63,6 +77,7 @@ impl Settings {
             let keys = only(&[LEADER.replicas, FOLLOWER.replicas, REMOTE_STORAGE]);
             lists = Some(readable(admin.poll_topic_configs(&topics, &keys).await));
         }
+
         // A reassignment often leaves its lists behind. They have no effect without a rate.
         let needs_rates = lists.as_ref().is_none_or(|lists| {
             (lists.values().flatten()).any(|(key, it)| {
@@ -71,26 +86,60 @@ impl Settings {
         });
         let mut ends = BTreeSet::new();
         if needs_rates {
-            ends.extend(debts.iter().flat_map(|it| it.ends()));
+            ends.extend(debts.iter().flat_map(|debt| sampled_ends(debt)));
         }
         let ends = Vec::from_iter(ends.into_iter().map(ConfigResource::broker));
         let keys = only(&[LEADER.rate, FOLLOWER.rate]);
         let rates = readable(admin.describe_configs(&ends, &keys).await);
-        Self { lists, rates }
+
+        let mut reassignments = None;
+        if debts.iter().any(|debt| debt.has_unreachable_leader()) {
+            let listing = admin.list_partition_reassignments(None, Default::default());
+            reassignments = listing.await.ok();
+        }
+
+        Self {
+            lists,
+            rates,
+            reassignments,
+        }
     }
 
     fn excuse(&self, debt: &Debt) -> Option<DebtExcuse> {
         match self.is_throttled(debt) {
-            Some(true) => Some(DebtExcuse::Throttled),
-            _ if debt.is_in_sync => None,
-            None => Some(DebtExcuse::MayBeThrottled),
-            Some(false) => {
-                let topic = ConfigResource::topic(debt.partition.0.clone());
-                let entry = self.lists.as_ref()?.get(&topic)?.get(REMOTE_STORAGE)?;
-                let is_tiered = entry.value.as_deref() == Some("true");
-                (is_tiered && debt.lacks_records()).then_some(DebtExcuse::Tiered)
-            }
+            // Neither the leader's rate is known, nor whether the replica has anything to copy.
+            Some(true) if debt.has_unreachable_leader() => return Some(DebtExcuse::MayBeThrottled),
+            Some(true) => return Some(DebtExcuse::Throttled),
+            _ if debt.is_in_sync => return None,
+            None => return Some(DebtExcuse::MayBeThrottled),
+            Some(false) => {}
         }
+
+        if self.is_tiered(&debt.partition.0) && debt.may_lack_records() {
+            return Some(DebtExcuse::Tiered);
+        }
+        let may_be_new = debt.has_unreachable_leader() && self.may_be_added(debt);
+        may_be_new.then_some(DebtExcuse::MayBeAdded)
+    }
+
+    fn is_tiered(&self, topic: &SmallString) -> bool {
+        let topic = ConfigResource::topic(topic.clone());
+        self.lists
+            .as_ref()
+            .and_then(|lists| lists.get(&topic)?.get(REMOTE_STORAGE))
+            .is_some_and(|entry| entry.value.as_deref() == Some("true"))
+    }
+
+    fn may_be_added(&self, debt: &Debt) -> bool {
+        let Some(reassignments) = &self.reassignments else {
+            return true;
+        };
+
+        let (topic, index) = &debt.partition;
+        reassignments
+            .get(&TopicPartition::new(topic.clone(), *index))
+            .zip(debt.follower)
+            .is_some_and(|(reassignment, follower)| reassignment.adding.contains(&follower))
     }
 
     /// Whether either end throttles the replica, or `None` if that is unknown.
