@@ -65,6 +65,30 @@ tests:
               summary: "A broker of k1:9092 needs attention (disk_nearly_full). Run klamm check to see which."
   - interval: 1m
     input_series:
+      - series: klamm_check_risks{bootstrap="k1:9092",kind="certificate_expiring"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - { alertname: KafkaCertificateExpiring, eval_time: 6m }
+      - alertname: KafkaCertificateExpiring
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: certificate_expiring }
+            exp_annotations:
+              summary: "A broker's certificate on k1:9092 expires soon. Run klamm check to see which."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_risks{bootstrap="k1:9092",kind="offsets_topic_uncreatable"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - { alertname: KafkaGroupsCannotStart, eval_time: 19m }
+      - alertname: KafkaGroupsCannotStart
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: offsets_topic_uncreatable }
+            exp_annotations:
+              summary: "k1:9092 cannot create __consumer_offsets. Run klamm check for the next step."
+  - interval: 1m
+    input_series:
       - series: klamm_check_risks{bootstrap="k1:9092",kind="idle_broker"}
         values: 0x4 1x130
     alert_rule_test:

@@ -41,6 +41,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A broker of {{ $labels.bootstrap }} needs attention ({{ $labels.kind }}). Run klamm check to see which."
+      - alert: KafkaCertificateExpiring
+        # A certificate that is valid for an hour is reported for only six minutes.
+        expr: klamm_check_risks{kind="certificate_expiring"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A broker's certificate on {{ $labels.bootstrap }} expires soon. Run klamm check to see which."
+      - alert: KafkaGroupsCannotStart
+        # The brokers of a new cluster may start one after another.
+        expr: klamm_check_risks{kind="offsets_topic_uncreatable"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.bootstrap }} cannot create __consumer_offsets. Run klamm check for the next step."
       - alert: KafkaMaintenanceUnfinished
         # Remove the kinds that are intended in your cluster.
         expr: klamm_check_risks{kind=~"idle_broker|leader_imbalance|idle_throttle|min_isr_below_default"} > 0

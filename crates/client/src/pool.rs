@@ -130,6 +130,15 @@ impl Pool {
         self.connector.security()?.tls()
     }
 
+    /// The certificates of the latest TLS handshake with `server`.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn certificates(
+        &self,
+        server: &ServerAddress,
+    ) -> Vec<klamm_security::CertificateValidity> {
+        self.connector.certificates(server)
+    }
+
     /// The connector without TLS and SASL, for the listeners that have other settings.
     #[cfg(feature = "leadership")]
     pub(crate) fn unsecured(&self) -> &dyn Connector {

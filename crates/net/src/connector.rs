@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_security::ClientSecurity;
+use klamm_security::{CertificateValidity, ClientSecurity};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -60,6 +60,13 @@ pub trait Connector: Send + Sync + 'static {
     fn unsecured(&self) -> Option<&dyn Connector> {
         None
     }
+
+    /// The certificates of the latest TLS handshake with a server. This method is only for
+    /// `klamm-client`.
+    #[doc(hidden)]
+    fn certificates(&self, _server: &ServerAddress) -> Vec<CertificateValidity> {
+        Vec::new()
+    }
 }
 
 impl Connector for Arc<dyn Connector> {
@@ -87,6 +94,10 @@ impl Connector for Arc<dyn Connector> {
 
     fn unsecured(&self) -> Option<&dyn Connector> {
         (**self).unsecured()
+    }
+
+    fn certificates(&self, server: &ServerAddress) -> Vec<CertificateValidity> {
+        (**self).certificates(server)
     }
 }
 

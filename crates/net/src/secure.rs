@@ -1,11 +1,15 @@
 //! A connector that applies `security.protocol`.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use klamm_security::{ClientSecurity, SecurityError, TlsClient};
+use klamm_security::{CertificateValidity, ClientSecurity, SecurityError, TlsClient};
 
 use crate::{Cause, Connector, ServerAddress, Transport};
+
+type Chain = Vec<CertificateValidity>;
 
 /// Adds TLS and SASL to another connector.
 ///
@@ -15,12 +19,22 @@ use crate::{Cause, Connector, ServerAddress, Transport};
 pub struct SecureConnector<C> {
     inner: C,
     security: ClientSecurity,
+    /// The certificates of the latest handshake with each server.
+    chains: Arc<Mutex<HashMap<ServerAddress, Chain>>>,
 }
 
 impl<C: Connector> SecureConnector<C> {
     /// Secures the streams that `inner` opens.
     pub fn new(inner: C, security: ClientSecurity) -> Self {
-        Self { inner, security }
+        Self {
+            inner,
+            security,
+            chains: Arc::default(),
+        }
+    }
+
+    fn chains(&self) -> MutexGuard<'_, HashMap<ServerAddress, Chain>> {
+        self.chains.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -33,12 +47,15 @@ impl<C: Connector> Connector for SecureConnector<C> {
             tracing::debug!(%server, protocol = self.security.protocol(), "connecting");
             let stream = self.inner.connect(server).await?;
             tracing::debug!(%server, "connected");
-            match self.security.tls() {
-                Some(tls) => handshake(tls, server, stream)
-                    .await
-                    .map_err(Cause::Security),
-                None => Ok(stream),
-            }
+            let Some(tls) = self.security.tls() else {
+                return Ok(stream);
+            };
+
+            let (stream, chain) = handshake(tls, server, stream)
+                .await
+                .map_err(Cause::Security)?;
+            self.chains().insert(server.clone(), chain);
+            Ok(stream)
         })
     }
 
@@ -60,6 +77,10 @@ impl<C: Connector> Connector for SecureConnector<C> {
     fn unsecured(&self) -> Option<&dyn Connector> {
         Some(&self.inner)
     }
+
+    fn certificates(&self, server: &ServerAddress) -> Chain {
+        self.chains().get(server).cloned().unwrap_or_default()
+    }
 }
 
 #[cfg(feature = "tls")]
@@ -67,7 +88,7 @@ async fn handshake(
     tls: &TlsClient,
     server: &ServerAddress,
     stream: Box<dyn Transport>,
-) -> Result<Box<dyn Transport>, SecurityError> {
+) -> Result<(Box<dyn Transport>, Chain), SecurityError> {
     let mut stream = tokio_openssl::SslStream::new(tls.session(server.host())?, stream)
         .map_err(|error| SecurityError::Tls(error.to_string()))?;
     let result = Pin::new(&mut stream).connect().await;
@@ -84,7 +105,9 @@ async fn handshake(
     result.map_err(|error| tls.handshake_error(server.host(), ssl, &error))?;
     let cipher = ssl.current_cipher().map(|cipher| cipher.name());
     tracing::debug!(%server, version = ssl.version_str(), cipher, "TLS handshake completed");
-    Ok(Box::new(stream))
+
+    let chain = CertificateValidity::of_server(ssl);
+    Ok((Box::new(stream), chain))
 }
 
 /// Fails because this crate was built without TLS. Reachable if a program enables the `tls` feature
@@ -94,7 +117,7 @@ async fn handshake(
     _: &TlsClient,
     _: &ServerAddress,
     _: Box<dyn Transport>,
-) -> Result<Box<dyn Transport>, SecurityError> {
+) -> Result<(Box<dyn Transport>, Chain), SecurityError> {
     Err(SecurityError::Tls(
         "klamm-net was built without the tls feature".into(),
     ))

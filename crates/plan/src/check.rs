@@ -134,6 +134,10 @@ pub enum FindingKind {
     IsrStuck,
     /// The partitions of a topic have different numbers of replicas.
     UnevenReplication,
+    /// A broker's certificate expires soon, and should have been renewed by now.
+    CertificateExpiring,
+    /// `__consumer_offsets` does not exist, and needs more replicas than the cluster has brokers.
+    OffsetsTopicUncreatable,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -295,6 +299,8 @@ impl FindingKind {
         Self::DifferingSetting,
         Self::OverriddenSetting,
         Self::UnevenReplication,
+        Self::CertificateExpiring,
+        Self::OffsetsTopicUncreatable,
     ];
 
     /// Returns a stable identifier for use in reports, such as `under_min_isr`.
@@ -338,6 +344,8 @@ impl FindingKind {
             Self::CoordinatorDead => "coordinator_dead",
             Self::IsrStuck => "isr_stuck",
             Self::UnevenReplication => "uneven_replication",
+            Self::CertificateExpiring => "certificate_expiring",
+            Self::OffsetsTopicUncreatable => "offsets_topic_uncreatable",
         }
     }
 

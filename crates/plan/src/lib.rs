@@ -22,6 +22,7 @@
 //! ```
 
 mod assign;
+mod certificate;
 mod change;
 mod check;
 mod cluster;
@@ -48,6 +49,7 @@ mod standing;
 mod verdict;
 mod view;
 
+pub use certificate::Certificate;
 pub use change::{
     Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
     SettingSource,

@@ -1,18 +1,18 @@
-//! Risks: conditions that fail no request now, but delay writes or make the next failure worse.
+//! Risks: conditions that take no partition down now, but delay writes, lead to an outage, or make
+//! the next failure worse.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use crate::certificate::expiring_certificate;
 use crate::cluster::id_list;
-use crate::{BrokerState, Finding, FindingKind, Partition, Topic, View};
+use crate::{BrokerState, Finding, FindingKind, LogDir, Partition, Topic, View};
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The topics in which the coordinators store their state.
-const INTERNAL_TOPICS: [&str; 3] = [
-    "__consumer_offsets",
-    "__share_group_state",
-    "__transaction_state",
-];
+const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, "__share_group_state", "__transaction_state"];
 
 /// The share of a volume from which it counts as nearly full.
 pub(crate) const NEARLY_FULL_PERCENT: u128 = 90;
@@ -44,9 +44,12 @@ impl View {
             if has_partitions {
                 risks.extend(empty_broker(id, broker));
             }
-            risks.extend(nearly_full_disks(id, broker));
+            let dirs = broker.log_dirs.iter().flatten();
+            risks.extend(dirs.filter_map(|dir| nearly_full_disk(id, dir)));
+            risks.extend(expiring_certificate(id, broker));
             risks.extend(slow_follower(id, broker));
         }
+        risks.extend(self.uncreatable_offsets_topic());
         risks.sort_by_key(|risk| risk.kind);
         risks
     }
@@ -76,6 +79,42 @@ impl View {
             let leader = replicas().find(|&id| id != stopped);
             self.cluster.min_isr(topic, partition, leader) >= partition.replicas.len()
         })
+    }
+
+    fn uncreatable_offsets_topic(&self) -> Option<Finding> {
+        // Any broker creates the topic with its own factor, so one that is unknown may suffice.
+        let factors: Option<BTreeSet<_>> = self
+            .brokers
+            .values()
+            .map(|broker| broker.offsets_replication_factor)
+            .collect();
+        let factor = factors?.pop_first()?;
+        let brokers = self.cluster.broker_ids().union(&self.starting).count();
+        if factor <= brokers || !self.lacks_topic(OFFSETS_TOPIC) {
+            return None;
+        }
+
+        let detail = format!(
+            "no consumer group can start, because {OFFSETS_TOPIC} cannot be created: \
+             offsets.topic.replication.factor is {factor}, but the number of brokers is {brokers}"
+        );
+        Some(Finding::general(
+            FindingKind::OffsetsTopicUncreatable,
+            detail,
+        ))
+    }
+
+    /// Whether a topic is known not to exist. Only the log directories show a hidden or excluded one.
+    fn lacks_topic(&self, name: &str) -> bool {
+        let lacks_log = |dir: &LogDir| {
+            dir.error.is_none() && dir.replicas.keys().all(|(topic, _)| topic.as_str() != name)
+        };
+        let hosts_none = |broker: &BrokerState| {
+            let dirs = broker.log_dirs.as_ref();
+            dirs.is_some_and(|dirs| dirs.iter().all(lacks_log))
+        };
+
+        !self.cluster.topics.contains_key(name) && self.brokers.values().all(hosts_none)
     }
 
     /// The rack of a broker that is down is unknown, so its partitions are not reported.
@@ -133,7 +172,7 @@ impl BrokerState {
     /// Whether the broker's log directories were read, and are all online and empty. Unlike the
     /// metadata, they also list hidden and excluded partitions.
     pub fn hosts_no_replica(&self) -> bool {
-        let is_empty = |dir: &crate::LogDir| dir.error.is_none() && dir.replicas.is_empty();
+        let is_empty = |dir: &LogDir| dir.error.is_none() && dir.replicas.is_empty();
         (self.log_dirs.as_ref()).is_some_and(|dirs| dirs.iter().all(is_empty))
     }
 }
@@ -145,16 +184,35 @@ fn empty_broker(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
         .then(|| Finding::general(FindingKind::EmptyBroker, detail()))
 }
 
-fn nearly_full_disks(id: BrokerId, broker: &BrokerState) -> impl Iterator<Item = Finding> {
-    broker.log_dirs.iter().flatten().filter_map(move |dir| {
-        let used = dir.total_bytes?.saturating_sub(dir.usable_bytes?);
-        let percent = (u128::from(used) * 100).checked_div(dir.total_bytes?.into())?;
-        (percent >= NEARLY_FULL_PERCENT).then(|| {
-            let detail = format!(
-                "log directory {} of broker {id} is {percent}% full",
-                dir.path
-            );
-            Finding::general(FindingKind::DiskNearlyFull, detail)
-        })
-    })
+fn nearly_full_disk(id: BrokerId, dir: &LogDir) -> Option<Finding> {
+    let total = dir.total_bytes.filter(|&bytes| bytes > 0)?;
+    let percent_of_volume = |bytes: u64| u128::from(bytes) * 100 / u128::from(total);
+    let used = percent_of_volume(total.saturating_sub(dir.usable_bytes?));
+    if used < NEARLY_FULL_PERCENT {
+        return None;
+    }
+
+    let mut detail = format!("log directory {} of broker {id} is {used}% full", dir.path);
+    if let Some((topic, bytes)) = largest_topic(dir) {
+        let share = match percent_of_volume(bytes) {
+            0 => "less than 1".to_owned(),
+            percent => percent.to_string(),
+        };
+        detail += &format!("; its largest topic, {topic}, takes {share}% of the volume");
+    }
+    Some(Finding::general(FindingKind::DiskNearlyFull, detail))
+}
+
+/// Returns the topic whose replicas take the most bytes of a directory, unless all are empty.
+fn largest_topic(dir: &LogDir) -> Option<(&SmallString, u64)> {
+    let mut sizes = BTreeMap::<_, u64>::new();
+    for ((topic, _), &bytes) in &dir.replicas {
+        let size = sizes.entry(topic).or_default();
+        *size = size.saturating_add(bytes);
+    }
+
+    sizes
+        .into_iter()
+        .filter(|&(_, bytes)| bytes > 0)
+        .max_by_key(|&(_, bytes)| bytes)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
-use crate::{Cluster, Debt, Quorum, StalledLink};
+use crate::{Certificate, Cluster, Debt, Quorum, StalledLink};
 
 /// A topic name and a partition index.
 pub type PartitionId = (SmallString, i32);
@@ -103,6 +103,11 @@ pub struct BrokerState {
     /// The partitions for which the broker keeps returning NOT_LEADER_OR_FOLLOWER, although it is in
     /// their ISRs. Only the view for a health check has them.
     pub unserved: BTreeSet<PartitionId>,
+    /// The broker's `offsets.topic.replication.factor`, if it was read.
+    pub offsets_replication_factor: Option<usize>,
+    /// The certificate chain on the listener that this client uses. Only the view for a health check
+    /// has it.
+    pub certificates: Vec<Certificate>,
 }
 
 /// Whether a broker that the metadata lists as live really works.

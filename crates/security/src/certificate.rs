@@ -1,5 +1,19 @@
 //! The result of inspecting a server's certificate.
 
+use std::time::Duration;
+
+/// The validity period of a certificate that a client has accepted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CertificateValidity {
+    /// The certificate's subject, quoted and escaped.
+    pub subject: String,
+    /// The length of the period.
+    pub lifetime: Duration,
+    /// How much of it was left at the handshake.
+    pub remaining: Duration,
+}
+
 /// What a client without credentials learns about a server's certificate chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -39,7 +39,7 @@ mod tls;
 mod tls;
 
 #[doc(hidden)]
-pub use certificate::CertificateReport;
+pub use certificate::{CertificateReport, CertificateValidity};
 pub use client::ClientSecurity;
 pub use error::SecurityError;
 pub use sasl::gssapi::required_krb5_config;

@@ -1,6 +1,7 @@
 //! The client side of TLS: server verification, and the diagnosis of failed handshakes.
 
 mod inspect;
+mod validity;
 
 use std::io::{self, Read, Write};
 use std::net::IpAddr;

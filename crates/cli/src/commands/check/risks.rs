@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_plan::{BrokerId, FindingKind, MaintenanceRisk, NodeProfile, Verdict, View};
+use klamm_plan::{BrokerId, Finding, FindingKind, MaintenanceRisk, NodeProfile, Verdict, View};
 use serde::Serialize;
 
 use super::corrections;
@@ -13,6 +13,29 @@ use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
 /// The number of risks of one kind that the table shows.
 const MAX_ROWS: usize = 10;
+
+/// The steps for the risks that lead to an outage without any further failure, most urgent first.
+const OUTAGE_ADVICE: [(FindingKind, &str); 3] = [
+    (
+        FindingKind::OffsetsTopicUncreatable,
+        "start the missing brokers. If the cluster is complete, set \
+         offsets.topic.replication.factor to the number of brokers in each broker's properties \
+         file, and restart the brokers one at a time",
+    ),
+    (
+        FindingKind::DiskNearlyFull,
+        "enlarge the volume, or delete files outside the log directory, because a full disk stops \
+         the broker. Never delete segment files. If the largest topic is compacted, search the \
+         broker's logs for log cleaner errors. Otherwise, if you can lose that topic's oldest \
+         records on every broker, lower its retention.ms or retention.bytes",
+    ),
+    (
+        FindingKind::CertificateExpiring,
+        "renew the certificate, because new connections fail once it has expired. Then reload the \
+         key store or restart the brokers one at a time, because Kafka does not notice a new file. \
+         Check the certificates of the other listeners too",
+    ),
+];
 
 #[derive(Default, Serialize)]
 pub(super) struct Risks {
@@ -44,9 +67,9 @@ impl Risks {
         maintenance.extend(unfiltered.change_risks(profiles));
         let mut findings = view.risks();
         findings.extend(maintenance.iter().map(|it| it.finding.clone()));
-        let rows = findings.into_iter().map(|risk| Row {
+        let rows = findings.iter().map(|risk| Row {
             kind: risk.kind.name(),
-            detail: risk.detail,
+            detail: risk.detail.clone(),
         });
         let (mut steps, mut caveat) = (Vec::new(), String::new());
         for (&id, _) in view
@@ -60,6 +83,7 @@ impl Risks {
         let brokers = view.cluster.broker_ids();
         // During an incident, these steps would distract from the urgent ones.
         if verdict != Verdict::Unsafe {
+            steps.extend(outage_steps(&findings));
             if brokers.len() > 1 && !view.roll_blockers(&brokers).is_empty() {
                 let mut remedy = add_replicas(view, &brokers);
                 remedy.advice.insert_str(0, "before a roll, ");
@@ -95,6 +119,13 @@ impl Risks {
     }
 }
 
+fn outage_steps(risks: &[Finding]) -> impl Iterator<Item = Remedy> {
+    OUTAGE_ADVICE
+        .into_iter()
+        .filter(|&(kind, _)| risks.iter().any(|risk| risk.kind == kind))
+        .map(|(_, advice)| advice.to_owned().into())
+}
+
 /// Returns the steps for the risks that the table shows.
 fn maintenance_steps(risks: &[MaintenanceRisk]) -> Vec<Remedy> {
     let kinds = risks.chunk_by(|a, b| a.finding.kind == b.finding.kind);
@@ -125,8 +156,30 @@ fn slow_follower_advice(view: &View, id: BrokerId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use klamm_plan::{Certificate, LogDir};
+
     use super::*;
     use crate::connect::testing::cluster;
+
+    #[test]
+    fn outage_risk_of_every_broker_has_one_step() {
+        let mut view = View::new(cluster(&[1, 2], &[]));
+        for broker in view.brokers.values_mut() {
+            let mut dir = LogDir::default();
+            dir.total_bytes = Some(100);
+            dir.usable_bytes = Some(1);
+            broker.log_dirs = Some(vec![dir]);
+            broker.offsets_replication_factor = Some(3);
+            broker.certificates = vec![Certificate::new("", Duration::MAX, Duration::ZERO)];
+        }
+
+        let risks = Risks::new(&view, &view, &BTreeMap::new(), Verdict::Safe);
+
+        assert_eq!(OUTAGE_ADVICE.map(|(kind, _)| risks.count(kind)), [1, 2, 2]);
+        assert_eq!(risks.steps.0.len(), 3);
+    }
 
     #[test]
     fn stopping_a_slow_follower_is_advised_only_if_safe() {

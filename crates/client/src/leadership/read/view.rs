@@ -10,6 +10,7 @@
 //! response instead of retrying at once.
 
 mod brokers;
+mod certificates;
 pub(crate) mod compat;
 mod identity;
 mod liveness;
@@ -265,6 +266,7 @@ async fn read_once(
     }
     if options.health {
         let brokers = Brokers::including_stale(admin, &view);
+        certificates::record(&brokers, &mut view);
         min_isr::read(&brokers, &mut view, query).await?;
         match read_controllers(&brokers, reader, &mut view).await {
             Ok(()) => {}

@@ -37,6 +37,30 @@ fn self_signed(common_name: &str, alternative: &str) -> TestResult<(X509, PKey<P
 }
 
 #[test]
+fn validity_covers_only_the_certificates_in_use() -> TestResult {
+    let (certificate, key) = self_signed("kafka.test", "")?;
+    let mut context = SslContext::builder(SslMethod::tls_server())?;
+    context.set_certificate(&certificate)?;
+    context.set_private_key(&key)?;
+    context.add_extra_chain_cert(self_signed("unused", "")?.0)?;
+    let ssl = Ssl::new(&context.build())?;
+    let (near, far) = UnixStream::pair()?;
+    std::thread::spawn(move || ssl.accept(far).ok());
+
+    let trusted = String::from_utf8(certificate.to_pem()?)?;
+    let options = Options::from_iter([("ssl.truststore.certificates", trusted)]);
+    let client = TlsClient::new(&options, &Environment::for_test(&[])).unwrap();
+    let stream = client.connect_blocking("kafka.test", near)?;
+
+    let chain = crate::CertificateValidity::of_server(stream.ssl());
+    assert_eq!(chain.len(), 1, "{chain:?}");
+    assert_eq!(chain[0].subject, r#""CN=kafka.test""#);
+    assert_eq!(chain[0].remaining.as_secs().div_ceil(3_600), 24);
+    assert!(chain[0].lifetime.as_secs() > crate::sasl::unix_time());
+    Ok(())
+}
+
+#[test]
 fn tls_client_verifies_the_host_name_and_sends_it_as_sni() -> TestResult {
     for (common_name, alternative, host, is_valid) in [
         ("a.kafka.test", "", "a.kafka.test", true),

@@ -11,6 +11,7 @@ use klamm_protocol::SmallString;
 use crate::ConfigEntry;
 
 const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
+const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -20,9 +21,10 @@ pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub(crate) struct Settings(pub(super) BTreeMap<SmallString, ConfigEntry>);
 
 impl Settings {
-    pub(super) const KEYS: [&str; 5] = [
+    pub(super) const KEYS: [&str; 6] = [
         "broker.id",
         FETCH_BACKOFF,
+        OFFSETS_FACTOR,
         MIN_ISR,
         LEADER_RATE,
         FOLLOWER_RATE,
@@ -32,6 +34,7 @@ impl Settings {
         let millis = self.parse::<u32>(FETCH_BACKOFF);
         broker.fetch_backoff = millis.map(|it| Duration::from_millis(it.into()));
         broker.default_min_isr = self.parse(MIN_ISR);
+        broker.offsets_replication_factor = self.parse(OFFSETS_FACTOR);
         broker.has_throttle_rate = [LEADER_RATE, FOLLOWER_RATE]
             .iter()
             .any(|&key| self.0.get(key).is_some_and(is_limit));
