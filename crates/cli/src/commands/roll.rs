@@ -4,6 +4,7 @@ mod advice;
 mod args;
 mod changes;
 mod intent;
+mod lost_plan;
 mod progress;
 mod report;
 mod shell;
@@ -182,6 +183,11 @@ async fn roll(
     let what = "the roll is incomplete";
     let result = match result {
         Ok(Ok(())) => Ok(Exit::Done),
+        Ok(Err(LeadershipError::Roll { node, cause }))
+            if roll.stop_cause() == Some(&StopCause::LostPlan) =>
+        {
+            Err(lost_plan::problem(args, node, &cause))
+        }
         Ok(Err(LeadershipError::Roll { node, cause })) => {
             let problem = interrupt.race(advisor.stopped(&roll, node, &cause)).await;
             Err(problem.unwrap_or_else(|by| Problem::interrupted(by, what).because(cause)))

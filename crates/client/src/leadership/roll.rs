@@ -13,6 +13,7 @@ mod exit_proof;
 mod failure;
 mod leaders;
 mod listeners;
+mod lost_plan;
 mod monitor;
 mod old_process;
 mod options;
@@ -78,6 +79,8 @@ pub struct Roll<'a> {
     options: RollOptions,
     is_checked: Box<dyn Fn(&str) -> bool + Send + Sync + 'a>,
     plan: RollPlan,
+    /// Whether the plan continues no stored one, and has not reached its first step.
+    is_new: bool,
     /// The view that the plan was made with.
     view: View,
     /// Reads the later views.
@@ -136,6 +139,7 @@ impl<'a> Roll<'a> {
             options,
             is_checked: Box::new(is_checked),
             plan,
+            is_new: stored.is_none(),
             with_elr: Cluster::new(&view.cluster.id),
             view,
             views: ViewPoller::new(ViewOptions::HEALTH),

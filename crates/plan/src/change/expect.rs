@@ -90,6 +90,16 @@ impl Expectations {
         !self.is_empty() && self.iter().all(is_proven)
     }
 
+    /// Returns an expected value that `broker` already has, and that the `other` broker lacks. This
+    /// method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn value_ahead(&self, broker: &NodeProfile, other: &NodeProfile) -> Option<&Expectation> {
+        self.iter().find(|expectation| {
+            let is_met = |profile| expectation.unmet(profile, true).is_none();
+            matches!(expectation, Expectation::Value(..)) && is_met(broker) && !is_met(other)
+        })
+    }
+
     /// Judges a restarted node by its `profile`, and by its `changes` since before the roll.
     pub fn judge(
         &self,

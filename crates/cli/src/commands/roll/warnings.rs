@@ -5,6 +5,7 @@ use klamm_plan::{Controllers, RollState};
 
 use super::advice::named;
 use super::args::RollArgs;
+use super::lost_plan;
 use crate::engines::leadership::warn_if_unmatched;
 use crate::ui::duration::Shown;
 use crate::ui::output::Output;
@@ -18,6 +19,9 @@ pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
         if let (id, Some(failure)) = (node.id, &node.failure) {
             out.warn(&format!("an earlier run stopped at node {id}: {failure}"));
         }
+    }
+    if let Some(warning) = lost_plan::warning(roll) {
+        out.warn(&warning);
     }
     for key in roll.new_keys() {
         out.warn(&format!("no node has the expected setting {key} yet"));

@@ -2,6 +2,7 @@
 //! broker has its own configuration. klamm uses one listener, and applications use two others.
 
 mod admission;
+mod lost_plan;
 mod settings;
 
 use std::net::TcpListener;

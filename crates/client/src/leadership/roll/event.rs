@@ -94,6 +94,10 @@ pub enum StopCause {
     /// A broker was to receive leadership, but would delete or reject records that the present
     /// leaders keep or accept.
     Refused(Box<Admission>),
+    /// A new, strict roll has found a [drained broker](super::Roll::already_drained) with an expected
+    /// value that another broker lacks, so an earlier roll may have stopped there. The next run with
+    /// the same plan continues.
+    LostPlan,
 }
 
 /// Why a roll cannot continue yet.
@@ -120,7 +124,7 @@ pub enum WaitReason {
     UnsafeStop,
     /// A strict roll lacks evidence.
     Unverified,
-    /// The restart command has not returned, or the old process still runs.
+    /// The restart command has not returned, or the old process was not seen to end.
     Restart,
     /// A restarted node is not in sync.
     NotInSync,

@@ -78,6 +78,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 self.wait_until(&mut poller, first, Topics::Checked, quiet, check)
                     .await?;
             }
+            self.require_no_lost_plan().await?;
             let view = self.view.clone();
             let wait = match self.choose_step(first, &view).await {
                 Ok((step, _)) if self.roll.needs_drain(&step) && step != drained => {

@@ -28,7 +28,7 @@ async fn write_record(admin: &Admin, ahead_ms: i64) {
 }
 
 impl Campaign {
-    fn roll_line(&self, args: &str) -> String {
+    pub(super) fn roll_line(&self, args: &str) -> String {
         let (dir, servers) = (self.dir.path().display(), self.servers());
         format!(
             "roll {args} --restart {dir}/hook --plan {dir}/roll.json --settle 0s --no-pace \

@@ -1,0 +1,65 @@
+//! New rolls that find a drained broker.
+
+use super::*;
+
+const WARNING: &str = "node 1 appears drained";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_without_its_plan_restarts_no_broker() {
+    let mut c = Campaign::start(0, Change::None, "").await;
+    let admin = c.create_topic().await;
+    c.properties = "message.max.bytes=5000\nunclean.leader.election.enable=true";
+    let line = format!(
+        "klamm {}",
+        c.roll_line("--strict --expect message.max.bytes=5000")
+    );
+    let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(1), vec![1]), "{text}");
+    assert!(!text.contains("appears drained"), "{text}");
+
+    let leaders = usable_cluster(&admin).await.leader_counts();
+    for nodes in ["", "2"] {
+        fs::remove_file(c.dir.path().join("roll.json")).unwrap();
+        let retry = format!("{line} {nodes}");
+        let (code, text, restarted) = c.roll(&admin, retry.trim(), Change::None, 1).await;
+
+        assert_eq!((code, restarted), (Some(1), vec![]), "{text}");
+        assert!(
+            text.contains("already has message.max.bytes=5000"),
+            "{text}"
+        );
+        assert_eq!(usable_cluster(&admin).await.leader_counts(), leaders);
+    }
+
+    // The last retry has saved its plan.
+    c.properties = "message.max.bytes=5000";
+    let (code, text, restarted) = c.roll(&admin, &format!("{line} 2"), Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(0), vec![2]), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drained_broker_without_further_evidence_only_warns() {
+    let mut c = Campaign::start(0, Change::None, "num.partitions=2").await;
+    let admin = c.create_topic().await;
+    let drain = format!(
+        "drain 1 --plan {}/drain.json --bootstrap-server {}",
+        c.dir.path().display(),
+        c.servers()
+    );
+    assert_eq!(klamm(&drain).await.code, Some(0));
+
+    c.properties = "num.partitions=2\nmessage.max.bytes=5000";
+    for flags in [
+        // All brokers have the first value, and none has the second.
+        "--strict --expect num.partitions=2 --expect message.max.bytes=5000",
+        // Broker 1 is ahead now, but the roll is not strict.
+        "--expect message.max.bytes=5000",
+    ] {
+        let line = format!("klamm {}", c.roll_line(&format!("1 {flags}")));
+        let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+
+        assert_eq!((code, restarted), (Some(0), vec![1]), "{text}");
+        assert!(text.contains(WARNING), "{text}");
+        fs::remove_file(c.dir.path().join("roll.json")).unwrap();
+    }
+}
