@@ -29,6 +29,10 @@ pub(crate) const CONFIG_VARIABLE: &str = "KLAMM_COMMAND_CONFIG";
 pub(crate) const SECURITY_ADVICE: &str =
     "pass a client properties file with this listener's security settings to --command-config";
 
+/// The next step for brokers that run, but that this client cannot connect to.
+pub(crate) const UNREACHABLE_ADVICE: &str = "run klamm where every broker's advertised address \
+    works; a single forwarded port is not enough";
+
 /// The default call timeout, as in `kafka-leader-election.sh`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 

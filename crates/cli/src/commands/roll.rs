@@ -18,9 +18,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use klamm_client::Admin;
 use klamm_client::leadership::{
-    LeadershipError, Pacing, Poller, Roll, RollFile, RollPart, StopCause,
+    LeadershipError, Pacing, Poller, Roll, RollFile, RollPart, StopCause, ViewOptions, read_view,
 };
-use klamm_plan::{BrokerStatus, Expectation, PlanError, RollNode, RollState};
+use klamm_plan::{BrokerId, BrokerStatus, Expectation, PlanError, RollNode, RollState};
 
 use advice::{Advisor, consequence, extent};
 pub(crate) use args::RollArgs;
@@ -28,7 +28,7 @@ use progress::Progress;
 use report::Report;
 use shell::Shell;
 
-use crate::connect::{Target, block_on, broker_target, read_problem};
+use crate::connect::{Target, UNREACHABLE_ADVICE, block_on, broker_target, read_problem};
 use crate::engines::leadership::{
     Trials, conclude, execution_problem, note_backoff, open_problem, save_problem,
     warn_about_preview,
@@ -313,10 +313,8 @@ async fn plan<'a>(
         Err(LeadershipError::Plan(PlanError::Expectation(error))) => {
             return Err(Problem::misuse(format!("invalid --expect: {error}")));
         }
-        Err(LeadershipError::Plan(error @ PlanError::Incomparable(..))) => {
-            let next = "klamm needs DESCRIBE_CONFIGS on the cluster, and must reach a dedicated \
-                        controller with the same security settings; otherwise, roll that node \
-                        separately, without --expect";
+        Err(LeadershipError::Plan(error @ PlanError::Incomparable(id, _))) => {
+            let next = incomparable_advice(advisor.admin, id).await;
             return Err(plan_problem(error).next(next));
         }
         Err(LeadershipError::Plan(error @ PlanError::Undeclared(_))) => {
@@ -343,4 +341,15 @@ async fn plan<'a>(
     };
     warnings::print(args, &roll, out);
     Ok(roll)
+}
+
+/// Returns the next step for a node whose settings `--expect` needs, but that could not be read.
+async fn incomparable_advice(admin: &Admin, node: BrokerId) -> &'static str {
+    let view = read_view(admin, ViewOptions::METADATA).await;
+    if view.is_ok_and(|view| view.status(node) == Some(BrokerStatus::Unreachable)) {
+        return UNREACHABLE_ADVICE;
+    }
+
+    "klamm needs DESCRIBE_CONFIGS on the cluster, and must reach a dedicated controller with the \
+     same security settings; otherwise, roll that node separately, without --expect"
 }

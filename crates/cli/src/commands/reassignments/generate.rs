@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
 use klamm_client::leadership::read_view;
-use klamm_plan::{Assignment, BrokerId, PartitionId, PlacementObstacle, ReassignmentGoal, View};
+use klamm_plan::{
+    Assignment, BrokerId, BrokerStatus, PartitionId, PlacementObstacle, ReassignmentGoal, View,
+};
 
 use super::file::{self, File};
 use super::volume::Volume;
 use super::{MAX_NAMED, ReassignmentsArgs, journal};
-use crate::connect::{Target, block_on, broker_target, read_problem};
+use crate::connect::{Target, UNREACHABLE_ADVICE, block_on, broker_target, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
 use crate::engines::remedy::goals::level_factors;
 use crate::ui::command;
@@ -233,6 +235,19 @@ fn impossible(
     goal: &ReassignmentGoal,
     obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>,
 ) -> Problem {
+    let mut hidden = obstacles
+        .keys()
+        .map(|obstacle| unreachable_candidates(view, goal, obstacle));
+    if let Some(brokers) = hidden.find(|brokers| !brokers.is_empty()) {
+        let cause = format!(
+            "klamm cannot connect to these brokers, so they get no new replicas: {}",
+            abridged(brokers, MAX_NAMED)
+        );
+        return Problem::failure(NO_FILE)
+            .because(cause)
+            .next(UNREACHABLE_ADVICE);
+    }
+
     let extra = obstacles.get(&PlacementObstacle::ExtraReplicas);
     let topics = BTreeSet::from_iter(extra.into_iter().flatten().map(|(name, _)| name.as_str()));
     let Some(mut remedy) =
@@ -248,6 +263,24 @@ fn impossible(
         .commands
         .push("# after that file, repeat the command that has failed".to_owned());
     refusal(NO_FILE, obstacles, &remedy.advice).commands(remedy.commands)
+}
+
+/// Returns the brokers that would remove `obstacle` if this client could connect to them.
+fn unreachable_candidates(
+    view: &View,
+    goal: &ReassignmentGoal,
+    obstacle: &PlacementObstacle,
+) -> BTreeSet<BrokerId> {
+    let mut candidates = &view.cluster.broker_ids() - &goal.remove_brokers;
+    candidates.retain(|&id| view.is_usable(id) && !view.is_cordoned(id));
+
+    let mut needed = match *obstacle {
+        PlacementObstacle::TooFewBrokers(factor) if factor <= candidates.len() => candidates,
+        PlacementObstacle::UnusableBroker(id) => [id].into(),
+        _ => BTreeSet::new(),
+    };
+    needed.retain(|&id| view.status(id) == Some(BrokerStatus::Unreachable));
+    needed
 }
 
 fn note_higher_factors(view: &View, goal: &ReassignmentGoal, out: &Output) {
@@ -354,7 +387,10 @@ pub(super) fn refusal(
         PlacementObstacle::MissingRack(id) => format!("set broker.rack, and restart broker {id}"),
         PlacementObstacle::UnknownBroker(id) => format!("start broker {id}, or correct its id"),
         PlacementObstacle::UnusableBroker(id) => {
-            format!("uncordon broker {id}, or repair it as 'klamm check' advises")
+            format!(
+                "make sure that klamm can connect to broker {id}, uncordon it, or repair it as \
+                 'klamm check' advises"
+            )
         }
         PlacementObstacle::Hidden => "grant DESCRIBE on the topics".to_owned(),
         PlacementObstacle::OutOfSyncReplica(_) | PlacementObstacle::UnderMinIsr => {

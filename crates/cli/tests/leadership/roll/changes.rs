@@ -4,6 +4,7 @@
 mod admission;
 mod lost_plan;
 mod settings;
+mod unreachable;
 
 use std::net::TcpListener;
 use std::process::Stdio;

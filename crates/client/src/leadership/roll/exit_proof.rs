@@ -16,7 +16,7 @@ use self::broker::Presence;
 use self::controller::{Idle, POLL_INTERVAL};
 pub(super) use self::probe::{Mark, Probe};
 use super::RestartError;
-use crate::leadership::read::view::forwarder;
+use crate::leadership::read::view::{failure_reason, forwarder, list_brokers};
 use crate::retry::Deadline;
 use crate::{Admin, ServerAddress};
 
@@ -29,6 +29,7 @@ pub(super) struct Watch {
     pub(super) node: BrokerId,
     /// Whether klamm reaches the node at its advertised address.
     pub(super) is_reachable: bool,
+    admin: Admin,
     evidence: Evidence,
 }
 
@@ -36,7 +37,7 @@ enum Evidence {
     /// The node is down already, so there is nothing to prove.
     Down,
     Broker(Option<Probe>, Box<Presence>),
-    Controller(Admin, Option<Idle>),
+    Controller(Option<Idle>),
 }
 
 /// The end of a node's process.
@@ -78,7 +79,7 @@ impl Watch {
                 if is_down || was_reachable && matches!(stream, Some(Err(Cause::Refused))) {
                     Evidence::Down
                 } else if is_voter_only {
-                    Evidence::Controller(admin, address.zip(stream.and_then(Result::ok)))
+                    Evidence::Controller(address.zip(stream.and_then(Result::ok)))
                 } else {
                     let address = if is_reachable { address } else { None };
                     let probe = Probe::new(&admin, id, address.as_ref(), None).await;
@@ -91,6 +92,7 @@ impl Watch {
             Self {
                 node: id,
                 is_reachable,
+                admin,
                 evidence,
             }
         }
@@ -115,7 +117,7 @@ impl Watch {
                 if let Some(address) = &voter {
                     match connect(&admin, address).await {
                         Ok(stream) => {
-                            break Evidence::Controller(admin, Some((address.clone(), stream)));
+                            break Evidence::Controller(Some((address.clone(), stream)));
                         }
                         Err(_) => sleep(POLL_INTERVAL).await,
                     }
@@ -131,6 +133,7 @@ impl Watch {
             Self {
                 node: id,
                 is_reachable: true,
+                admin,
                 evidence,
             }
         }
@@ -167,27 +170,25 @@ impl Watch {
                 Err(error) => Err(error.to_string()),
             }
         });
+        let admin = self.admin.clone();
         let mut ended = pin!(self.ended());
         let (disconnect, is_after_command) = tokio::select! {
             biased;
             () = &mut ended => (command.await?, false),
             result = &mut command => (result?, true),
         };
-        if is_after_command {
-            let (deadline, cause) = match &disconnect {
-                Some(cause) => (
-                    deadline.min(Instant::now() + SHUTDOWN_TIMEOUT),
-                    cause.clone(),
-                ),
-                None => (
-                    deadline,
-                    format!(
-                        "the restart command succeeded, but the node still runs after {waited}"
-                    ),
-                ),
-            };
-            timeout_at(deadline, ended).await.map_err(|_| cause)?;
+
+        let deadline = match disconnect {
+            Some(_) => deadline.min(Instant::now() + SHUTDOWN_TIMEOUT),
+            None => deadline,
+        };
+        if is_after_command && timeout_at(deadline, ended).await.is_err() {
+            return Err(match disconnect {
+                Some(cause) => cause,
+                None => describe_missing_exit(&admin, wait).await,
+            });
         }
+
         Ok(Stop {
             is_after_command,
             disconnect,
@@ -199,8 +200,8 @@ impl Watch {
         match &mut self.evidence {
             Evidence::Down => {}
             Evidence::Broker(probe, presence) => broker::ended(probe.as_mut(), presence).await,
-            Evidence::Controller(admin, idle) => {
-                controller::ended(admin, self.node, idle.as_mut()).await
+            Evidence::Controller(idle) => {
+                controller::ended(&self.admin, self.node, idle.as_mut()).await
             }
         }
     }
@@ -210,6 +211,21 @@ impl Watch {
         if let Evidence::Broker(Some(probe), _) = self.evidence {
             probe.close().await;
         }
+    }
+}
+
+/// Explains a successful restart command after which no exit was seen for `wait`.
+async fn describe_missing_exit(admin: &Admin, wait: Duration) -> String {
+    let waited = klamm_net::seconds(wait);
+
+    match list_brokers(admin).await {
+        Ok(_) => format!("the restart command succeeded, but the node still runs after {waited}"),
+        // A forwarded port closes with its pod, and then hides the whole cluster.
+        Err(error) => format!(
+            "the restart command succeeded, but klamm cannot read the cluster after {waited}, so \
+             the restart is not confirmed: {}; if klamm uses a tunnel, open it again",
+            failure_reason(&error)
+        ),
     }
 }
 
@@ -224,6 +240,9 @@ pub(super) async fn connect(
 
 #[cfg(test)]
 mod tests {
+    use klamm_net::testing::Reply;
+    use klamm_protocol::messages::metadata::MetadataRequest;
+
     use super::controller::COINCIDENCE;
     use super::*;
     use crate::TopicSelection;
@@ -246,6 +265,28 @@ mod tests {
             let ended = timeout(POLL_INTERVAL, watch.ended());
             assert_eq!(ended.await.is_ok(), was_reachable);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_tunnel_is_not_reported_as_a_running_node() {
+        let (server, admin) = single_broker().await;
+        let mut view = View::new(observe(&admin, &TopicSelection::All).await.unwrap());
+        let plan = klamm_plan::RollPlan::new(&view, &[].into(), false, None).unwrap();
+        let node = &plan.nodes[0];
+        view.brokers.get_mut(&node.id).unwrap().status = BrokerStatus::Unreachable;
+        let mut watch = Watch::start(&admin, node, None, &view).await;
+        let mut restart = async || {
+            let result = watch.supervise(async { Ok(()) }, SHUTDOWN_TIMEOUT).await;
+            result.err().unwrap()
+        };
+
+        let cause = restart().await;
+        assert!(cause.contains("still runs"), "{cause}");
+
+        server.on(|_, _: MetadataRequest| Reply::Close);
+        let cause = restart().await;
+        assert!(cause.contains("closed the connection"), "{cause}");
+        assert!(!cause.contains("still runs"), "{cause}");
     }
 
     #[tokio::test(start_paused = true)]

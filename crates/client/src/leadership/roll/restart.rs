@@ -50,7 +50,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 }
                 Ok(Some(Err(_))) => return Err(ClientError::Stopped.into()),
                 Err(_) => {
-                    let reason = "the restart command has not returned, or the node still runs";
+                    let reason =
+                        "the restart command has not returned, or klamm has not seen the node stop";
                     let node = self.roll.plan.in_state(RollState::Restarting).next();
                     let node = node.expect("a restart is running").id;
                     self.report(WaitReason::Restart.at(node, reason));
