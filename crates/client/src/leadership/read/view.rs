@@ -321,7 +321,7 @@ async fn add_evidence(
     known: &[(&BrokerId, &BrokerState)],
 ) -> Result<View, ClientError> {
     let started = Instant::now();
-    let identities = identity::verify(admin, &view).await;
+    let mut identities = identity::verify(admin, &view).await;
     // A broker that has failed since its metadata was read would otherwise count as responding.
     let has_timed_out = started.elapsed() >= evidence_timeout(admin);
     if has_timed_out || identities.has_failed_request || !identities.faults.is_empty() {
@@ -340,6 +340,14 @@ async fn add_evidence(
         // Without the topics' lists, a leftover throttle rate would excuse every stalled follower.
         let reads_lists = options.reads_topic_configs(&view);
         let mut found = replication::measure(admin, &view, previous, scope, reads_lists).await;
+
+        // If an address now leads to another broker, that broker's offsets may have ended a debt.
+        if identities.connections.is_any_replaced(admin) {
+            let repeated = identity::verify(admin, &view).await;
+            found.faults.extend(repeated.faults);
+            identities.unverified = repeated.unverified;
+        }
+
         (found.unapplied).retain(|id, _| options.health && !found.faults.contains_key(id));
         let rejected = unserved::confirm(admin, &view, &found.unapplied).await;
         // An ISR may have shrunk during the wait, and a reorder from older metadata would revert a

@@ -2,6 +2,7 @@
 //! a port forward or a load balancer, one broker would otherwise respond for several.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 
 use klamm_plan::{BrokerState, Unverified, View};
 use klamm_protocol::{BrokerId, ErrorCode};
@@ -9,7 +10,10 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::settings::Settings;
-use crate::{Admin, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, TopicPartition};
+use crate::pool::Peer;
+use crate::{
+    Admin, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, ServerAddress, TopicPartition,
+};
 
 /// The result of [`verify`].
 #[derive(Default)]
@@ -20,6 +24,27 @@ pub(super) struct Identities {
     pub(super) has_failed_request: bool,
     /// The configuration that the brokers returned as their proof.
     pub(super) settings: BTreeMap<BrokerId, Settings>,
+    pub(super) connections: VerifiedConnections,
+}
+
+/// The connections on which the brokers have proven their identities.
+#[derive(Default)]
+pub(super) struct VerifiedConnections(Vec<(ServerAddress, Weak<Peer>)>);
+
+impl VerifiedConnections {
+    fn add(&mut self, admin: &Admin, address: &ServerAddress) {
+        let peer = admin.client.pool().working(address);
+        let peer = peer.as_ref().map_or_else(Weak::new, Arc::downgrade);
+        self.0.push((address.clone(), peer));
+    }
+
+    /// Whether requests now use another connection, for which the proof does not hold.
+    pub(super) fn is_any_replaced(&self, admin: &Admin) -> bool {
+        self.0.iter().any(|(address, verified)| {
+            let current = admin.client.pool().working(address);
+            current.is_some_and(|peer| !Arc::downgrade(&peer).ptr_eq(verified))
+        })
+    }
 }
 
 /// Whether a connection leads to the expected broker.
@@ -51,6 +76,7 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
         let reason = match identity {
             Identity::Verified { settings } => {
                 identities.settings.insert(id, settings);
+                identities.connections.add(admin, &brokers.addresses[&id]);
                 continue;
             }
             Identity::OtherBroker => format!("its address, {address}, leads to another broker"),
