@@ -9,6 +9,9 @@ use crate::{Role, Spec};
 
 const WRITABLE: &str = "the temporary directory is writable";
 
+const EXPORT: &str =
+    "pkcs12 -export -in node.crt -inkey node.key -passout pass:s3cret -out node.p12";
+
 /// A CA, and a certificate that all nodes and clients share. The files are deleted on drop.
 #[derive(Debug)]
 pub struct KeyStores(TempDir);
@@ -29,18 +32,35 @@ impl KeyStores {
                  -addext subjectAltName=IP:127.0.0.1,DNS:localhost{hosts} \
                  -addext basicConstraints=CA:false"
             ),
-            "pkcs12 -export -in node.crt -inkey node.key -passout pass:s3cret -out node.p12".into(),
+            EXPORT.into(),
         ] {
-            let mut openssl = Command::new("openssl");
-            openssl.args(command.split(' ')).current_dir(&stores.0);
-            let output = openssl.output();
-            let succeeded = output.as_ref().is_ok_and(|output| output.status.success());
-            assert!(succeeded, "openssl {command}: {output:?}");
+            stores.openssl(&command);
         }
         let lines = stores.client_properties().into_iter();
         let text: String = lines.map(|(key, it)| format!("{key}={it}\n")).collect();
         std::fs::write(stores.client_config(), text).expect(WRITABLE);
         stores
+    }
+
+    /// Replaces the nodes' certificate with one that has been valid for years, and expires in `days`.
+    ///
+    /// # Panics
+    /// If `openssl` fails.
+    pub fn reissue(&self, days: u32) {
+        // Before OpenSSL 3.4, only the `ca` command can backdate a certificate.
+        let config = "[ca]\ndatabase=index\nserial=serial\npolicy=names\ncopy_extensions=copy\n\
+                      [names]\ncommonName=supplied\n";
+        std::fs::write(self.path("ca.cnf"), config).expect(WRITABLE);
+        std::fs::write(self.path("index"), "").expect(WRITABLE);
+
+        self.openssl(
+            "x509 -x509toreq -copy_extensions copy -in node.crt -key node.key -out node.csr",
+        );
+        self.openssl(&format!(
+            "ca -batch -config ca.cnf -name ca -cert ca.crt -keyfile ca.key -md sha256 -rand_serial \
+             -startdate 20200101000000Z -days {days} -outdir . -in node.csr -out node.crt"
+        ));
+        self.openssl(EXPORT);
     }
 
     /// The `ssl.*` properties of a node.
@@ -63,6 +83,15 @@ impl KeyStores {
         let mut properties = vec![("security.protocol", "SSL".to_owned())];
         properties.extend(self.properties());
         properties
+    }
+
+    fn openssl(&self, command: &str) {
+        let output = Command::new("openssl")
+            .args(command.split(' '))
+            .current_dir(&self.0)
+            .output();
+        let succeeded = output.as_ref().is_ok_and(|output| output.status.success());
+        assert!(succeeded, "openssl {command}: {output:?}");
     }
 
     fn path(&self, name: &str) -> String {

@@ -5,6 +5,7 @@
 mod certificate;
 mod leaders;
 mod replicas;
+mod risks;
 mod slow;
 mod voters;
 
@@ -52,6 +53,7 @@ fn main() -> ExitCode {
         Test("voters::broken_listener_is_named", voters::broken_listener),
     ];
     if is_full() {
+        tests.push(Test("risks::steps_end_the_risks", risks::new_cluster));
         tests.push(Test("voters::new_disk_votes_again", voters::replaced_disk));
         tests.push(Test("slow::only_a_slow_follower_is_named", slow::follower));
         tests.push(Test(
