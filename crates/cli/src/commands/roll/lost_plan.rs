@@ -31,7 +31,10 @@ pub(super) fn problem(args: &RollArgs, broker: BrokerId, cause: &str) -> Problem
     let commands = vec![
         "# list the topic defaults in which the brokers differ".to_owned(),
         command::klamm("check"),
-        format!("# once the configuration is correct, continue; broker {broker} stays drained"),
+        format!(
+            "# continue, with another --expect KEY=VALUE for each corrected setting; broker {broker} \
+             stays drained"
+        ),
         args.command_for(&args.options()),
     ];
 
