@@ -105,11 +105,11 @@ pub(super) fn identifies_client(bytes: &[u8], plans: &mut Plans) -> bool {
     (0..bytes.len())
         .filter(|&at| begins_request(&bytes[at..]))
         .take(MAX_CANDIDATES)
-        .any(|at| matches_schema(bytes, at, plans))
+        .any(|at| is_credible_request(bytes, at, plans))
 }
 
-/// Whether the request at a position of a TCP segment matches its schema, as far as it is there.
-fn matches_schema(segment: &[u8], position: usize, plans: &mut Plans) -> bool {
+/// Whether the request at a position of a TCP segment has a body that fits its header.
+fn is_credible_request(segment: &[u8], position: usize, plans: &mut Plans) -> bool {
     let bytes = &segment[position..];
     let Some(head) = bytes.first_chunk().map(RequestHead::parse) else {
         return false;
@@ -123,7 +123,14 @@ fn matches_schema(segment: &[u8], position: usize, plans: &mut Plans) -> bool {
     let mut scan = Scan::default();
     scan.push(plans.get(plan), &bytes[SIZE..end.min(bytes.len())]);
 
-    let lacks_records = head.api.key == ApiKey::PRODUCE && head.size < MIN_PRODUCE_BYTES;
+    // A malformed request is worth showing, unless it could be a part of a response.
+    let is_produce = head.api.key == ApiKey::PRODUCE;
+    let has_client_id = scan.findings.client_id.is_some_and(|id| !id.is_empty());
+    if position == 0 && is_complete && has_client_id && !is_produce {
+        return true;
+    }
+
+    let lacks_records = is_produce && head.size < MIN_PRODUCE_BYTES;
     let has_valid_acks = matches!(scan.findings.acks, Some(-1..=1));
     match scan.progress {
         // The zeros of a short response can decode as an empty Produce request.

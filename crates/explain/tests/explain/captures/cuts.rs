@@ -113,3 +113,16 @@ fn response_with_a_low_correlation_id_is_not_taken_for_a_produce_request() {
     }
     assert_eq!(reversed, []);
 }
+
+#[test]
+fn client_with_malformed_requests_is_identified() {
+    let mut request = frame(latest(ApiKey::FETCH), Direction::Request, 5).to_vec();
+    request.push(0);
+    request[3] += 1;
+    let mut connection = Connection::under_way(FIRST_CLIENT_PORT, [1, 1]);
+    connection.send(true, &request, 1_448);
+
+    let summary = read(&pcap(&connection.segments)).summary;
+    assert_eq!(summary.connections[0].server.port(), SERVER_PORT);
+    assert_eq!(summary.connections[0].totals.malformed, 1);
+}
