@@ -244,12 +244,19 @@ impl EmbeddedClusterBuilder {
         for id in controllers {
             cluster.start_controller_node(id).await?;
         }
-        // A failed start must leave all directories, because the next one counts them.
-        for id in ids() {
+        let format_broker = |cluster: &EmbeddedCluster, id| {
             let broker = cluster.broker_properties(id)?;
-            format(id, &broker, &cluster_id, InitialQuorum::Unsaid, self.fsync)?;
+            format(id, &broker, &cluster_id, InitialQuorum::Unsaid, self.fsync)
+        };
+        // The next start counts the directories. If this one fails, a new cluster should have all
+        // of them, and an existing one none for the brokers that it has not tried to add.
+        if !is_reopened {
+            ids().try_for_each(|id| format_broker(&cluster, id))?;
         }
         for id in ids() {
+            if is_reopened {
+                format_broker(&cluster, id)?;
+            }
             cluster.spawn_broker(id).await?;
         }
         for warning in cluster.property_warnings() {

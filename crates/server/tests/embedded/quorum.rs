@@ -181,7 +181,11 @@ async fn static_quorum_from_an_old_release_can_change_voters_after_a_kraft_versi
     );
     let response = call(&broker, &describe_quorum_request()).await;
     let voters = response.topics[0].partitions[0].current_voters.iter();
-    assert_eq!(Vec::from_iter(voters.map(|it| it.replica_id)), [2, 3]);
+    assert_eq!(
+        Vec::from_iter(voters.map(|it| it.replica_id)),
+        [2, 3],
+        "{response:?}"
+    );
     cluster.kill(1).await;
     cluster.commit_write().await;
 }

@@ -63,3 +63,25 @@ async fn cluster_with_an_offline_partition_reopens() {
     assert_eq!(lost.leader().known(), None);
     assert_preferred_leaders_and_full_isrs(&cluster);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_on_a_busy_port_does_not_change_the_number_of_brokers() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = EmbeddedCluster::builder().dir(dir.path()).skip_fsync();
+    let busy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let failing = builder
+        .clone()
+        .first_port(busy.local_addr().unwrap().port());
+
+    for requested in [2, 3] {
+        failing
+            .clone()
+            .brokers(requested)
+            .start()
+            .await
+            .unwrap_err();
+        let cluster = builder.clone().start().await.unwrap();
+        assert_eq!(cluster.brokers().count(), 2);
+        cluster.stop().await.unwrap();
+    }
+}
