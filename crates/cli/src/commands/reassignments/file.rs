@@ -95,14 +95,9 @@ impl File {
         self.goal.clone().unwrap_or_default().into()
     }
 
-    /// Whether each partition that `cluster` lacks was deleted since klamm wrote the file. An entry
-    /// that was added to the file later may be misspelt instead.
+    /// Whether each partition that `cluster` lacks was deleted since klamm wrote the file. A topic
+    /// without a recorded id may be misspelt instead.
     pub(super) fn proves_deletions(&self, cluster: &Cluster) -> bool {
-        // Before Kafka 2.8, topics have no ids, so an added entry cannot be recognised.
-        if self.topic_ids.is_empty() {
-            return self.cluster_id.is_some();
-        }
-
         let is_deleted = |name: &str| {
             let present_id = cluster.topics.get(name).and_then(|topic| topic.id);
             let present_id = present_id.map(|id| id.to_string());
