@@ -240,7 +240,13 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
                              topics with --cancel --topic NAME",
                         ))
                 }
-                _ => Ok(Exit::Done),
+                Some(_) => {
+                    out.note(
+                        "a failed run also leaves no reassignment; only --execute knows the result",
+                    );
+                    Ok(Exit::Done)
+                }
+                None => Ok(Exit::Done),
             };
         };
         report.dry_run = false;

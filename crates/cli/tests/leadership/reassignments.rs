@@ -294,7 +294,12 @@ async fn min_isr_is_lowered_only_during_the_copy() {
     min_isr(&f, "t", Some("1")).await;
 
     f.cluster.start_broker(BrokerId(3)).await.unwrap();
-    f.run("reassignments --wait 2m").await;
+    f.expect(
+        "reassignments --wait 2m",
+        0,
+        "only --execute knows the result",
+    )
+    .await;
     f.run(restore).await;
     f.expect(lower, 1, "topic t: replicas were added").await;
     min_isr(&f, "t", None).await;
