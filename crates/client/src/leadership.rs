@@ -20,6 +20,7 @@
 //! let mut executor = Executor::with_view(admin, drain, view, read_at);
 //! let mut options = ExecuteOptions::default();
 //! options.pace = true;
+//! options.strict = true;
 //! let result = executor.run(options, |event| println!("{event:?}")).await;
 //! let execution = executor.finish();
 //! file.save(&execution.plan)?;
@@ -56,7 +57,7 @@ use std::time::Duration;
 use klamm_plan::{Finding, PartitionId, PlanError, Unverified};
 use thiserror::Error;
 
-pub use admission::{Admission, AdmissionResult, AdmissionStep};
+pub use admission::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
 pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
 pub use file::reassignment::ReassignmentJournalFile;

@@ -138,6 +138,8 @@ pub enum FindingKind {
     CertificateExpiring,
     /// `__consumer_offsets` does not exist, and needs more replicas than the cluster has brokers.
     OffsetsTopicUncreatable,
+    /// A broker that would take over after a stop would delete or reject records.
+    RecordLoss,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -276,6 +278,7 @@ impl FindingKind {
         Self::LinkStalled,
         Self::CoordinatorDead,
         Self::IsrStuck,
+        Self::RecordLoss,
     ];
 
     /// The kinds that never fail a check.
@@ -342,6 +345,7 @@ impl FindingKind {
             Self::OverriddenSetting => "overridden_setting",
             Self::LinkStalled => "link_stalled",
             Self::CoordinatorDead => "coordinator_dead",
+            Self::RecordLoss => "record_loss",
             Self::IsrStuck => "isr_stuck",
             Self::UnevenReplication => "uneven_replication",
             Self::CertificateExpiring => "certificate_expiring",

@@ -151,3 +151,13 @@ fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTree
     counts.retain(|_, (last, all)| *all >= MIN_LISTS && *last * 100 >= *all * DRAINED_PERCENT);
     counts.into_keys().collect()
 }
+
+impl Cluster {
+    /// Whether `broker` is the preferred leader of a replicated partition, so that Kafka's automatic
+    /// rebalancer can elect it. This method is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub fn prefers(&self, broker: BrokerId) -> bool {
+        self.partitions()
+            .any(|(.., partition)| partition.replicas.len() > 1 && partition.replicas[0] == broker)
+    }
+}

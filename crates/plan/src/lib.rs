@@ -33,6 +33,7 @@ mod eligibility;
 mod error;
 mod forecast;
 mod format;
+mod gap;
 mod glob;
 mod maintenance;
 mod merge;
@@ -65,6 +66,9 @@ pub use eligibility::Leadership;
 pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};
 pub use format::FormatError;
+pub use gap::Gap;
+#[doc(hidden)]
+pub use gap::{LogLimits, TimedOffset};
 #[doc(hidden)]
 pub use glob::matches_glob;
 pub use klamm_protocol::BrokerId;

@@ -49,6 +49,15 @@ pub enum Correction {
     StoreMinIsr(usize),
     /// Make a dynamic value and the file agree.
     ReviewOverride,
+    /// Decide which retention is the intended one. If it is not that of `broker`, which deletes
+    /// records sooner than another, that broker must not lead before it has copied them again.
+    #[non_exhaustive]
+    AlignRetention {
+        /// One of the brokers with a shorter retention.
+        broker: BrokerId,
+        /// Whether no preferred election can choose it.
+        is_drained: bool,
+    },
 }
 
 impl View {

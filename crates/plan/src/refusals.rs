@@ -1,8 +1,8 @@
 //! The record of the brokers that a run has refused because they delete records too early.
 //!
-//! Such a broker also deletes them as a follower, so correcting its settings is not enough. Its
-//! later log start is evidence only together with this record, because healthy replicas start at
-//! different offsets too, for example after a retention was raised.
+//! Such a broker also deletes them as a follower, so correcting its settings is not enough. Its logs
+//! usually show that, but a narrow [`Gap`](crate::Gap) is evidence only together with this record,
+//! and no offset shows a compaction.
 
 use std::collections::BTreeMap;
 
@@ -52,6 +52,12 @@ impl Refusals {
     /// Records the partitions, as `topic-index`, of which `broker` lacks records.
     pub fn set_incomplete_replicas(&mut self, broker: BrokerId, partitions: Vec<String>) {
         self.0.entry(broker.0).or_default().incomplete_replicas = partitions;
+    }
+
+    /// Returns the partitions of which `broker` lacked records in the latest comparison.
+    pub fn incomplete_replicas(&self, broker: BrokerId) -> &[String] {
+        let refusal = self.0.get(&broker.0);
+        refusal.map_or(&[], |refusal| &refusal.incomplete_replicas)
     }
 
     /// Accepts that `broker` may have been compacted, which no check could rule out.

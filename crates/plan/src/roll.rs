@@ -7,6 +7,7 @@ mod listeners;
 mod node;
 mod phase;
 mod progress;
+mod records;
 mod repair;
 
 use std::collections::BTreeSet;
@@ -114,7 +115,7 @@ impl RollPlan {
             comparison: Comparison::default(),
         }));
         nodes.sort_by_key(|node| node.id);
-        Ok(Self {
+        let plan = Self {
             klamm_roll_version: VERSION,
             cluster_id: view.cluster.id.clone(),
             nodes,
@@ -128,7 +129,8 @@ impl RollPlan {
             untested_leaders: stored
                 .map(|it| it.untested_leaders.clone())
                 .unwrap_or_default(),
-        })
+        };
+        Ok(plan.with_migrated_refusals())
     }
 
     /// Returns the node with this id.
@@ -307,10 +309,9 @@ impl RollPlan {
                 return Some((node.id, reason));
             }
         }
-        let mut others = self.nodes.iter().filter(|it| !step.contains(&it.id));
-        if let Some(RollNode { id, .. }) = others.find(|it| !it.incomplete_replicas().is_empty()) {
+        if let Some(id) = self.awaiting_copy().find(|id| !step.contains(id)) {
             let reason = format!("a failover could elect the incomplete replicas of broker {id}");
-            return Some((*id, reason));
+            return Some((id, reason));
         }
         // The step's partitions could fail over to a broker that clients cannot reach. Waiting does
         // not help if that broker awaits its own repair.
@@ -347,7 +348,7 @@ impl RollPlan {
             );
             return Err(FormatError::Invalid(cause));
         }
-        Ok(plan)
+        Ok(plan.with_migrated_refusals())
     }
 }
 

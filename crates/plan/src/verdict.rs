@@ -80,6 +80,8 @@ pub enum Cause {
     IsrStuck(BrokerId),
     /// This broker leads a partition of `__consumer_offsets`, but serves none of its groups.
     CoordinatorDead(BrokerId),
+    /// This broker would take over after the stop, and then delete or reject records.
+    UnfitSuccessor(BrokerId),
 }
 
 impl Assessment {
@@ -90,6 +92,13 @@ impl Assessment {
             (true, false) => Verdict::Unverified,
             (true, true) => Verdict::Safe,
         }
+    }
+
+    /// Adds the refusal of a broker that would take over. This method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn refuse_successor(&mut self, broker: BrokerId, detail: String) {
+        let finding = Finding::general(FindingKind::RecordLoss, detail);
+        self.problems.push((Cause::UnfitSuccessor(broker), finding));
     }
 
     fn new(mut problems: Vec<(Cause, Finding)>, unverified: Vec<Unverified>) -> Self {

@@ -131,6 +131,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) defect: Option<(BrokerId, BadChange)>,
     /// When that broker restarts with its defect, unless it has it from the start.
     pub(crate) defect_at: Option<Duration>,
+    /// A broker whose short retention was corrected before the command.
+    pub(crate) corrected: Option<BrokerId>,
 }
 
 #[derive(Clone, Debug)]
@@ -318,6 +320,7 @@ impl Default for ClusterSpec {
             change: Change::Setting,
             defect: None,
             defect_at: None,
+            corrected: None,
         }
     }
 }

@@ -10,6 +10,7 @@ mod ready;
 mod report;
 mod risks;
 mod steps;
+mod successors;
 
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ pub(crate) struct CheckArgs {
     /// Check instead that these brokers or controllers can stop together.
     ///
     /// Fails if one of their partitions would be offline, under min ISR or left to a broker that
-    /// does not work, or if the controller quorum would have no majority.
+    /// does not work, or if the controller quorum would have no majority. A broker that would take
+    /// over, and then delete or reject records, causes a warning, and fails the check with --strict.
     #[arg(long, value_name = "NODE", num_args = 1.., value_delimiter = ',', value_parser = node_id)]
     stop: Vec<BrokerId>,
 
@@ -219,6 +221,9 @@ impl CheckArgs {
 
 fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
     let mut report = Report::new(outcome, &args.stop);
+    report.warnings.extend(successors::warnings(outcome));
+    report.risks.caveat += &successors::caveat(outcome);
+
     let view = outcome.unfiltered();
     for pattern in &args.exclude_topic {
         if !view.topic_names().any(|name| pattern.matches(name)) {

@@ -6,6 +6,7 @@
 mod advice;
 mod args;
 mod better_replicas;
+mod deletions;
 mod failure;
 mod file;
 mod plan;

@@ -110,7 +110,7 @@ async fn roll(
     };
     let (false, Some(path), Some(mut file)) = (args.dry_run, &args.plan, file) else {
         intent::note_hidden_settings(args, &roll, out);
-        warn_about_preview(&preview, Some(&roll.current_plan().refusals), out);
+        warn_about_preview(&preview, out);
         return show(&forecast.render(args.output, out.look()), out).map(|()| Exit::Done);
     };
     let is_finished = |node: &&RollNode| node.state == RollState::Finished;
@@ -132,7 +132,7 @@ async fn roll(
         out.talk(forecast.render(Format::Table, out.talk_look()).trim_end());
         out.talk(&intent::describe(args, &roll));
         intent::note_hidden_settings(args, &roll, out);
-        warn_about_preview(&preview, Some(&roll.current_plan().refusals), out);
+        warn_about_preview(&preview, out);
         let confirmed = interrupt.race(out.confirm("Continue?")).await;
         if !confirmed.map_err(interrupted)? {
             return Err(Problem::failure(UNCHANGED).because("the roll was not confirmed"));

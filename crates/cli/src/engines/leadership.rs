@@ -18,12 +18,12 @@ pub(crate) use admission::{
     AdmissionRow, Trials, caveats, note_untested, refusal_problem, repair, untested,
     warn_about_preview,
 };
-pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, describe_strict, epilogue};
+pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
-pub(crate) use records::{Recorded, records_remedy};
+pub(crate) use records::{Drain, Fault, Procedure};
 pub(crate) use scope::{Scope, brokers_in_rack, require_matches, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 

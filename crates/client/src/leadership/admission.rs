@@ -5,7 +5,7 @@
 //! | Step | Evidence against the broker | Module |
 //! | --- | --- | --- |
 //! | Settings | It would delete or reject records that the present leaders keep | `compare` |
-//! | Logs | It was refused for that earlier, and still lacks records | `compare` |
+//! | Logs | It lacks records that the present leaders have | `compare` |
 //! | Listeners | A listener that works on the present leaders stays broken | `compare` |
 //! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
 //! | Producers | That partition was written steadily, and receives no record | `trial`, `judge` |
@@ -35,13 +35,13 @@ use std::time::Duration;
 use klamm_plan::{Partition, View};
 
 use self::compare::compare_listeners;
-pub(super) use self::compare::{Accepted, Comparison, Role, compare, is_retention};
+pub(super) use self::compare::{Accepted, Role, compare, is_retention, logs};
 pub(super) use self::drains::{DrainRecord, Evacuation};
 use self::examine::examine;
-pub use self::result::{Admission, AdmissionResult, AdmissionStep};
-pub(super) use self::screen::{Incoming, incoming, incoming_of, is_comparable, screen};
+pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
+pub(super) use self::screen::{Incoming, incoming, incoming_of, is_comparable, screen, successors};
 pub(super) use self::steady::TrafficWatch;
-pub(super) use self::terms::{Policy, Strictness, Terms};
+pub(super) use self::terms::{Policy, Replicas, Strictness, Terms, replicas_of};
 use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
 use crate::leadership::LeadershipError;

@@ -1,8 +1,10 @@
 //! Decides whether a cluster is healthy, or whether nodes can stop, and can wait until that is so.
 
+mod successors;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use klamm_plan::{Assessment, Controllers, NodeProfile, Unverified, Verdict, View};
 use tokio::time::{Instant, sleep};
@@ -11,8 +13,8 @@ use super::read::coordinators::{Coordinators, find_dead_coordinators};
 use super::read::profile::survey;
 use super::read::view::{Query, Scope, evidence_timeout, forwarder, reread_brokers};
 use super::{
-    Event, LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, observe_with_elr,
-    report_download, unreachable_voters,
+    Admission, Event, LeadershipError, Poller, ViewOptions, ViewPoller, boxed, compare_followers,
+    observe_with_elr, report_download, unreachable_voters,
 };
 use crate::{Admin, BrokerId, ClientBuilder, ClientError, TopicSelection};
 
@@ -28,7 +30,8 @@ pub struct CheckOptions {
     /// The brokers and controllers that are to stop together. Without any, the cluster's health is
     /// checked.
     pub stop: BTreeSet<BrokerId>,
-    /// Whether missing evidence fails the check.
+    /// Whether missing evidence fails the check, and whether a stop fails if a broker that takes
+    /// over would delete or reject records.
     pub strict: bool,
     /// How long a failed check is repeated. A health check that waits also requires the
     /// [healthy reassignments](View::healthy_reassignments) to finish.
@@ -41,6 +44,9 @@ pub struct CheckOptions {
     /// Whether [`Self::topic_configs`] also applies in ZooKeeper mode. The default is true. A
     /// scheduled check turns this off, so that it reads them only where that is always safe.
     pub zookeeper_topic_configs: bool,
+    /// The wall clock. This field is only for simulations.
+    #[doc(hidden)]
+    pub clock: fn() -> SystemTime,
 }
 
 impl Default for CheckOptions {
@@ -52,6 +58,7 @@ impl Default for CheckOptions {
             settle: Duration::from_secs(10),
             topic_configs: true,
             zookeeper_topic_configs: true,
+            clock: SystemTime::now,
         }
     }
 }
@@ -69,9 +76,12 @@ pub struct CheckOutcome {
     /// The profiles that could be read, for [`View::change_risks`]. Only the final outcome of a
     /// health check has any.
     pub profiles: BTreeMap<BrokerId, NodeProfile>,
-    /// The group coordinators that a health check could not test. Unlike other missing evidence,
-    /// they do not change the verdict.
+    /// The group coordinators that a health check could not test, and the settings that a stop check
+    /// could not compare. Unlike other missing evidence, they do not change the verdict.
     pub notes: Vec<Unverified>,
+    /// The refusals and warnings about the brokers that would take over. Only the final outcome of a
+    /// stop check has any, because comparing logs is too costly for every attempt.
+    pub successors: Vec<Admission>,
     unfiltered: Option<View>,
 }
 
@@ -220,7 +230,11 @@ impl<'a> Check<'a> {
                 read_elrs(admin, &mut outcome.view).await;
                 if self.options.stop.is_empty() {
                     outcome.profiles = survey(admin, &outcome.view).await;
-                } else if outcome.passed
+                    return Ok(outcome);
+                }
+
+                boxed(successors::screen(admin, &self.options, &mut outcome)).await;
+                if outcome.passed
                     && !is_repeated
                     && is_outdated(admin, &outcome.view, started).await
                 {
@@ -324,6 +338,7 @@ impl<'a> Check<'a> {
             view,
             profiles: BTreeMap::new(),
             notes: self.coordinators.notes.clone(),
+            successors: Vec::new(),
             unfiltered,
         })
     }

@@ -7,9 +7,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use klamm_plan::{
-    BrokerId, FormatError, Plan, RecoveryJournal, RestoreCondition, RollNode, RollPlan,
-};
+use klamm_plan::{BrokerId, FormatError, Plan, RecoveryJournal, RestoreCondition, RollPlan};
 use thiserror::Error;
 
 /// The maximum size of a plan file: enough for a million partitions with long topic names.
@@ -63,26 +61,52 @@ pub enum PlanFileError {
          policy, so electing it may delete records"
     )]
     EndangersRecords(BrokerId),
+    /// The file belongs to another command. Holds what it is, such as "the plan of a roll".
+    #[error("the file belongs to another command: it is {0}")]
+    OtherKind(&'static str),
 }
+
+/// The kinds of file that klamm writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Roll,
+    Plan,
+    Reassignment,
+    Recovery,
+}
+
+/// Each kind's version key and description. A roll comes first, because it can contain a plan.
+#[rustfmt::skip]
+const KINDS: [(Kind, &str, &str); 4] = [
+    (Kind::Roll,         "klamm_roll_version",         "the plan of a roll"),
+    (Kind::Plan,         "klamm_plan_version",         "the plan of an election or another move"),
+    (Kind::Reassignment, "klamm_reassignment_version", "the journal of a reassignment"),
+    (Kind::Recovery,     "klamm_recovery_version",     "the journal of a recovery"),
+];
 
 impl PlanFile {
     /// Locks and reads the file. If it does not exist, [`PlanFile::save`] will create it.
     /// The file of a roll that has left a broker drained yields that drain.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
-        let (file, content) = LockedFile::open(path.as_ref(), |text| {
-            let Ok(roll) = RollPlan::from_json(text) else {
-                return Ok((Plan::from_json(text)?, None));
-            };
-            let no_drain =
-                || FormatError::Invalid("it records a roll with no drained broker".into());
-            Ok((roll.export_drain().ok_or_else(no_drain)?, Some(roll)))
+        let (file, content) = LockedFile::open(path.as_ref(), &[Kind::Plan, Kind::Roll], |text| {
+            match RollPlan::from_json(text) {
+                Ok(roll) => Ok((roll.export_drain(), Some(roll))),
+                Err(_) => Ok((Some(Plan::from_json(text)?), None)),
+            }
         })?;
-        let (plan, roll) = content.unzip();
-        let roll: Option<RollPlan> = roll.flatten();
-        let mut nodes = roll.iter().flat_map(|it| &it.nodes);
-        let condition = |node: &RollNode| node.drain_reason().restore_condition();
-        if let Some(node) = nodes.find(|it| condition(it) == RestoreCondition::CompleteLog) {
-            return Err(PlanFileError::EndangersRecords(node.id));
+        let (plan, roll) = content.unwrap_or_default();
+
+        if let Some(roll) = &roll {
+            if plan.is_none() {
+                return Err(PlanFileError::OtherKind(
+                    "the plan of a roll with no drained broker",
+                ));
+            }
+            for node in &roll.nodes {
+                if roll.reason_to_drain(node).restore_condition() == RestoreCondition::CompleteLog {
+                    return Err(PlanFileError::EndangersRecords(node.id));
+                }
+            }
         }
         Ok(Self { file, plan, roll })
     }
@@ -100,7 +124,7 @@ impl PlanFile {
         let text = match &mut self.roll {
             Some(roll) => {
                 roll.set_drain(plan.clone());
-                roll.refusals.clone_from(plan.refusals());
+                roll.set_refusals(plan.refusals().clone());
                 roll.to_json()
             }
             None => plan.to_json(),
@@ -114,7 +138,8 @@ impl PlanFile {
 impl JournalFile {
     /// Locks and reads the file, if it exists. A recovery creates it and its directory as needed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
-        let (file, journal) = LockedFile::open(path.as_ref(), RecoveryJournal::from_json)?;
+        let (file, journal) =
+            LockedFile::open(path.as_ref(), &[Kind::Recovery], RecoveryJournal::from_json)?;
         let journal = journal.unwrap_or_default();
         Ok(Self { file, journal })
     }
@@ -143,7 +168,7 @@ impl JournalFile {
 impl RollFile {
     /// Locks and reads the file. If it does not exist, a roll will create it.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
-        let (file, plan) = LockedFile::open(path.as_ref(), RollPlan::from_json)?;
+        let (file, plan) = LockedFile::open(path.as_ref(), &[Kind::Roll], RollPlan::from_json)?;
         Ok(Self { file, plan })
     }
 
@@ -155,7 +180,7 @@ impl RollFile {
     /// Reads an existing file without locking it, even while a roll is running.
     pub fn read(path: impl AsRef<Path>) -> Result<RollPlan, PlanFileError> {
         require_regular(path.as_ref())?;
-        read(&File::open(path)?, RollPlan::from_json)
+        read(&File::open(path)?, &[Kind::Roll], RollPlan::from_json)
     }
 
     /// Whether a process has locked an existing file.
@@ -187,6 +212,7 @@ struct LockedFile {
 impl LockedFile {
     fn open<T>(
         path: &Path,
+        expected: &[Kind],
         parse: impl Fn(&str) -> Result<T, FormatError>,
     ) -> Result<(Self, Option<T>), PlanFileError> {
         // Saving must replace the target of a symbolic link, not the link.
@@ -205,7 +231,7 @@ impl LockedFile {
         if is_replaced(&file, &path)? {
             return Err(PlanFileError::Locked);
         }
-        let content = read(&file, parse)?;
+        let content = read(&file, expected, parse)?;
         let file = Some(file);
         Ok((Self { path, file }, Some(content)))
     }
@@ -255,12 +281,22 @@ fn require_regular(path: &Path) -> Result<(), PlanFileError> {
 
 fn read<T>(
     mut file: &File,
+    expected: &[Kind],
     parse: impl Fn(&str) -> Result<T, FormatError>,
 ) -> Result<T, PlanFileError> {
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
     let text = klamm_config::decode_text(&bytes).map_err(invalid)?;
-    parse(&text).map_err(invalid)
+
+    parse(&text).map_err(|error| {
+        match KINDS
+            .iter()
+            .find(|(_, key, _)| text.contains(&format!("\"{key}\"")))
+        {
+            Some((kind, _, name)) if !expected.contains(kind) => PlanFileError::OtherKind(name),
+            _ => invalid(error),
+        }
+    })
 }
 
 fn lock(file: &File) -> Result<(), PlanFileError> {

@@ -17,6 +17,7 @@ mod remove;
 mod report;
 mod request;
 mod run;
+mod screening;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,11 @@ use tokio::time::Instant;
 pub use cancel::{CancelResult, Cancellation};
 pub use report::ReassignReport;
 
-use super::{Admission, AdmissionStep, Event, LeadershipError, ReassignmentJournalFile, read_view};
+use super::admission::Replicas;
+use super::{
+    Admission, AdmissionStep, Event, LeadershipError, MissingRecords, ReassignmentJournalFile,
+    read_view,
+};
 use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartition};
 
 /// Executes reassignments. Requires ALTER on the cluster, and ALTER_CONFIGS on the cluster and the
@@ -72,6 +77,9 @@ pub struct Reassigner<'a> {
     unverified: Vec<Unverified>,
     inconclusive: Vec<Unverified>,
     admissions: Vec<Admission>,
+    /// The replicas whose logs have passed the latest comparison.
+    compared: Replicas,
+    warnings: Vec<String>,
     differences: BTreeMap<BrokerId, Vec<Change>>,
     /// The cordoned brokers whose stand-ins have been compared.
     cordoned: BTreeSet<BrokerId>,
@@ -183,12 +191,14 @@ pub enum ReassignError {
 pub struct Incompatibility {
     /// The broker.
     pub broker: BrokerId,
-    /// Whether a setting or a listener differs.
+    /// Whether a setting, a log or a listener differs.
     pub step: AdmissionStep,
     /// The key or the listener by which [`ReassignOptions`] can accept the difference.
     pub name: String,
     /// The evidence.
     pub detail: String,
+    /// What the broker lacks, if the step is [`AdmissionStep::Logs`].
+    pub missing_records: Option<MissingRecords>,
 }
 
 impl From<ClientError> for ReassignError {
@@ -227,6 +237,8 @@ impl<'a> Reassigner<'a> {
             unverified: Vec::new(),
             inconclusive: Vec::new(),
             admissions: Vec::new(),
+            compared: Replicas::new(),
+            warnings: Vec::new(),
             differences: BTreeMap::new(),
             cordoned: BTreeSet::new(),
             applied: ConfigValues::new(),

@@ -42,7 +42,8 @@ pub use self::options::{RollOptions, RollPart};
 use self::run::Run;
 use super::read::view::forwarder;
 use super::{
-    LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view, require_alter,
+    LeadershipError, MissingRecords, RollFile, ViewOptions, ViewPoller, observe_with_elr,
+    read_view, require_alter,
 };
 use crate::{Admin, ClientError, ServerAddress, TopicSelection};
 
@@ -96,6 +97,8 @@ pub struct Roll<'a> {
     confirmed: Vec<Change>,
     new_keys: Vec<String>,
     stop_cause: Option<StopCause>,
+    /// The evidence for [`StopCause::IncompleteReplicas`].
+    missing_records: Option<MissingRecords>,
 }
 
 /// The topics that a phase of a step considers.
@@ -126,11 +129,9 @@ impl<'a> Roll<'a> {
             return Err(LeadershipError::unreadable("the controller quorum", cause));
         }
         let mut plan = options.plan(&view, stored)?;
-        let recopied = plan
-            .nodes
-            .iter_mut()
-            .filter(|it| options.recopied.contains(&it.id));
-        recopied.for_each(RollNode::confirm_recopy);
+        for &id in &options.recopied {
+            plan.confirm_recopy(id);
+        }
         let mut checked = view.clone();
         checked.retain_topics(&is_checked);
         plan.verify_feasible(&checked)?;
@@ -149,6 +150,7 @@ impl<'a> Roll<'a> {
             confirmed: Vec::new(),
             new_keys: Vec::new(),
             stop_cause: None,
+            missing_records: None,
         };
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
@@ -272,6 +274,7 @@ impl<'a> Roll<'a> {
         V: Future<Output = Result<(), String>>,
     {
         self.stop_cause = None;
+        self.missing_records = None;
         let is_open = |node: &RollNode| node.state != RollState::Finished;
         if self.nodes().iter().any(|it| is_open(it) && it.is_broker) {
             // A user that may not return leadership must not find that out after a restart.

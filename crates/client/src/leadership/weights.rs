@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_plan::Cluster;
 use klamm_protocol::BrokerId;
-use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use klamm_protocol::messages::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -96,8 +96,16 @@ pub(super) async fn log_sizes(
     call: Call,
     led: Vec<TopicPartition>,
 ) -> Result<Samples, LeadershipError> {
+    let topics: Vec<_> = led
+        .chunk_by(|a, b| a.topic == b.topic)
+        .map(|names| DescribableLogDirTopic {
+            topic: names[0].topic.clone(),
+            partitions: names.iter().map(|name| name.partition.0).collect(),
+            ..Default::default()
+        })
+        .collect();
     let request = |_version, _timeout_ms| DescribeLogDirsRequest {
-        topics: None,
+        topics: Some(topics.clone()),
         ..Default::default()
     };
     let reply = call
@@ -123,23 +131,13 @@ async fn end_offsets(
     call: Call,
     led: Vec<TopicPartition>,
 ) -> Result<Samples, LeadershipError> {
-    list_offsets(&admin, call, &led, |_| LATEST).await
-}
-
-/// Looks up a timestamp in each of the partitions that one broker leads.
-pub(super) async fn list_offsets(
-    admin: &Admin,
-    call: Call,
-    led: &[TopicPartition],
-    timestamp: impl Fn(&TopicPartition) -> i64,
-) -> Result<Samples, LeadershipError> {
     let request = |_version, timeout_ms| {
         let lookup = |partition_index, timestamp| ListOffsetsPartition {
             partition_index,
             timestamp,
             ..Default::default()
         };
-        let topics = by_topic(led.iter().map(|id| (id, timestamp(id))), lookup)
+        let topics = by_topic(led.iter().map(|id| (id, LATEST)), lookup)
             .into_iter()
             .map(|(name, partitions)| ListOffsetsTopic {
                 name,

@@ -9,6 +9,7 @@ mod offsets;
 mod pace;
 mod platforms;
 mod readiness;
+mod records;
 mod recovery;
 mod roll;
 mod states;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use super::value::shown;
-use super::{NodeProfile, SettingSource, release};
+use super::{Change, ChangeKind, Hazard, NodeProfile, SettingSource, release};
 use crate::cluster::id_list;
 use crate::maintenance::risk;
 use crate::{Controllers, Correction, FindingKind, MaintenanceRisk, View};
@@ -63,7 +63,7 @@ impl View {
         risks.extend(
             SHARED_KEYS
                 .iter()
-                .filter_map(|key| differing_setting(&brokers, key)),
+                .filter_map(|key| differing_setting(self, &brokers, key)),
         );
         risks.extend(overridden_settings(&brokers));
         risks
@@ -147,14 +147,37 @@ fn unfinished_upgrade(nodes: &Profiles<'_>) -> Option<MaintenanceRisk> {
     ))
 }
 
-fn differing_setting(brokers: &Profiles<'_>, key: &str) -> Option<MaintenanceRisk> {
+fn differing_setting(view: &View, brokers: &Profiles<'_>, key: &str) -> Option<MaintenanceRisk> {
     let groups = disagreement(brokers, |it| Some(shown(key, it.value(key)?)))?;
     let detail = format!("the brokers disagree on {key}: {groups}");
-    Some(risk(
-        FindingKind::DifferingSetting,
-        detail,
-        Correction::FinishRoll,
-    ))
+    let correction = match shorter_retention(brokers, key) {
+        Some(broker) => Correction::AlignRetention {
+            broker,
+            is_drained: !view.cluster.prefers(broker),
+        },
+        None => Correction::FinishRoll,
+    };
+    Some(risk(FindingKind::DifferingSetting, detail, correction))
+}
+
+/// Returns a broker whose value of `key` deletes records that another broker keeps.
+fn shorter_retention(brokers: &Profiles<'_>, key: &str) -> Option<BrokerId> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (&id, profile) in brokers {
+        groups.entry(profile.value(key)?).or_default().push(id);
+    }
+    let deletes_sooner = |own: &str| {
+        groups
+            .keys()
+            .filter_map(|other| Change::between(ChangeKind::Setting, key, other, own))
+            .any(|change| change.hazard() == Some(Hazard::ShorterRetention))
+    };
+
+    // Of two cleanup policies, each can delete what the other keeps. The rarer is the likelier mistake.
+    let shorter = groups.iter().filter(|(value, _)| deletes_sooner(value));
+    shorter
+        .min_by_key(|(_, ids)| ids.len())
+        .map(|(_, ids)| ids[0])
 }
 
 fn overridden_settings(brokers: &Profiles<'_>) -> Vec<MaintenanceRisk> {

@@ -9,12 +9,16 @@ use crate::{Change, ChangeKind, Hazard, NodeProfile};
 #[serde(deny_unknown_fields, expecting = "a comparison object")]
 pub(super) struct Comparison {
     changes: Option<Vec<Change>>,
-    may_lack_records: bool,
-    #[serde(default)]
-    may_be_compacted: bool,
     #[serde(default)]
     is_declared: bool,
-    incomplete_replicas: Vec<String>,
+    /// Until 0.8, a roll stored these three fields instead of a refusal.
+    #[serde(default, skip_serializing)]
+    pub(super) may_lack_records: bool,
+    #[serde(default, skip_serializing)]
+    pub(super) may_be_compacted: bool,
+    /// This field now repeats the refusal's list, for [`RollNode::incomplete_replicas`].
+    #[serde(default, skip_serializing)]
+    pub(super) incomplete_replicas: Vec<String>,
     baseline: Option<Box<NodeProfile>>,
 }
 
@@ -48,24 +52,13 @@ impl RollNode {
 impl RollNode {
     /// Records the current profile, or that it is unknown. The first one before the first restart
     /// becomes the baseline.
-    pub fn record_profile(&mut self, profile: Option<&NodeProfile>) {
-        if !self.is_touched() {
-            if self.baseline().is_none() {
-                self.comparison.baseline = profile.cloned().map(Box::new);
-            }
-            return;
+    pub(super) fn record_profile(&mut self, profile: Option<&NodeProfile>) {
+        if self.is_touched() {
+            let profiles = profile.zip(self.baseline());
+            self.comparison.changes = profiles.map(|(new, old)| new.changes_since(old));
+        } else if self.baseline().is_none() {
+            self.comparison.baseline = profile.cloned().map(Box::new);
         }
-        let changes = profile
-            .zip(self.baseline())
-            .map(|(new, old)| new.changes_since(old));
-        let undone = self.hazards().filter(|&(hazard, change)| {
-            hazard == Hazard::ShorterRetention && changes.iter().flatten().all(|it| it != change)
-        });
-        for change in Vec::from_iter(undone.map(|it| it.1.clone())) {
-            self.comparison.may_lack_records = true;
-            self.comparison.may_be_compacted |= change.enables_compaction();
-        }
-        self.comparison.changes = changes;
     }
 
     /// Lets the next profile become the baseline, unless the node has been restarted.
@@ -98,9 +91,12 @@ impl RollNode {
         self.comparison.is_declared
     }
 
-    /// Whether an election of this broker may delete records, because of a shorter retention.
-    pub fn endangers_records(&self) -> bool {
-        self.may_lack_records() || self.hazards().any(|it| it.0 == Hazard::ShorterRetention)
+    /// Returns the changes by which the broker deletes records sooner than before its restart.
+    pub(super) fn shorter_retentions(&self) -> Vec<Change> {
+        self.hazards()
+            .filter(|(hazard, _)| *hazard == Hazard::ShorterRetention)
+            .map(|(_, change)| change.clone())
+            .collect()
     }
 
     /// Whether the node is a broker whose retention is not known to have changed.
@@ -111,30 +107,5 @@ impl RollNode {
                 .unwrap_or_default()
                 .iter()
                 .any(Change::concerns_retention)
-    }
-
-    /// Whether a shorter retention has been reverted or corrected, and the broker's logs have not
-    /// been found complete since.
-    pub fn may_lack_records(&self) -> bool {
-        self.comparison.may_lack_records
-    }
-
-    /// Whether that retention included compaction, whose effect no offset shows.
-    pub fn may_be_compacted(&self) -> bool {
-        self.comparison.may_be_compacted
-    }
-
-    /// Accepts the caller's claim that the broker has copied its listed replicas again.
-    pub fn confirm_recopy(&mut self) {
-        if !self.incomplete_replicas().is_empty() {
-            self.comparison.may_be_compacted = false;
-        }
-    }
-
-    /// Records the result of comparing the broker's logs with their leaders'.
-    pub fn record_incomplete_replicas(&mut self, partitions: Vec<String>) {
-        self.comparison.may_lack_records = !partitions.is_empty();
-        self.comparison.may_be_compacted &= !partitions.is_empty();
-        self.comparison.incomplete_replicas = partitions;
     }
 }

@@ -26,19 +26,17 @@ impl RollPlan {
         let recorded = self.drain.as_ref()?.drain_reason(broker)?;
         Some(
             self.node(broker)
-                .map_or(recorded, |it| it.drain_reason().max(recorded)),
+                .map_or(recorded, |node| self.reason_to_drain(node).max(recorded)),
         )
     }
-}
 
-impl RollNode {
-    /// Returns the most serious reason that this node's state gives for a drain. This method is only
+    /// Returns the most serious reason that the state of `node` gives for a drain. This method is only
     /// for `klamm-client`.
     #[doc(hidden)]
-    pub fn drain_reason(&self) -> DrainReason {
-        if self.state != RollState::Finished && self.endangers_records() {
+    pub fn reason_to_drain(&self, node: &RollNode) -> DrainReason {
+        if node.state != RollState::Finished && self.endangers_records(node) {
             DrainReason::IncompleteLog
-        } else if self.has_failed_check() {
+        } else if node.has_failed_check() {
             DrainReason::FailedCheck
         } else {
             DrainReason::Maintenance
@@ -60,7 +58,7 @@ impl RollPlan {
         let mut plan = self.drain.clone()?;
         plan.refusals.clone_from(&self.refusals);
         for node in &self.nodes {
-            plan.raise_reason(node.id, node.drain_reason());
+            plan.raise_reason(node.id, self.reason_to_drain(node));
         }
         Some(plan)
     }

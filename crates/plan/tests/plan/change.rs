@@ -308,13 +308,16 @@ fn reverted_retention_blocks_other_stops_until_the_logs_are_complete() {
         ("log.retention.ms=1", false),
         ("", true),
     ] {
-        plan.nodes[0].record_profile(Some(&profile(settings)));
+        plan.record_profile(BrokerId(1), Some(&profile(settings)));
         plan.nodes[0].enter(RollPhase::Starting);
         plan = RollPlan::from_json(&plan.to_json()).unwrap();
-        assert_eq!(plan.nodes[0].may_lack_records(), is_suspect);
+        assert_eq!(plan.refusals.contains(BrokerId(1)), is_suspect);
     }
+    plan.nodes[0].fail("it lacks records".to_owned());
     for incomplete in [vec!["t-0".to_owned()], Vec::new()] {
-        plan.nodes[0].record_incomplete_replicas(incomplete.clone());
+        let mut refusals = plan.refusals.clone();
+        refusals.set_incomplete_replicas(BrokerId(1), incomplete.clone());
+        plan.set_refusals(refusals);
         assert_eq!(
             plan.obstacle(&ids(&[2]), &view, &view).is_none(),
             incomplete.is_empty()

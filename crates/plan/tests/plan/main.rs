@@ -10,6 +10,7 @@ mod drain;
 mod eligibility;
 mod filling;
 mod format;
+mod gap;
 mod maintenance;
 mod merge;
 mod placement;
@@ -21,6 +22,7 @@ mod recovery;
 mod released;
 mod released_0_6;
 mod released_0_7;
+mod released_0_8;
 mod released_roll;
 mod replication;
 mod risks;
@@ -33,6 +35,30 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use klamm_plan::{BrokerId, Cluster, Partition, Plan, Topic};
+
+/// Parses a roll file without the keys that its nodes had until 0.8, which are now its refusals.
+fn without_node_records(text: &str) -> serde_json::Value {
+    const KEYS: [&str; 3] = [
+        "may_lack_records",
+        "may_be_compacted",
+        "incomplete_replicas",
+    ];
+    let mut document: serde_json::Value = text.parse().unwrap();
+    let nodes = document
+        .get_mut("nodes")
+        .and_then(|nodes| nodes.as_array_mut());
+    for comparison in nodes
+        .into_iter()
+        .flatten()
+        .filter_map(|node| node.get_mut("comparison"))
+    {
+        comparison
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| !KEYS.contains(&key.as_str()));
+    }
+    document
+}
 
 fn ids<T: FromIterator<BrokerId>>(ids: &[i32]) -> T {
     ids.iter().copied().map(BrokerId).collect()

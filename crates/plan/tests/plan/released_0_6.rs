@@ -25,7 +25,7 @@ fn cluster(assignment: &[&[i32]]) -> Cluster {
 
 /// Parses a file without the keys that now say why its brokers are drained.
 fn without_reasons(text: &str) -> Value {
-    let mut document: Value = text.parse().unwrap();
+    let mut document = crate::without_node_records(text);
     let pointer = if document["drain"].is_null() {
         ""
     } else {

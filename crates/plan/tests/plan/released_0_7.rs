@@ -72,7 +72,10 @@ fn removals(schedule: &ReassignmentSchedule, view: &View) -> Lists {
 fn failed_roll_keeps_its_drain_reason() {
     let text = include_str!("b8078a97/roll-failed.json");
     let stored = RollPlan::from_json(text).unwrap();
-    assert_eq!(stored.to_json(), text);
+    assert_eq!(
+        stored.to_json().parse::<Value>().unwrap(),
+        crate::without_node_records(text)
+    );
     let drained = View::new(cluster(&[&[1, 3, 2], &[3, 1, 2], &[3, 1, 2]]));
     let mut plan = RollPlan::new(&drained, &ids(&[2]), false, Some(&stored)).unwrap();
     plan.end_external_restart(BrokerId(2)).unwrap();

@@ -31,7 +31,11 @@ impl Handler for ListOffsetsRequest {
             let partitions = topic.partitions.iter().map(|requested| {
                 let found = find_offset(&context, &topic.name, requested, self.replica_id);
                 let (offset, leader_epoch) = found.unwrap_or((-1, -1));
+                let record = usize::try_from(offset)
+                    .ok()
+                    .filter(|_| requested.timestamp >= 0);
                 ListOffsetsPartitionResponse {
+                    timestamp: record.map_or(-1, Cluster::timestamp_at),
                     partition_index: requested.partition_index,
                     error_code: found.err().map_or(0, |code| code.0),
                     offset,
@@ -65,7 +69,13 @@ fn find_offset(
     }
     let offset = match (requested.timestamp, replica_id) {
         (EARLIEST_TIMESTAMP, _) => replica.log_start,
-        (timestamp @ 0.., _) => Cluster::offset_at(timestamp).max(replica.log_start),
+        (timestamp @ 0.., _) => {
+            let mut offsets = replica.log_start..replica.log.end();
+            match offsets.find(|&offset| Cluster::timestamp_at(offset) >= timestamp) {
+                Some(offset) => offset,
+                None => return Ok((-1, -1)),
+            }
+        }
         (_, DEBUGGING_REPLICA) => replica.log.end(),
         // A new leader's high watermark may be lower than its predecessor's (KIP-207).
         _ if replica.high_watermark < replica.epoch_start => {

@@ -6,14 +6,16 @@ use klamm_protocol::BrokerId;
 
 use super::{Cluster, Node, Partition};
 use crate::fault::BadChange;
-use crate::scenario::Restart;
+use crate::scenario::{Restart, START};
 use crate::world::wall_clock;
 
-const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
+const HOUR_MS: i64 = 60 * 60 * 1_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
 /// The number of old records, and the age of the first one in days.
 const OLD_RECORDS: usize = 10;
 const RETENTION_DAYS: usize = 7;
 const SHORT_RETENTION_DAYS: usize = 1;
+const SEGMENT_DAYS: usize = 3;
 /// How long a broker serves before it first deletes records.
 const INITIAL_DELAY: Duration = Duration::from_secs(2);
 
@@ -46,10 +48,13 @@ impl Partition {
 }
 
 impl Cluster {
-    /// Returns the offset of the first record that is no older than `timestamp_ms`.
-    pub(crate) fn offset_at(timestamp_ms: i64) -> usize {
+    pub(crate) const SEGMENT_MS: i64 = SEGMENT_DAYS as i64 * DAY_MS;
+
+    /// Returns the timestamp of the record at `offset`. No record is about to expire.
+    pub(crate) fn timestamp_at(offset: usize) -> i64 {
         let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
-        OLD_RECORDS.saturating_sub(((now.as_millis() as i64 - timestamp_ms) / DAY_MS) as usize)
+        let days = OLD_RECORDS.saturating_sub(offset) as i64;
+        now.as_millis() as i64 - (days * DAY_MS - HOUR_MS).max(0)
     }
 
     pub(super) fn delete_expired_records(&mut self) {
@@ -58,8 +63,12 @@ impl Cluster {
             if self.now > node.unavailable_at + INITIAL_DELAY && !node.is_stopping() {
                 replica.is_compacted |=
                     node.memory.defect == Some(BadChange::Compacts) && replica.high_watermark > 0;
+                let days = match self.spec.corrected == Some(node.id) && self.now < START {
+                    true => SHORT_RETENTION_DAYS,
+                    false => node.retention_days(),
+                };
                 // Segment boundaries differ, so healthy replicas have different log starts too.
-                let expired = OLD_RECORDS - node.retention_days() - node.id.0 as usize % 3;
+                let expired = OLD_RECORDS - days - node.id.0 as usize % SEGMENT_DAYS;
                 replica.log_start = replica.log_start.max(expired.min(replica.high_watermark));
             }
         }

@@ -47,6 +47,7 @@ impl Operator {
         wait: Option<Duration>,
     ) -> Result<CheckOutcome, LeadershipError> {
         let mut options = CheckOptions::default();
+        options.clock = crate::world::wall_clock;
         options.stop = nodes.clone();
         options.wait = wait;
         options.strict = self.scenario.strict;

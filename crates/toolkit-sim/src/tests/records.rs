@@ -1,4 +1,4 @@
-//! A broker with a short retention does not replace a leader that has failed.
+//! A broker that has, or had, a short retention does not become a leader.
 
 use std::time::Duration;
 
@@ -53,5 +53,28 @@ fn drain_of_a_failed_broker_keeps_the_records() {
     let run = next_run(&simulate(0, |_| roll).since("Draining"));
     for partition in ["t0-0", "t0-3"] {
         assert!(run.contains(&format!("{partition} (leader 2,")), "{run}");
+    }
+}
+
+#[test]
+fn corrected_broker_is_refused_without_a_file() {
+    let command = Command::Elect(ElectSpec {
+        runs: 1,
+        has_plan: false,
+    });
+    for corrected in [Some(BrokerId(2)), None] {
+        let mut elect = Scenario::new(command, &[2], &[3]);
+        elect.pace = true;
+        elect.strict = true;
+        elect.cluster.returned = Some(BrokerId(2));
+        elect.cluster.corrected = corrected;
+
+        let run = next_run(&simulate(0, |_| elect));
+        assert_eq!(
+            run.contains("broker 2 has deleted records"),
+            corrected.is_some(),
+            "{run}"
+        );
+        assert_eq!(run.contains("(leader 2,"), corrected.is_none(), "{run}");
     }
 }

@@ -103,6 +103,12 @@ fn describe(
             "the controller quorum is unknown",
             "allow DescribeQuorum, or stop only nodes that report process.roles=broker",
         ),
+        Cause::UnfitSuccessor(id) => (
+            "unfit_successor",
+            Some(id),
+            format!("broker {id} must not take over"),
+            String::new(),
+        ),
         Cause::NoQuorum => general(
             "no_quorum",
             "too few controllers",

@@ -1,7 +1,8 @@
 //! The next steps for the risks from maintenance.
 
-use klamm_plan::Correction;
+use klamm_plan::{BrokerId, Correction};
 
+use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::remedy::{Remedy, topic_flag};
 use crate::ui::command;
 
@@ -11,7 +12,20 @@ const THROTTLE_RATES: &str =
 /// Returns one step for each kind of correction, with the commands for all of that kind.
 pub(super) fn steps<'a>(corrections: impl Iterator<Item = &'a Correction>) -> Vec<Remedy> {
     let mut steps: Vec<Remedy> = Vec::new();
-    for (advice, command) in corrections.filter_map(describe) {
+    for correction in corrections {
+        if let Correction::AlignRetention {
+            broker, is_drained, ..
+        } = *correction
+        {
+            let step = align_retention(broker, is_drained);
+            steps.retain(|other| other.advice != step.advice);
+            // This comes first, because the other steps can elect the broker.
+            steps.insert(0, step);
+        }
+
+        let Some((advice, command)) = describe(correction) else {
+            continue;
+        };
         match steps.iter_mut().find(|step| step.advice == advice) {
             Some(step) => {
                 let new = command.filter(|it| !step.commands.contains(it));
@@ -26,6 +40,21 @@ pub(super) fn steps<'a>(corrections: impl Iterator<Item = &'a Correction>) -> Ve
     steps
 }
 
+fn align_retention(broker: BrokerId, is_drained: bool) -> Remedy {
+    let mut procedure = Procedure::new(broker, Fault::Retention, is_drained);
+    procedure.last_step = match is_drained {
+        true => "return its leadership only with --pace --strict, which compares its logs",
+        false => "repeat this check",
+    };
+    Remedy {
+        advice: format!(
+            "if a roll of the retention is unfinished, continue or revert it. If not, {}",
+            procedure.advice()
+        ),
+        commands: procedure.lines(),
+    }
+}
+
 /// Returns the advice and the command. Those for leadership are dry runs, because a broker that is
 /// about to stop, or that fails as a leader, looks healthy while it only follows.
 fn describe(correction: &Correction) -> Option<(&'static str, Option<String>)> {
@@ -33,15 +62,14 @@ fn describe(correction: &Correction) -> Option<(&'static str, Option<String>)> {
     let (advice, command) = match correction {
         Correction::Elect => (
             "if a roll or a reassignment was interrupted, or a command has refused this broker, \
-             repeat that command, because only its file knows whether the broker has deleted \
-             records. Otherwise, preview a preferred election, and then replace --dry-run with \
+             repeat that command with its file. \
+             Otherwise, preview a preferred election, and then replace --dry-run with \
              --plan FILE:",
             command::planned("elect --all-topic-partitions --dry-run"),
         ),
         Correction::Reorder => (
             "if a roll or a reassignment was interrupted, repeat its command, and do not balance. \
-             If a broker was drained, restore its plan file with --pace --strict once it is ready, \
-             because only that file knows whether it has deleted records. \
+             If a broker was drained, restore its plan file with --pace --strict once it is ready. \
              Otherwise, preview a balance, with --exclude-broker for brokers that are being \
              retired or must stay drained, and then replace --dry-run with --plan FILE:",
             command::planned("balance --dry-run"),

@@ -106,7 +106,11 @@ impl Report {
                 Cause::BrokerDown(_) => outcome.unfiltered(),
                 _ => view,
             };
-            Diagnosis::new(view, cause, kinds, stop, is_complete)
+            let mut diagnosis = Diagnosis::new(view, cause, kinds, stop, is_complete);
+            if let Cause::UnfitSuccessor(id) = *cause {
+                diagnosis.steps = Steps(Vec::from_iter(super::successors::remedy(outcome, id)));
+            }
+            diagnosis
         });
         let row = |(cause, finding)| ProblemRow::new(view, finding, kinds.range(..cause).count());
         let severities = FindingKind::PROBLEMS.iter();

@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use klamm_client::leadership::{Admission, AdmissionStep, LeadershipError};
+use klamm_client::leadership::{Admission, LeadershipError};
 use klamm_client::{ClientError, ElectLeadersError};
 use klamm_plan::{BrokerId, Cluster, Partition, Plan};
 
@@ -11,7 +11,7 @@ use super::failure::{
 };
 use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{
-    Recorded, not_serving_advice, refusal_problem, repair, stall_advice,
+    Drain, Procedure, not_serving_advice, refusal_problem, repair, stall_advice,
 };
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -140,38 +140,33 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
 }
 
 /// Explains a refusal by an election that has `plan` in its file at `path`.
-pub(crate) fn recorded_problem(refusal: &Admission, plan: &Plan, path: &Path) -> Problem {
+pub(crate) fn recorded_problem(
+    refusal: &Admission,
+    cluster: &Cluster,
+    plan: &Plan,
+    path: &Path,
+) -> Problem {
     // A scheduled run has another working directory than the operator.
     let path = &std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let (broker, drained) = (refusal.broker, plan.drained());
-    if refusal.stranded.is_none() && drained.contains(&broker) {
+    let problem = refusal_problem(refusal, cluster);
+    let drained = plan.drained();
+    if refusal.stranded.is_none() && drained.contains(&refusal.broker) {
         let next = format!(
             "the broker stays drained; {}. This command then tests it again, and restores its \
              leaders",
             repair(refusal)
         );
-        return (refusal_problem(refusal).next(next)).commands(vec![command::restore(path)]);
+        return problem.next(next).commands(vec![command::restore(path)]);
     }
-    let file = Recorded {
-        path,
-        refusals: plan.refusals(),
-        is_restore: false,
-    };
-    let problem = file.problem(refusal);
-    if refusal.step == Some(AdmissionStep::Logs) && !drained.is_empty() {
-        // Applying the file would repeat another broker's drain, and not this election.
-        return problem.commands(vec![command::klamm(&format!("check --stop {broker}"))]);
+
+    match Procedure::of(refusal, cluster) {
+        // A file that has another broker's drain can take no further one, and applies no election.
+        Some(mut procedure) if drained.is_empty() => {
+            procedure.drain = Drain::Recorded(path);
+            procedure.with_override(path, false).add_to(problem)
+        }
+        _ => problem,
     }
-    if refusal.step != Some(AdmissionStep::Settings) || !drained.is_empty() {
-        return problem;
-    }
-    // With the same file, the restore checks the broker's logs.
-    problem.commands(vec![
-        "# if auto.leader.rebalance.enable is true, drain the broker first".to_owned(),
-        command::planned(&format!("drain {broker} --plan {}", command::operand(path))),
-        "# and restore it after the correction".to_owned(),
-        command::restore(path),
-    ])
 }
 
 /// Returns advice for the operator about a Kafka error code.

@@ -83,7 +83,7 @@ pub(crate) struct ElectArgs {
     ///
     /// With --pace, a broker that fails its test as a leader is drained, and the file then has that
     /// drain. The command exits with 1 until 'klamm restore' has undone it. The file also records
-    /// a broker that --strict refuses for its retention, so that later runs check its logs.
+    /// a broker that --strict refuses for its retention, so that later runs accept no gap in its logs.
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
 

@@ -6,7 +6,7 @@ use klamm_client::leadership::{
     read_view,
 };
 use klamm_client::{Admin, TopicPartition, TopicSelection};
-use klamm_plan::{Cluster, Plan, View};
+use klamm_plan::{Cluster, View};
 use tokio::time::timeout;
 
 use crate::connect::{Target, client_problem, read_problem};
@@ -26,6 +26,7 @@ use crate::ui::unverified;
 use super::advice::{election_problem, recorded_problem};
 use super::args::{ElectArgs, ElectionType};
 use super::better_replicas;
+use super::deletions;
 use super::file;
 use super::plan::{resolve, warn_if_unmatched};
 use super::render;
@@ -158,6 +159,14 @@ async fn elect(
             .map(|before| dry_run(request, &planned, before, None, &[]));
         confirm(request, forecast, &mut interrupt, out).await?;
     }
+    if request.election == ElectionType::Preferred
+        && !request.strict
+        && !args.execution.yes
+        && out.can_ask()
+    {
+        let confirmed = deletions::confirm(&election, request, &planned, before.as_ref(), out);
+        interrupt.race(confirmed).await.map_err(interrupted)??;
+    }
     let trials = Trials::new(out);
     let executed = execute(
         &mut election,
@@ -210,7 +219,8 @@ async fn elect(
         }
     };
     let after = after.map(|cluster| request.scope.narrow(cluster));
-    let refusals = refusals(&election, request);
+    let latest = after.as_ref().or(before.as_ref());
+    let refusals = latest.map_or_else(Vec::new, |cluster| refusals(&election, request, cluster));
     let admissions = election.admissions().to_vec();
     let mut report = Report {
         admissions: admissions.iter().map(Into::into).collect(),
@@ -240,11 +250,11 @@ async fn elect(
 }
 
 /// Returns an error for each broker that was not admitted as a leader.
-fn refusals(election: &Election<'_>, request: &Request) -> Vec<Problem> {
+fn refusals(election: &Election<'_>, request: &Request, cluster: &Cluster) -> Vec<Problem> {
     let refused = election.admissions().iter().filter(|it| !it.is_admitted());
     let problems = refused.map(|it| match (&request.plan_file, election.plan()) {
-        (Some(path), Some(plan)) => recorded_problem(it, plan, path),
-        _ => refusal_problem(it),
+        (Some(path), Some(plan)) => recorded_problem(it, cluster, plan, path),
+        _ => refusal_problem(it, cluster),
     });
     problems.collect()
 }
@@ -274,7 +284,7 @@ async fn show_dry_run(
     };
     let forecast = dry_run(request, planned, before, view.as_ref(), &admissions);
     show(&forecast, args.execution.output, out)?;
-    warn_about_preview(&admissions, election.plan().map(Plan::refusals), out);
+    warn_about_preview(&admissions, out);
     args.pace.suggest(forecast.replaced_leaders(), out);
     if let Some(view) = &view {
         unverified::warn(&view.unverified, out);

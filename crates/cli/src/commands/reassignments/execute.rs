@@ -151,6 +151,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         }
         let wait = args.wait.unwrap_or(DEFAULT_WAIT);
         let known = [reassigner.unverified(), reassigner.inconclusive()].concat();
+        let warned = reassigner.warnings().len();
         let prepared = reassigner.report();
         let before = reassigner.view().cluster.clone();
         let trials = Trials::new(out);
@@ -165,15 +166,18 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let mut doubts = [reassigner.unverified(), reassigner.inconclusive()].concat();
         doubts.retain(|it| known.iter().all(|old| old.subject != it.subject));
         unverified::warn(&doubts, out);
+        for warning in &reassigner.warnings()[warned..] {
+            out.warn(warning);
+        }
         note_untested(reassigner.admissions(), out);
         summary.add_evidence(rollback.as_deref(), reassigner.admissions(), &doubts);
         let stop = match executed {
             Err(error) if !error.causes_back_out() => {
-                return Err(problems::of_execution(error, &journal));
+                return Err(problems::of_execution(error, &reassigner.view().cluster));
             }
             executed => executed
                 .err()
-                .map(|it| problems::of_execution(it, &journal)),
+                .map(|it| problems::of_execution(it, &reassigner.view().cluster)),
         };
         let report = reassigner.report();
         warn_of_deleted(&report, &prepared, out);
@@ -239,7 +243,7 @@ async fn confirm<'a>(
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;
             }
-            return Err(problems::of_preparation(error, journal));
+            return Err(problems::of_preparation(error, &reassigner.view().cluster));
         }
         unverified::warn(reassigner.inconclusive(), out);
         let mut doubts = reassigner.unverified().to_vec();
@@ -265,6 +269,9 @@ async fn confirm<'a>(
         out.talk(render(out.talk_look()).trim_end());
     }
     preview::warn(&reassigner, out);
+    for warning in reassigner.warnings() {
+        out.warn(warning);
+    }
     warn_of_deleted(&reassigner.report(), &ReassignReport::default(), out);
     if args.dry_run || args.yes || reassigner.plan().pending.is_empty() {
         return Ok(reassigner);

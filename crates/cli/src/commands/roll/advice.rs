@@ -3,21 +3,18 @@
 use std::collections::BTreeSet;
 
 use klamm_client::leadership::{
-    Roll, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
+    Roll, RollAdvice, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
 };
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
 
 use super::args::{RollArgs, expect_flags, id_list};
 use crate::connect::Target;
-use crate::engines::leadership::{Recorded, records_remedy};
+use crate::engines::leadership::{Drain, Fault, Procedure};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::table::abridged;
-
-/// The number of incomplete replicas that an error lists.
-const MAX_REPLICAS: usize = 30;
 
 /// The number of topics that a comment names.
 const MAX_TOPICS: usize = 5;
@@ -64,12 +61,13 @@ impl Advisor<'_> {
     pub(super) async fn stopped(&self, roll: &Roll<'_>, node: BrokerId, cause: &str) -> Problem {
         let advice = roll.advice();
         let mut commands = vec![command::klamm("check")];
-        let next = if roll.stop_cause() == Some(&StopCause::IncompleteReplicas) {
-            commands.clear();
-            "stop no other broker, and do not restore or balance leaders; copy these replicas again:".to_owned()
-        } else if let Some((advice, steps)) = self.records_remedy(roll) {
-            commands = steps;
-            advice + ":"
+        let procedure = self.procedure(roll, &advice, node);
+        let next = if let Some(procedure) = &procedure {
+            commands = procedure.steps();
+            match advice.missing_records {
+                Some(_) => format!("stop no other broker; {}", procedure.advice()),
+                None => procedure.advice(),
+            }
         } else if let Some(StopCause::Mismatch(_) | StopCause::Hazard(_)) = roll.stop_cause() {
             commands.clear();
             format!(
@@ -91,8 +89,9 @@ impl Advisor<'_> {
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
         commands.extend(self.continuations(roll));
+        commands.extend(procedure.iter().flat_map(Procedure::alternatives));
+
         let mut causes = vec![cause.to_owned()];
-        causes.extend(roll.nodes().iter().filter_map(list_incomplete));
         causes.extend(roll.stop_cause().and_then(hint));
         causes.push(extent(roll));
         Problem::failure(format!("the roll stopped at node {node}"))
@@ -102,16 +101,32 @@ impl Advisor<'_> {
     }
 
     /// Returns the steps for a roll that has refused a broker for its settings or its logs.
-    fn records_remedy(&self, roll: &Roll<'_>) -> Option<(String, Vec<String>)> {
-        let StopCause::Refused(refusal) = roll.stop_cause()? else {
-            return None;
+    fn procedure<'r>(
+        &self,
+        roll: &'r Roll<'_>,
+        advice: &'r RollAdvice,
+        node: BrokerId,
+    ) -> Option<Procedure<'r>> {
+        let cluster = &roll.view().cluster;
+        let (broker, mut procedure) = match (roll.stop_cause()?, &advice.missing_records) {
+            (StopCause::Refused(refusal), _) => (refusal.broker, Procedure::of(refusal, cluster)?),
+            (StopCause::IncompleteReplicas, Some(missing)) => (
+                node,
+                Procedure::new(node, Fault::Logs(missing), !cluster.prefers(node)),
+            ),
+            _ => return None,
         };
-        let file = Recorded {
-            path: self.args.plan.as_deref()?,
-            refusals: &roll.current_plan().refusals,
-            is_restore: roll.drained().contains(&refusal.broker),
-        };
-        records_remedy(refusal, Some(file))
+        procedure.stop_check = self.args.check_stop_command(broker);
+        procedure.last_step = "continue the roll";
+
+        let drained = roll.drained();
+        if drained.contains(&broker) {
+            procedure.drain = Drain::NotNeeded;
+        } else if broker != node && drained.contains(&node) {
+            // The file has the drain in which this broker was to take over.
+            procedure = procedure.with_override(self.args.plan.as_deref()?, false);
+        }
+        Some(procedure)
     }
 
     /// Returns the commands that finish node `id`, which keeps `--before` from starting another.
@@ -149,10 +164,7 @@ impl Advisor<'_> {
         for choice in &advice.choices {
             lines.extend(self.lines(choice));
             if let RollChoice::Recopy(id) = *choice
-                && roll
-                    .current_plan()
-                    .node(id)
-                    .is_some_and(RollNode::may_be_compacted)
+                && roll.current_plan().refusals.may_be_compacted(id)
             {
                 let comment = format!(
                     "# klamm cannot verify that copy, so add --recopied {id} to this command"
@@ -225,13 +237,7 @@ impl Advisor<'_> {
             RollChoice::Revert(nodes) => {
                 format!("after reverting the change, restart only {}", named(nodes))
             }
-            RollChoice::Recopy(id) => {
-                lines.push(self.args.check_stop_command(*id));
-                format!(
-                    "if that passes, stop broker {id}, move the directories of these partitions out of \
-                     its log.dirs, start it, and continue"
-                )
-            }
+            RollChoice::Recopy(id) => format!("once broker {id} has copied its replicas, continue"),
             RollChoice::Restore => "or only restore the drained nodes, once they work".to_owned(),
             _ => return Vec::new(),
         };
@@ -312,20 +318,6 @@ pub(super) fn consequence(change: &Change) -> Option<&'static str> {
         Hazard::Overridden => "to apply the value, change the dynamic one with kafka-configs.sh",
         _ => return None,
     })
-}
-
-fn list_incomplete(node: &RollNode) -> Option<String> {
-    let replicas = node.incomplete_replicas();
-    let rest = match replicas.len() {
-        0 => return None,
-        1..=MAX_REPLICAS => "",
-        _ => "; the plan file lists all under incomplete_replicas",
-    };
-    Some(format!(
-        "incomplete on broker {}: {}{rest}",
-        node.id,
-        abridged(replicas, MAX_REPLICAS)
-    ))
 }
 
 fn is_harmless(mismatch: &Mismatch) -> bool {

@@ -5,14 +5,14 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use clap::{Arg, Args};
 use klamm_client::leadership::{RollFile, RollOptions, RollPart, Waiver};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Expectation, Expectations};
 
 use crate::connect::ConnectionArgs;
-use crate::engines::leadership::{brokers_in_rack, describe_strict};
+use crate::engines::leadership::brokers_in_rack;
 use crate::ui::command;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
@@ -199,6 +199,17 @@ pub(crate) struct RollArgs {
 
     #[command(flatten)]
     pub(super) connection: ConnectionArgs,
+}
+
+/// Gives `--strict` its own help, because a roll accepts what it has changed itself.
+fn describe_strict(arg: Arg) -> Arg {
+    const SUMMARY: &str =
+        "Refuse an unfit new leader, and fail if evidence is missing; use with --expect";
+    arg.help(SUMMARY).long_help(format!(
+        "{SUMMARY}.\n\nA broker is unfit if it lacks records, or if it had a shorter retention or \
+         lower limits than the present leader before this roll. Only --expect stops a restart that \
+         shortens the retention. A note, such as one about idle partitions, never fails a roll."
+    ))
 }
 
 impl RollArgs {

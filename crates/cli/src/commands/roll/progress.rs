@@ -162,7 +162,7 @@ impl<'a> Progress<'a> {
                 self.out.warn(warning);
             }
         }
-        if !admission.settings.is_empty() {
+        if !admission.settings.is_empty() || admission.missing_records.is_some() {
             self.differing.retain(|it| it.broker != admission.broker);
             self.differing.push(admission);
         }

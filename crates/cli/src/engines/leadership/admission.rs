@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event};
-use klamm_plan::Refusals;
+use klamm_plan::Cluster;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use super::records_remedy;
+use super::Procedure;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::{Interrupt, Interrupted};
@@ -59,10 +59,15 @@ impl<'a> Trials<'a> {
             Event::Trial { .. } | Event::TrialEnded => {
                 self.set_running(event != Event::TrialEnded);
             }
-            Event::Differs { broker, key, .. } => {
+            Event::Differs {
+                broker, key, step, ..
+            } => {
                 *progress = Progress::new(self.out);
                 let harm = match key {
                     Some(key) => format!("would delete or reject records because of its {key}"),
+                    None if step == AdmissionStep::Logs => {
+                        "lacks records, which its election deletes on every replica".to_owned()
+                    }
                     None => "has a broken listener".to_owned(),
                 };
                 self.out.warn(&format!(
@@ -123,13 +128,8 @@ pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
     }
 }
 
-/// Shows what the comparison of a dry run or a prompt has found. The plan file has the `recorded`
-/// refusals.
-pub(crate) fn warn_about_preview(
-    admissions: &[Admission],
-    recorded: Option<&Refusals>,
-    out: &Output,
-) {
+/// Shows what the comparison of a dry run or a prompt has found.
+pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
     for admission in admissions {
         admission.warnings.iter().for_each(|it| out.warn(it));
         if !admission.is_admitted() {
@@ -137,10 +137,10 @@ pub(crate) fn warn_about_preview(
             out.warn(&format!("a run would refuse broker {broker}: {detail}"));
         }
         let broker = admission.broker;
-        if admission.deletes_as_follower() && !recorded.is_some_and(|it| it.contains(broker)) {
+        if admission.deletes_as_follower() {
             out.warn(&format!(
-                "broker {broker} also deletes records as a follower. Before you correct it, let a \
-                 real run with --strict and --plan refuse it, so that later runs check its logs"
+                "broker {broker} also deletes records as a follower, so correcting it is not enough; \
+                 see \"A broker that lacks records\" in docs/reference/admission.md"
             ));
         }
     }
@@ -155,14 +155,16 @@ pub(crate) fn untested(
     elected - &tested.map(|it| it.broker).collect()
 }
 
-/// Returns the end of a command's last line: the brokers that were admitted despite their settings,
-/// and those that are `untested`.
+/// Returns the end of a command's last line: the brokers that were admitted despite their settings
+/// or their logs, and those that are `untested`.
 pub(crate) fn caveats(admissions: &[Admission], untested: &BTreeSet<BrokerId>) -> String {
     let mut text = String::new();
     for it in admissions {
         if it.is_admitted() && !it.settings.is_empty() {
             let (broker, keys) = (it.broker, it.settings.join(", "));
             text += &format!("; warning: broker {broker} deletes or rejects records ({keys})");
+        } else if it.is_admitted() && it.missing_records.is_some() {
+            text += &format!("; warning: electing broker {} deletes records", it.broker);
         }
     }
     let ids = Vec::from_iter(untested.iter().map(ToString::to_string));
@@ -173,16 +175,21 @@ pub(crate) fn caveats(admissions: &[Admission], untested: &BTreeSet<BrokerId>) -
     }
 }
 
-/// Explains why a broker was not admitted.
-pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
+/// Explains why a broker was not admitted. `cluster` is the state after the run.
+pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Problem {
     let broker = admission.broker;
     let problem = Problem::failure(format!("broker {broker} was not admitted as a leader"))
         .because(&admission.detail);
-    if let Some((next, commands)) = records_remedy(admission, None) {
-        return problem.next(next).commands(commands);
+    if let Some(procedure) = Procedure::of(admission, cluster) {
+        return procedure.add_to(problem);
     }
+
     let repair = repair(admission);
-    match (&admission.stranded, admission.result, admission.step) {
+    match (
+        stranded_partition(admission, cluster),
+        admission.result,
+        admission.step,
+    ) {
         (Some(partition), _, step) => {
             let urgency = match step {
                 Some(AdmissionStep::Producers) => format!("because it still leads {partition}"),
@@ -212,6 +219,22 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
              fetch, check its connection to the inter-broker listener of broker {broker}"
         )),
     }
+}
+
+/// Names a partition that may accept no writes, because a refused broker still leads it.
+fn stranded_partition(admission: &Admission, cluster: &Cluster) -> Option<String> {
+    if let Some(partition) = &admission.stranded {
+        return Some(partition.to_string());
+    }
+    if admission.result != AdmissionResult::Failed {
+        return None;
+    }
+
+    // A run takes back only its own trial, and not that of an earlier run that was killed.
+    let (name, _, partition) = cluster.partitions().find(|(.., partition)| {
+        partition.leader == Some(admission.broker) && partition.replicas.len() > 1
+    })?;
+    Some(format!("{name}-{}", partition.index))
 }
 
 /// Returns the usual remedy for the fault of a refused broker.

@@ -29,12 +29,13 @@ Reference: docs/reference/plan-commands.md"
 }
 
 /// Gives `--strict` the help of a command that moves leaders.
-pub(crate) fn describe_strict(arg: Arg) -> Arg {
+fn describe_strict(arg: Arg) -> Arg {
     const SUMMARY: &str =
         "Refuse a leader that would lose records, and fail if evidence is missing";
     arg.help(SUMMARY).long_help(format!(
-        "{SUMMARY}.\n\nWithout this flag, a new leader with a shorter retention or lower limits \
-         causes at most a warning. So does evidence that a permission, a firewall or a broker's \
+        "{SUMMARY}.\n\nWithout this flag, a new leader that lacks records, or has a shorter \
+         retention or lower limits, causes at most a warning. \
+         So does evidence that a permission, a firewall or a broker's \
          version rules out. A note, such as one about idle partitions, never fails a command."
     ))
 }

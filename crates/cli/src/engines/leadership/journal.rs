@@ -90,6 +90,8 @@ pub(crate) fn open_problem(path: &Path, error: &PlanFileError) -> Problem {
     let problem = match error {
         PlanFileError::EndangersRecords(_) => Problem::failure(what)
             .next("continue or revert the roll, which checks the broker's logs first"),
+        PlanFileError::OtherKind(_) => Problem::misuse(what)
+            .next("nothing was changed; keep that file, and give this command its own"),
         PlanFileError::Locked => {
             Problem::failure(what).next("wait for the other command to finish")
         }

@@ -1,78 +1,251 @@
-//! The next steps for a broker that was refused because it would delete or reject records.
+//! The one procedure for a broker that would delete or reject records: drain it, correct it, copy
+//! its incomplete replicas again, and restore it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use klamm_client::leadership::{Admission, AdmissionStep};
-use klamm_plan::Refusals;
+use klamm_client::BrokerId;
+use klamm_client::leadership::{Admission, AdmissionStep, MissingRecords};
+use klamm_plan::{Cluster, Gap};
+use serde_json::json;
 
-use super::refusal_problem;
 use crate::ui::command;
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 
-/// The plan file in which a run has recorded its refusals.
+/// The number of partitions in a printed deletion, which must fit on a command line.
+const MAX_DELETIONS: usize = 50;
+
+/// Why a broker must not lead.
 #[derive(Clone, Copy)]
-pub(crate) struct Recorded<'a> {
-    pub(crate) path: &'a Path,
-    pub(crate) refusals: &'a Refusals,
-    /// Whether the refused election undoes the plan.
-    pub(crate) is_restore: bool,
+pub(crate) enum Fault<'a> {
+    /// Its settings do harm only while it leads.
+    Limits,
+    /// Its settings delete records even while it follows.
+    Retention,
+    /// Its logs lack records.
+    Logs(&'a MissingRecords),
 }
 
-impl Recorded<'_> {
-    /// Like [`refusal_problem`], with the steps that this file makes possible.
-    pub(crate) fn problem(self, refusal: &Admission) -> Problem {
-        match records_remedy(refusal, Some(self)) {
-            Some((next, commands)) => refusal_problem(refusal).next(next).commands(commands),
-            None => refusal_problem(refusal),
+/// How the broker is kept from leading during its repair.
+#[derive(Clone, Copy)]
+pub(crate) enum Drain<'a> {
+    NotNeeded,
+    /// With a new plan file.
+    Separate,
+    /// With the file in which the refusal is recorded.
+    Recorded(&'a Path),
+}
+
+/// The next steps for a refused broker.
+pub(crate) struct Procedure<'a> {
+    broker: BrokerId,
+    fault: Fault<'a>,
+    pub(crate) drain: Drain<'a>,
+    /// The command that checks the broker's stop.
+    pub(crate) stop_check: String,
+    /// What the operator does in the end.
+    pub(crate) last_step: &'static str,
+    /// The command that makes the refused elections without a check.
+    unchecked: Option<String>,
+}
+
+impl<'a> Procedure<'a> {
+    pub(crate) fn new(broker: BrokerId, fault: Fault<'a>, is_drained: bool) -> Self {
+        // A broker with other limits may have been leading its own partitions for a long time.
+        let needs_drain = !is_drained && !matches!(fault, Fault::Limits);
+        Self {
+            broker,
+            fault,
+            drain: if needs_drain {
+                Drain::Separate
+            } else {
+                Drain::NotNeeded
+            },
+            stop_check: command::klamm(&format!("check --stop {broker}")),
+            last_step: "repeat this command",
+            unchecked: None,
         }
+    }
+
+    /// Returns the procedure for an admission that has found a fault in the settings or the logs.
+    pub(crate) fn of(admission: &'a Admission, cluster: &Cluster) -> Option<Self> {
+        let fault = match (admission.step?, &admission.missing_records) {
+            (AdmissionStep::Settings, _) if admission.deletes_as_follower() => Fault::Retention,
+            (AdmissionStep::Settings | AdmissionStep::Logs, Some(missing)) => Fault::Logs(missing),
+            (AdmissionStep::Settings, None) => Fault::Limits,
+            _ => return None,
+        };
+        Some(Self::new(
+            admission.broker,
+            fault,
+            !cluster.prefers(admission.broker),
+        ))
+    }
+
+    /// Offers to apply or to restore the plan at `path` without a check.
+    pub(crate) fn with_override(mut self, path: &Path, is_restore: bool) -> Self {
+        let verb = if is_restore { "restore" } else { "apply" };
+        self.unchecked = Some(command::klamm(&format!(
+            "{verb} {} --yes",
+            command::operand(path)
+        )));
+        self
+    }
+
+    /// Makes this procedure the next step of `problem`.
+    pub(crate) fn add_to(&self, problem: Problem) -> Problem {
+        problem.next(self.advice()).commands(self.lines())
+    }
+
+    /// Returns the sentence that introduces the steps.
+    pub(crate) fn advice(&self) -> String {
+        let broker = self.broker;
+        let decision = format!(
+            "decide which of these values is intended. If it is that of broker {broker}, give it to \
+             the other brokers, or to the topic"
+        );
+        match self.fault {
+            Fault::Limits => format!("{decision}. Otherwise:"),
+            Fault::Retention => format!(
+                "{decision}. Otherwise, correcting broker {broker} is not enough, because it also \
+                 deletes records as a follower:"
+            ),
+            Fault::Logs(_) => {
+                format!("broker {broker} must copy these records again before it leads:")
+            }
+        }
+    }
+
+    /// Returns the steps, and then the alternatives.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        [self.steps(), self.alternatives()].concat()
+    }
+
+    /// Returns the commands, each below a numbered comment.
+    pub(crate) fn steps(&self) -> Vec<String> {
+        let broker = self.broker;
+        let plan = match self.drain {
+            Drain::NotNeeded => None,
+            Drain::Separate => Some(PathBuf::from(format!("drain-{broker}.json"))),
+            Drain::Recorded(path) => Some(path.to_owned()),
+        };
+
+        let mut steps = Vec::from_iter(plan.as_deref().map(|path| self.drain_step(path)));
+        steps.extend(self.repair_steps());
+        steps.push(match &plan {
+            Some(path) => (
+                format!("restore it, and then {}", self.last_step),
+                vec![command::restore(path)],
+            ),
+            None => (self.last_step.to_owned(), Vec::new()),
+        });
+
+        let mut lines = Vec::new();
+        for (number, (comment, commands)) in (1..).zip(steps) {
+            lines.push(format!("# {number}. {comment}"));
+            lines.extend(commands);
+        }
+        lines
+    }
+
+    fn drain_step(&self, path: &Path) -> (String, Vec<String>) {
+        let broker = self.broker;
+        let path = command::operand(path);
+        let mut comment = format!("drain broker {broker}, because Kafka's rebalancer can elect it");
+        let mut commands = vec![command::planned(&format!("drain {broker} --plan {path}"))];
+
+        // After the correction, only this record would reveal a narrow gap or a compaction.
+        if let (Fault::Retention, Drain::Separate) = (self.fault, self.drain) {
+            comment += "; the dry run records its refusal in that file";
+            commands.push(command::planned(&format!("restore {path} --dry-run")));
+        }
+        (comment, commands)
+    }
+
+    fn repair_steps(&self) -> Vec<(String, Vec<String>)> {
+        let broker = self.broker;
+        let correction = (
+            format!("correct the setting on broker {broker}"),
+            Vec::new(),
+        );
+        match self.fault {
+            Fault::Limits => vec![correction],
+            Fault::Retention => {
+                let copy =
+                    "copy its incomplete replicas again, if the next step refuses it and lists any";
+                vec![correction, (copy.to_owned(), Vec::new())]
+            }
+            Fault::Logs(missing) => {
+                let review = format!(
+                    "make sure that broker {broker} keeps the correct retention after a restart"
+                );
+                let names: Vec<_> = missing.replicas.iter().map(ToString::to_string).collect();
+                let copy = format!(
+                    "if this check passes, stop broker {broker}, move the directories below out of \
+                     its log.dirs, start it, and wait until it is in sync"
+                );
+                let list = format!("#    incomplete on broker {broker}: {}", names.join(" "));
+                vec![
+                    (review, Vec::new()),
+                    (copy, vec![self.stop_check.clone(), list]),
+                ]
+            }
+        }
+    }
+
+    /// Returns the commands that accept the loss, each below a comment that says so.
+    pub(crate) fn alternatives(&self) -> Vec<String> {
+        let Fault::Logs(missing) = self.fault else {
+            return Vec::new();
+        };
+        let mut lines = Vec::new();
+        if !missing.may_be_compacted {
+            lines = deletion(self.broker, &missing.gaps);
+        }
+
+        if let Some(unchecked) = &self.unchecked {
+            lines.push(
+                "# alternative: to accept the loss, elect all brokers of the plan without a check"
+                    .to_owned(),
+            );
+            lines.push(unchecked.clone());
+            if missing.may_be_compacted {
+                lines.push(
+                    "# klamm cannot detect compaction, so it refuses the broker even after the copy; \
+                     then run the alternative that it prints"
+                        .to_owned(),
+                );
+            }
+        }
+        lines
     }
 }
 
-/// Returns the advice and the commands for a refusal that concerns the settings or the logs.
-pub(crate) fn records_remedy(
-    refusal: &Admission,
-    file: Option<Recorded<'_>>,
-) -> Option<(String, Vec<String>)> {
-    let broker = refusal.broker;
-    match (refusal.step?, file) {
-        (AdmissionStep::Settings, _) => {
-            let mut next = format!(
-                "correct {} on broker {broker} or on the present leader, whichever has the wrong \
-                 value, or give the topic its own",
-                refusal.settings.join(" and ")
-            );
-            next += &match file {
-                _ if !refusal.deletes_as_follower() => String::new(),
-                Some(file) => format!(
-                    ". Broker {broker} also deletes records as a follower, so continue only with \
-                     the plan file {}, which makes klamm check its logs",
-                    file.path.display()
-                ),
-                None => format!(
-                    ". Broker {broker} also deletes records as a follower, so before you correct \
-                     it, repeat this command with --plan FILE. Later runs with that file then \
-                     check its logs"
-                ),
-            };
-            Some((next, Vec::new()))
-        }
-        (AdmissionStep::Logs, Some(file)) => {
-            let verb = if file.is_restore { "restore" } else { "apply" };
-            let purpose = match file.refusals.may_be_compacted(broker) {
-                true => "klamm cannot detect compaction, so after that copy, or to accept the loss",
-                false => "or, to accept the loss of these records",
-            };
-            let commands = vec![
-                command::klamm(&format!("check --stop {broker}")),
-                format!("# {purpose}, elect all brokers of the plan without a check"),
-                command::klamm(&format!("{verb} {}", command::operand(file.path))),
-            ];
-            let next = format!(
-                "copy these replicas again: if the check below passes, stop broker {broker}, move \
-                 their directories out of its log.dirs, and start it. Then repeat this command"
-            );
-            Some((next, commands))
-        }
-        _ => None,
+/// Returns the commands that delete the records of `gaps` on every replica, which ends the refusal.
+fn deletion(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
+    let mut comment =
+        "# alternative: to give up these records, delete them on all replicas".to_owned();
+    if gaps.len() > MAX_DELETIONS {
+        comment +=
+            &format!(" (of the first {MAX_DELETIONS} partitions; the next refusal prints more)");
     }
+
+    let partitions: Vec<_> = gaps
+        .iter()
+        .take(MAX_DELETIONS)
+        .map(|gap| {
+            let (topic, index) = &gap.partition;
+            json!({"topic": topic.as_str(), "partition": index, "offset": gap.offsets.end})
+        })
+        .collect();
+    let document = json!({"version": 1, "partitions": partitions}).to_string();
+    let file = format!("delete-records-{broker}.json");
+    vec![
+        comment,
+        format!("echo {} > {file}", quoted(&document)),
+        command::kafka(
+            "kafka-delete-records.sh",
+            &format!("--offset-json-file {file}"),
+        ),
+    ]
 }

@@ -14,7 +14,7 @@ use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
 use super::{
-    PaceArgs, Recorded, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
+    PaceArgs, Procedure, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
     refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
 };
 use crate::connect::{Target, broker_target, read_problem};
@@ -253,8 +253,7 @@ impl<'a> Session<'a> {
 
     /// Prints what the operator should know before accepting `forecast`.
     fn advise(&self, forecast: &Execution) {
-        let stored = self.journal.as_ref().and_then(Journal::stored);
-        warn_about_preview(&forecast.admissions, stored.map(Plan::refusals), self.out);
+        warn_about_preview(&forecast.admissions, self.out);
         warn_about_lag(&forecast.lagging_leaders, self.out);
         self.note_backoff(forecast);
         // A forecast has the same partitions before and after.
@@ -291,14 +290,7 @@ impl<'a> Session<'a> {
             report.add_caveats(&execution);
         }
         let written = saved.and(self.show(&report));
-        let file = self.journal.as_ref().map(|it| Recorded {
-            path: it.path,
-            refusals: execution.plan.refusals(),
-            is_restore: execution.plan.is_restore(),
-        });
-        for refusal in execution.admissions.iter().filter(|it| !it.is_admitted()) {
-            out.problem(&file.map_or_else(|| refusal_problem(refusal), |it| it.problem(refusal)));
-        }
+        self.explain_refusals(&execution);
 
         let what = match (report.is_complete, report.interrupted) {
             (true, true) => "no change is left to make, but the final check did not finish",
@@ -313,6 +305,23 @@ impl<'a> Session<'a> {
             Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
         };
         conclude(result, written, self.out)
+    }
+
+    fn explain_refusals(&self, execution: &Execution) {
+        for refusal in execution
+            .admissions
+            .iter()
+            .filter(|admission| !admission.is_admitted())
+        {
+            let mut problem = refusal_problem(refusal, &execution.after);
+            if let Some(journal) = &self.journal
+                && let Some(procedure) = Procedure::of(refusal, &execution.after)
+            {
+                let procedure = procedure.with_override(journal.path, execution.plan.is_restore());
+                problem = procedure.add_to(problem);
+            }
+            self.out.problem(&problem);
+        }
     }
 
     /// Warns about what the final view shows, beyond the report and the earlier warnings.

@@ -1,6 +1,9 @@
 //! The policy for records, in every command that moves leaders. Each command gives broker 2
 //! partitions of `t`, whose older records it has deleted as a follower.
 
+mod evidence;
+mod prompt;
+
 use klamm_client::ConfigResource;
 use klamm_client::ReplicaOffsetKind::{self, LogEnd, LogStart};
 
@@ -89,6 +92,14 @@ impl Case {
         self.f.set_config(broker, "log.retention.ms", &value).await;
     }
 
+    /// Lets one segment span both records, so that the gaps are narrow.
+    async fn lengthen_segments(&self) {
+        let week = (7 * DAY_MS).to_string();
+        self.f
+            .set_config(ConfigResource::topic("t"), "segment.ms", &week)
+            .await;
+    }
+
     async fn offset(&self, broker: i32, index: i32, kind: ReplicaOffsetKind) -> Option<i64> {
         let name = [TopicPartition::new("t", index)];
         let offsets = self
@@ -113,7 +124,12 @@ impl Case {
 
     /// Runs the command, and performs the restarts of a roll.
     async fn run(&mut self, flags: &str, status: i32, text: &str) -> Finished {
-        let line = self.f.line(&format!("{} {flags} -y", self.command));
+        let yes = if self.command.starts_with("check") {
+            ""
+        } else {
+            "-y"
+        };
+        let line = self.f.line(&format!("{} {flags} {yes}", self.command));
         let mut child = start(&line);
         while let Some(request) = self.f.request_of(&mut child).await {
             self.f.stop_node(request.node).await;
@@ -122,7 +138,7 @@ impl Case {
         }
         let finished = finish(child).await;
         assert_eq!(finished.code, Some(status), "{line}\n{finished}");
-        assert!(finished.stderr.contains(text), "{line}\n{finished}");
+        assert!(finished.to_string().contains(text), "{line}\n{finished}");
         finished
     }
 
@@ -183,8 +199,9 @@ async fn safe_form_keeps_the_records() {
         // Each command takes both of the printed ways out.
         if is_proven {
             let mut lines = refusal.stderr.lines();
-            lines.find(|it| it.contains("to accept the loss"));
+            lines.find(|it| it.contains("alternative: to accept the loss"));
             let line = lines.next().unwrap().trim();
+            assert!(line.contains("--yes"), "{line}");
             let accepted = klamm(line.strip_prefix("klamm ").unwrap()).await;
             assert_eq!(accepted.code, Some(0), "{accepted}");
             assert!(case.records().await < RECORDS, "{accepted}");
@@ -210,14 +227,6 @@ async fn paced_form_warns() {
         assert_eq!(is_undeclared, case.command == PLAIN_ROLL);
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn later_log_start_alone_refuses_nothing() {
-    let mut case = Case::new("drain 1 --plan @p", true).await;
-    case.set_retention(7).await;
-    case.run("--pace --strict", 0, "").await;
-    assert_eq!(case.f.counts().await, [0, 2, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -326,7 +335,11 @@ async fn refused_reassignment_protects_from_elections() {
     fs::write(case.f.expand("@file"), file).unwrap();
     let execute = "reassignments --execute @file --journal @journal --yes";
     let refusal = klamm(&case.f.line(execute)).await;
-    for line in refusal.stderr.lines() {
+    for line in refusal
+        .stderr
+        .lines()
+        .take_while(|line| !line.contains("# 2."))
+    {
         if let Some(printed) = line.strip_prefix("    klamm ") {
             let finished = klamm(&printed.replace("drain-2.json", &case.f.expand("@p"))).await;
             assert_eq!(finished.code, Some(0), "{finished}");

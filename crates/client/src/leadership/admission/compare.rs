@@ -2,7 +2,7 @@
 //! nothing in the cluster.
 
 mod listeners;
-mod logs;
+pub(crate) mod logs;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{BrokerStatus, Expectations, ReassignmentPlan, Refusals, Unverified, View};
 use klamm_protocol::SmallString;
 
-pub(crate) use self::settings::is_retention;
+use self::logs::LogFindings;
+pub(crate) use self::settings::{is_deleting, is_retention};
 use super::{Admission, AdmissionResult, AdmissionStep, Incoming, Policy, Strictness};
-use crate::{Admin, BrokerId};
+use crate::leadership::boxed;
+use crate::{Admin, BrokerId, TopicPartition};
 
 /// The differences that the operator has accepted.
 #[derive(Clone, Debug, Default)]
@@ -43,10 +45,10 @@ pub(crate) struct Comparison {
     pub(crate) inconclusive: Vec<Unverified>,
     /// The objection to the listener that a trial is about to test.
     pub(super) suspicion: Option<Objection>,
-    /// Why the logs of a broker with a recorded refusal could not be checked.
-    pub(crate) unchecked_logs: BTreeMap<BrokerId, String>,
+    /// The result of [`Self::add_logs`].
+    pub(crate) logs: BTreeMap<BrokerId, LogFindings>,
     /// The brokers that delete records too early, and whether each does so by compaction.
-    pub(super) deleting: BTreeMap<BrokerId, bool>,
+    pub(crate) deleting: BTreeMap<BrokerId, bool>,
     pairs: Pairs,
 }
 
@@ -68,14 +70,22 @@ pub(crate) async fn compare(
     admin: &Admin,
     view: &View,
     incoming: &Incoming,
-    accepted: &Accepted,
+    policy: &Policy,
     role: Role<'_>,
 ) -> Comparison {
     let pairs = find_pairs(view, incoming);
     let mut result = Comparison::default();
-    settings::compare(admin, view, &pairs, &accepted.keys, role, &mut result).await;
+    settings::compare(admin, view, &pairs, policy, role, &mut result).await;
     if let Role::Replica(_) = role {
-        listeners::compare(admin, view, &pairs, &accepted.listeners, None, &mut result).await;
+        listeners::compare(
+            admin,
+            view,
+            &pairs,
+            &policy.accepted.listeners,
+            None,
+            &mut result,
+        )
+        .await;
     }
     Comparison { pairs, ..result }
 }
@@ -117,6 +127,10 @@ fn find_pairs(view: &View, incoming: &Incoming) -> Pairs {
     pairs
 }
 
+fn not_verified(item: &Unverified) -> String {
+    format!("not verified: {item}")
+}
+
 fn brokers_of(pairs: &Pairs) -> BTreeSet<BrokerId> {
     let leaders = pairs.values().flat_map(BTreeMap::keys);
     pairs.keys().chain(leaders).copied().collect()
@@ -124,8 +138,8 @@ fn brokers_of(pairs: &Pairs) -> BTreeSet<BrokerId> {
 
 impl Comparison {
     /// Records in `refusals` the brokers that `policy` refuses because they delete records, and
-    /// checks the logs of the others that are recorded there.
-    pub(crate) async fn apply_refusals(
+    /// compares the logs of the others.
+    pub(crate) async fn add_logs(
         &mut self,
         admin: &Admin,
         view: &View,
@@ -133,54 +147,104 @@ impl Comparison {
         policy: &Policy,
         refusals: &mut Refusals,
     ) {
+        let mut unrecorded = Incoming::new();
         for (&broker, names) in incoming {
             if policy.strictness >= Strictness::Differences
                 && let Some(&compacts) = self.deleting.get(&broker)
             {
                 refusals.insert(broker, compacts);
             } else if refusals.contains(broker) {
-                logs::compare(admin, view, (broker, names), policy, refusals, self).await;
+                let names = BTreeSet::from_iter(names);
+                let is_incoming = |name: &TopicPartition| names.contains(name);
+                let found =
+                    logs::compare_refused(admin, view, broker, is_incoming, policy, refusals);
+                self.logs.insert(broker, boxed(found).await);
+            } else {
+                unrecorded.insert(broker, names.clone());
             }
         }
+
+        let found = logs::compare_incoming(admin, view, &unrecorded, policy);
+        self.logs.extend(boxed(found).await);
     }
 
     /// Defers `broker`, or returns the findings about it as warnings.
-    pub(super) fn decide(&self, broker: BrokerId, strictness: Strictness) -> Admission {
-        let objections = self.objections.get(&broker).map_or(&[][..], Vec::as_slice);
-        let is_leader = |id| {
-            self.pairs
-                .get(&broker)
-                .is_some_and(|it| it.contains_key(&id))
-        };
-        let is_relevant =
-            |it: &&Unverified| it.broker.is_none_or(|id| id == broker || is_leader(id));
-        let not_verified = |it: &Unverified| format!("not verified: {it}");
-
-        // Each finding has the least strictness that refuses it, and its step if it is evidence.
-        let mut findings = Vec::from_iter(objections.iter().map(|it| match it.step {
-            AdmissionStep::Logs => (Strictness::Logs, Some(it.step), it.detail.clone()),
-            _ => (Strictness::Differences, Some(it.step), it.detail.clone()),
-        }));
-        let unchecked = self.unchecked_logs.get(&broker);
-        findings.extend(unchecked.map(|it| (Strictness::Logs, None, it.clone())));
-        let unverified = self.unverified.iter().filter(is_relevant).map(not_verified);
-        findings.extend(unverified.map(|it| (Strictness::MissingEvidence, None, it)));
-
-        let (grounds, warnings): (Vec<_>, Vec<_>) =
-            findings.into_iter().partition(|it| it.0 <= strictness);
+    pub(crate) fn decide(&self, broker: BrokerId, strictness: Strictness) -> Admission {
         let mut admission = Admission::new(broker, AdmissionResult::Compared, "it had no trial");
-        if let Some(&(_, step, _)) = grounds.first() {
-            admission.detail = Vec::from_iter(grounds.into_iter().map(|it| it.2)).join("; ");
-            (admission.result, admission.step) = (AdmissionResult::Deferred, step);
+        let mut grounds = Vec::new();
+        for (refused_from, step, detail) in self.findings(broker) {
+            if strictness >= refused_from {
+                admission.step = admission.step.or(step);
+                grounds.push(detail);
+            } else {
+                admission.warnings.push(detail);
+            }
         }
-        admission.settings = objections
-            .iter()
-            .filter(|it| it.step == AdmissionStep::Settings)
-            .filter_map(|it| settings::key(&it.name))
+        if !grounds.is_empty() {
+            admission.result = AdmissionResult::Deferred;
+            admission.detail = grounds.join("; ");
+        }
+
+        admission.settings = self
+            .objections_to(broker)
+            .filter(|objection| objection.step == AdmissionStep::Settings)
+            .filter_map(|objection| settings::key(&objection.name))
             .collect();
-        admission.warnings = warnings.into_iter().map(|it| it.2).collect();
-        (admission.warnings).extend(self.inconclusive.iter().map(not_verified));
+        if let Some(logs) = self.logs.get(&broker) {
+            admission.missing_records = logs.objection.clone().map(|(missing, _)| missing.into());
+            admission.warnings.extend(logs.warning.clone());
+        }
         admission
+            .warnings
+            .extend(self.inconclusive.iter().map(not_verified));
+        admission
+    }
+
+    /// Lists the findings about `broker`. Each has the least strictness that refuses it, and its
+    /// step if it is evidence.
+    fn findings(&self, broker: BrokerId) -> Vec<(Strictness, Option<AdmissionStep>, String)> {
+        let mut findings = Vec::new();
+        for objection in self.objections_to(broker) {
+            findings.push((
+                Strictness::Differences,
+                Some(objection.step),
+                objection.detail.clone(),
+            ));
+        }
+
+        if let Some(logs) = self.logs.get(&broker) {
+            // After a recorded refusal, the broker must prove that its logs are complete.
+            let level = |usual| {
+                if logs.has_refusal {
+                    Strictness::Logs
+                } else {
+                    usual
+                }
+            };
+            if let Some((_, detail)) = &logs.objection {
+                findings.push((
+                    level(Strictness::Differences),
+                    Some(AdmissionStep::Logs),
+                    detail.clone(),
+                ));
+            }
+            if let Some(item) = &logs.unverified {
+                findings.push((level(Strictness::MissingEvidence), None, not_verified(item)));
+            }
+        }
+
+        let leaders = self.pairs.get(&broker);
+        let is_compared = |id| id == broker || leaders.is_some_and(|all| all.contains_key(&id));
+        for item in &self.unverified {
+            if item.broker.is_none_or(is_compared) {
+                findings.push((Strictness::MissingEvidence, None, not_verified(item)));
+            }
+        }
+        findings
+    }
+
+    fn objections_to(&self, broker: BrokerId) -> impl Iterator<Item = &Objection> {
+        self.objections.get(&broker).into_iter().flatten()
     }
 
     /// Adds an objection, unless another leader has given rise to the same one.

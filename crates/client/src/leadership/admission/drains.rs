@@ -6,20 +6,23 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
     BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, Refusals,
     RollPlan, View,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::{Accepted, Role, Terms, compare, incoming};
+use super::{Policy, Role, Strictness, Terms, compare, incoming, logs};
 use crate::leadership::{
     BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, PlanFile, RollFile,
     ViewOptions, read_view,
 };
 use crate::{Admin, BrokerId, TopicPartition};
+
+/// How long the drain of a failed broker waits for the logs of its successors.
+const MAX_LOG_COMPARISON: Duration = Duration::from_secs(1);
 
 /// The file in which a command records its drains, each before its first request.
 pub(crate) enum DrainRecord<'a> {
@@ -112,6 +115,7 @@ pub(crate) struct Evacuation {
     pub(crate) is_urgent: bool,
     /// The brokers that have not caught up as followers, although no view shows a fault.
     pub(crate) lagging: BTreeSet<BrokerId>,
+    pub(crate) clock: fn() -> SystemTime,
 }
 
 impl Evacuation {
@@ -134,7 +138,7 @@ impl Evacuation {
         // A broker that has failed earlier, or has been refused, is no better as the leader.
         let mut failed = record.plan().map(Plan::failed_leaders).unwrap_or_default();
         failed.extend(view.brokers.keys().filter(|&&id| record.has_refusal(id)));
-        let cluster = &with_fit_successors(admin, &view, &brokers, &failed).await;
+        let cluster = &with_fit_successors(admin, &view, &brokers, &failed, self.clock).await;
         let falls_to_failed = |it: &Partition| {
             let mut successors = it.isr.iter().filter(|id| !brokers.contains(id)).peekable();
             it.leader.is_some_and(|id| brokers.contains(&id))
@@ -210,6 +214,7 @@ async fn with_fit_successors(
     view: &View,
     brokers: &BTreeSet<BrokerId>,
     failed: &BTreeSet<BrokerId>,
+    clock: fn() -> SystemTime,
 ) -> Cluster {
     let mut led = Vec::from_iter(view.cluster.partitions());
     led.retain(|(.., it)| it.leader.is_some_and(|id| brokers.contains(&id)) && it.isr.len() > 2);
@@ -217,9 +222,20 @@ async fn with_fit_successors(
         let followers = it.isr.iter().copied().filter(|id| !brokers.contains(id));
         followers.map(|id| (TopicPartition::new(name.clone(), it.index), id))
     });
-    let (incoming, accepted) = (incoming(view, elections), Accepted::default());
-    let comparison = Box::pin(compare(admin, view, &incoming, &accepted, Role::Leader)).await;
-    let deleting = BTreeSet::from_iter(comparison.deleting.into_keys());
+    let incoming = incoming(view, elections);
+    let policy = Policy::at(Strictness::Override, clock);
+    let comparison = Box::pin(compare(admin, view, &incoming, &policy, Role::Leader)).await;
+    let mut deleting = BTreeSet::from_iter(comparison.deleting.into_keys());
+
+    let reports = timeout(
+        MAX_LOG_COMPARISON,
+        logs::read_gaps(admin, view, &incoming, &policy),
+    );
+    for (broker, report) in reports.await.unwrap_or_default() {
+        if report.gaps.iter().any(|gap| gap.is_wide) {
+            deleting.insert(broker);
+        }
+    }
 
     let mut cluster = view.cluster.clone();
     for (name, _, it) in led {

@@ -1,8 +1,11 @@
 //! The result of an admission.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use super::compare::is_retention;
+use klamm_plan::Gap;
+
+use super::compare::{is_deleting, is_retention};
 use crate::{BrokerId, TopicPartition};
 
 /// What a run has found out about a new leader. A proven broker without a finding has none.
@@ -28,6 +31,21 @@ pub struct Admission {
     /// Whether the broker has appended an application's records in its trial. The growth of an
     /// internal or a transactional topic does not show that.
     pub has_accepted_records: bool,
+    /// The evidence in the broker's logs, if a strict run refuses the broker for it.
+    pub missing_records: Option<Box<MissingRecords>>,
+}
+
+/// The records that a broker lacks, although it is configured to retain them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MissingRecords {
+    /// The gaps for which the broker is refused. Deleting their records ends that refusal.
+    pub gaps: Vec<Gap>,
+    /// The replicas that the broker must copy again. After a refusal, this includes those that it
+    /// was not to lead.
+    pub replicas: BTreeSet<TopicPartition>,
+    /// Whether the broker has compacted topics by default. No offset shows that, or its repair.
+    pub may_be_compacted: bool,
 }
 
 /// A step of an [`Admission`].
@@ -42,8 +60,8 @@ pub enum AdmissionStep {
     Replication,
     /// A partition that was written steadily must still receive records under the broker.
     Producers,
-    /// A broker with a [recorded refusal](klamm_plan::Refusals) must have all records that its
-    /// retention covers.
+    /// The broker must have no wide [`Gap`], and after a
+    /// [recorded refusal](klamm_plan::Refusals) none at all.
     Logs,
 }
 
@@ -77,6 +95,7 @@ impl Admission {
             warnings: Vec::new(),
             settings: Box::default(),
             has_accepted_records: false,
+            missing_records: None,
         }
     }
 
@@ -93,6 +112,7 @@ impl Admission {
         if self.result != AdmissionResult::Compared {
             std::mem::swap(known, &mut self);
         }
+        known.missing_records = known.missing_records.take().or(self.missing_records);
         self.warnings.retain(|it| !known.warnings.contains(it));
         known.warnings.append(&mut self.warnings);
         let new = (self.settings.iter()).filter(|it| !known.settings.contains(it));
@@ -103,6 +123,11 @@ impl Admission {
     /// only follows.
     pub fn deletes_as_follower(&self) -> bool {
         self.settings.iter().copied().any(is_retention)
+    }
+
+    /// Whether a strict run refuses the broker because its election would delete records.
+    pub fn deletes_as_leader(&self) -> bool {
+        self.missing_records.is_some() || self.settings.iter().copied().any(is_deleting)
     }
 
     /// Whether the broker may receive leaderships.

@@ -1,7 +1,7 @@
 //! The one policy for records. Every new leader is screened, whether it is proven or not, and
 //! whichever command moves the partition. [`Strictness`] decides what the evidence leads to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{BrokerStatus, Obstacle, Plan, Refusals, Step, View};
 
@@ -12,9 +12,9 @@ use crate::{Admin, BrokerId, TopicPartition};
 /// The partitions that each broker is to receive.
 pub(crate) type Incoming = BTreeMap<BrokerId, Vec<TopicPartition>>;
 
-/// Compares the settings of each broker with those of the present leaders, and its logs too if
-/// `refusals` has it. Returns a refusal or warnings for each broker with a finding. The caller must
-/// store the updated `refusals`, unless this is a preview.
+/// Compares the settings and the logs of each broker with those of the present leaders. Returns a
+/// refusal or warnings for each broker with a finding. The caller must store the updated
+/// `refusals`, unless this is a preview.
 pub(crate) async fn screen(
     admin: &Admin,
     view: &View,
@@ -22,11 +22,20 @@ pub(crate) async fn screen(
     policy: &Policy,
     refusals: &mut Refusals,
 ) -> Vec<Admission> {
-    let mut comparison = compare(admin, view, incoming, &policy.accepted, Role::Leader).await;
-    (comparison.apply_refusals(admin, view, incoming, policy, refusals)).await;
+    let mut comparison = compare(admin, view, incoming, policy, Role::Leader).await;
+    comparison
+        .add_logs(admin, view, incoming, policy, refusals)
+        .await;
     if policy.strictness == Strictness::Override {
         // Such a run verifies nothing, so its preview shows only what it has found.
         comparison.unverified.clear();
+        for logs in comparison
+            .logs
+            .values_mut()
+            .filter(|logs| !logs.has_refusal)
+        {
+            logs.unverified = None;
+        }
     }
     let decisions = (incoming.keys()).map(|&id| comparison.decide(id, policy.strictness));
     Vec::from_iter(decisions.filter(|it| !it.is_admitted() || !it.warnings.is_empty()))
@@ -75,5 +84,24 @@ pub(crate) fn incoming_of(plan: &Plan, view: &View) -> Incoming {
             )
         })
     });
+    incoming(view, elections)
+}
+
+/// Returns the elections that follow a stop. The controller replaces each of the `stopping` leaders
+/// with the first in-sync replica.
+pub(crate) fn successors(view: &View, stopping: &BTreeSet<BrokerId>) -> Incoming {
+    let elections = view
+        .cluster
+        .partitions()
+        .filter_map(|(name, _, partition)| {
+            partition.leader.filter(|id| stopping.contains(id))?;
+            let mut replicas = partition.replicas.iter().copied();
+            let successor =
+                replicas.find(|id| partition.isr.contains(id) && !stopping.contains(id))?;
+            Some((
+                TopicPartition::new(name.clone(), partition.index),
+                successor,
+            ))
+        });
     incoming(view, elections)
 }

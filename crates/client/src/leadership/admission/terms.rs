@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
-use super::Accepted;
-use crate::BrokerId;
+use klamm_plan::View;
+
+use super::{Accepted, Incoming};
+use crate::{Admin, BrokerId, TopicPartition};
 
 /// Everything in which the admissions of two commands differ.
 #[derive(Debug)]
@@ -32,6 +34,20 @@ pub(crate) struct Policy {
     pub(crate) accepted: Accepted,
     /// The wall clock, from which retention counts.
     pub(crate) clock: fn() -> SystemTime,
+    /// Whether topic configs are also read in ZooKeeper mode, where that can block a request
+    /// handler. This is for the commands that read the topics' min ISRs anyway.
+    pub(crate) zookeeper_topic_configs: bool,
+    /// The replicas whose logs this step has compared already, so that a retry reads no segment.
+    pub(crate) compared: Replicas,
+}
+
+pub(crate) type Replicas = BTreeSet<(BrokerId, TopicPartition)>;
+
+pub(crate) fn replicas_of(incoming: &Incoming) -> Replicas {
+    incoming
+        .iter()
+        .flat_map(|(&broker, names)| names.iter().map(move |name| (broker, name.clone())))
+        .collect()
 }
 
 /// Each level also refuses what the previous ones do, and warns about the rest.
@@ -41,7 +57,7 @@ pub(crate) enum Strictness {
     Override,
     /// Refuses a broker that lacks records after a recorded refusal.
     Logs,
-    /// Refuses a broker that differs from the present leaders.
+    /// Refuses a broker that differs from the present leaders, or has a wide gap.
     Differences,
     /// Refuses a broker that could not be compared.
     MissingEvidence,
@@ -64,16 +80,34 @@ impl Default for Terms {
 impl Policy {
     /// Returns the policy of an election or a plan.
     pub(crate) fn new(pace: bool, strict: bool, clock: fn() -> SystemTime) -> Self {
+        let strictness = match (pace, strict) {
+            (false, false) => Strictness::Override,
+            (true, false) => Strictness::Logs,
+            // An unpaced command does not require DESCRIBE_CONFIGS.
+            (false, true) => Strictness::Differences,
+            (true, true) => Strictness::MissingEvidence,
+        };
+        Self::at(strictness, clock)
+    }
+
+    /// Returns a policy that accepts no difference.
+    pub(crate) fn at(strictness: Strictness, clock: fn() -> SystemTime) -> Self {
         Self {
-            strictness: match (pace, strict) {
-                (false, false) => Strictness::Override,
-                (true, false) => Strictness::Logs,
-                // An unpaced command does not require DESCRIBE_CONFIGS.
-                (false, true) => Strictness::Differences,
-                (true, true) => Strictness::MissingEvidence,
-            },
+            strictness,
             accepted: Accepted::default(),
             clock,
+            zookeeper_topic_configs: false,
+            compared: Replicas::new(),
         }
+    }
+
+    pub(super) fn now_ms(&self) -> i64 {
+        let now = (self.clock)().duration_since(SystemTime::UNIX_EPOCH);
+        i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    pub(super) fn reads_topic_configs(&self, admin: &Admin, view: &View) -> bool {
+        let uses_zookeeper = view.uses_zookeeper || admin.client.pool().has_zookeeper_broker();
+        self.zookeeper_topic_configs || !uses_zookeeper
     }
 }

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use klamm_plan::ReassignmentJournal;
 
-use super::{LockedFile, PlanFileError, read, require_regular};
+use super::{Kind, LockedFile, PlanFileError, read, require_regular};
 
 /// The journal of a [`Reassigner`](crate::leadership::Reassigner), locked like a
 /// [`PlanFile`](super::PlanFile). The file exists only while a config has to be restored, a
@@ -19,7 +19,11 @@ pub struct ReassignmentJournalFile {
 impl ReassignmentJournalFile {
     /// Locks and reads the file, if it exists. A run creates it and its directory as needed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
-        let (file, journal) = LockedFile::open(path.as_ref(), ReassignmentJournal::from_json)?;
+        let (file, journal) = LockedFile::open(
+            path.as_ref(),
+            &[Kind::Reassignment],
+            ReassignmentJournal::from_json,
+        )?;
         let journal = journal.unwrap_or_default();
         Ok(Self { file, journal })
     }
@@ -27,7 +31,11 @@ impl ReassignmentJournalFile {
     /// Reads an existing file without locking it, even while a run is using it.
     pub fn read(path: impl AsRef<Path>) -> Result<ReassignmentJournal, PlanFileError> {
         require_regular(path.as_ref())?;
-        read(&fs::File::open(path)?, ReassignmentJournal::from_json)
+        read(
+            &fs::File::open(path)?,
+            &[Kind::Reassignment],
+            ReassignmentJournal::from_json,
+        )
     }
 
     pub(crate) fn journal(&self) -> &ReassignmentJournal {

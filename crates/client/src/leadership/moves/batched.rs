@@ -27,6 +27,8 @@ pub struct WaveOptions {
     pub baseline: Option<Cluster>,
     /// Whether missing evidence before a wave fails the run with [`LeadershipError::Unverified`].
     /// An election then has the health check even without a baseline.
+    ///
+    /// A strict election also refuses a new leader that would delete or reject records.
     pub strict: bool,
     /// Whether to pace preferred elections, as with
     /// [`ExecuteOptions::pace`](crate::leadership::ExecuteOptions::pace). This reads the brokers'

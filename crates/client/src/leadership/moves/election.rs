@@ -47,7 +47,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// let mut election = Election::new(admin, ElectionType::Preferred).with_plan_file(file);
 /// let mut options = WaveOptions::default();
 /// options.pace = true;
-/// let is_complete = election.elect(&WholeCluster, options, |_event| {}).await?;
+/// options.strict = true;
+/// let notify = |event| println!("{event:?}");
+/// let is_complete = election.elect(&WholeCluster, options, notify).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -125,7 +127,17 @@ impl<'a> Election<'a> {
         });
         let incoming = incoming(view, elections);
         let policy = Policy::new(options.pace, options.strict, options.clock);
-        screen(self.admin, view, &incoming, &policy, &mut self.refusals()).await
+
+        // Responses are ordered, so a cancelled comparison must not share the election's connections.
+        let client = self.admin.client.with_own_pool();
+        screen(
+            &Admin { client },
+            view,
+            &incoming,
+            &policy,
+            &mut self.refusals(),
+        )
+        .await
     }
 
     /// Elects leaders for `partitions`, in sorted order. An empty list checks authorization.

@@ -128,7 +128,7 @@ pub(super) async fn run_paced<W: PacedWork>(
             )
             .await?;
         if std::mem::take(&mut is_first_read) {
-            Box::pin(admit::complete_drains(work)).await;
+            Box::pin(admit::complete_drains(work, &pacer.terms)).await;
             pacer.admit_proven(work, changes).await;
             let paced = changes.iter().filter(|it| work.must_wait(it));
             pacer.schedule = Schedule::new(paced.count());

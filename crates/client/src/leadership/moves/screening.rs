@@ -7,7 +7,7 @@ use klamm_plan::Obstacle;
 use super::paced::{PacedWork, name_of, skip};
 use crate::BrokerId;
 use crate::leadership::admission::{Policy, incoming, is_comparable, screen};
-use crate::leadership::{AdmissionStep, Event, LeadershipError};
+use crate::leadership::{Admission, AdmissionStep, Event, LeadershipError};
 
 /// Whether the refusal of its new leader rules out `change`.
 pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
@@ -53,8 +53,10 @@ pub(super) async fn screen_changes<W: PacedWork>(
         let known = admissions.iter().find(|it| it.broker == broker);
         if !admission.is_admitted() {
             refused.insert(broker);
-        } else if !admission.settings.is_empty() && known.is_none_or(|it| it.settings.is_empty()) {
-            let (step, key) = (AdmissionStep::Settings, admission.settings.first().copied());
+        } else if let Some(step) = tolerated_step(&admission)
+            && known.and_then(tolerated_step).is_none()
+        {
+            let key = admission.settings.first().copied();
             notify(Event::Differs { broker, step, key });
         }
         admission.merge_into(admissions);
@@ -63,4 +65,15 @@ pub(super) async fn screen_changes<W: PacedWork>(
         work.save_refusals(refusals)?;
     }
     Ok(refused)
+}
+
+/// Returns the step at which a strict run would have refused an admitted broker.
+fn tolerated_step(admission: &Admission) -> Option<AdmissionStep> {
+    if !admission.settings.is_empty() {
+        return Some(AdmissionStep::Settings);
+    }
+    admission
+        .missing_records
+        .as_ref()
+        .map(|_| AdmissionStep::Logs)
 }

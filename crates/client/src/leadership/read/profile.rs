@@ -1,7 +1,6 @@
 //! Reads the [`NodeProfile`]s of brokers and controllers. A node serves both requests from memory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::once;
 
 use klamm_plan::{BrokerStatus, Controllers, NodeProfile, SettingSource, View};
 use klamm_protocol::BrokerId;
@@ -86,7 +85,7 @@ fn client_for(
     ))
 }
 
-async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProfile, String> {
+pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProfile, String> {
     let options = DescribeConfigsOptions {
         synonyms: true,
         ..Default::default()
@@ -106,10 +105,20 @@ fn values<'a>(
     key: &'a str,
     entry: &'a ConfigEntry,
 ) -> impl Iterator<Item = (SettingSource, &'a str, Option<&'a str>)> {
-    let synonyms = entry.synonyms.iter().filter(move |it| *it.name == *key);
-    let synonyms = synonyms.map(|it| (it.source, &it.value));
+    let synonyms = entry
+        .synonyms
+        .iter()
+        .filter(move |synonym| *synonym.name == *key);
+    let synonyms = synonyms.map(|synonym| (synonym.source, &synonym.value));
+
+    // Under a dynamic value in milliseconds, Kafka reports the default of the same setting in hours
+    // or minutes as the file's value. Only the synonym is right.
+    let has_larger_unit = key.ends_with(".hours") || key.ends_with(".minutes");
+    let has_synonym = synonyms.clone().any(|(source, _)| source == entry.source);
+    let is_reliable = !(has_larger_unit && has_synonym);
+
     synonyms
-        .chain(once((entry.source, &entry.value)))
+        .chain(is_reliable.then_some((entry.source, &entry.value)))
         .map(move |(source, value)| {
             let source = match source {
                 ConfigSource::DynamicBroker => SettingSource::Node,
@@ -143,4 +152,30 @@ async fn add_features(node: &Admin, profile: &mut NodeProfile) -> Result<(), Cli
         .map(|it| (it.name.to_string(), it.max_version_level))
         .collect();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ConfigSynonym;
+
+    #[test]
+    fn file_value_in_hours_comes_from_its_synonym() {
+        let key = "log.retention.hours";
+        let entry = ConfigEntry {
+            value: Some("168".into()),
+            read_only: true,
+            sensitive: false,
+            source: ConfigSource::StaticBroker,
+            synonyms: vec![ConfigSynonym {
+                name: key.into(),
+                value: Some("720".into()),
+                source: ConfigSource::StaticBroker,
+            }],
+            documentation: None,
+        };
+
+        let profile = NodeProfile::new(values(key, &entry));
+        assert_eq!(profile.value("log.retention.ms"), Some("2592000000"));
+    }
 }

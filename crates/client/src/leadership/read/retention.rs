@@ -1,203 +1,270 @@
-//! Finds the replicas that have deleted records too early.
+//! Compares the logs of a follower with those of its leaders, to find its [`Gap`]s.
 //!
-//! A later log start proves nothing by itself, because each replica rolls and deletes its own
-//! segments. A replica is incomplete only if neither its time limit nor its size limit would have
-//! let it delete a record that the leader has.
+//! Each stage reads only the partitions that the previous one has left:
 //!
-//! Compaction leaves both ends of a log in place, so every replica that it could reach is suspect.
+//! | Partitions | Reads |
+//! | --- | --- |
+//! | All | Both log starts, which brokers serve from memory |
+//! | The follower starts later | Its topic configs, and one lookup by timestamp on the leader |
+//! | It lacks a record within its time limit | Its log size |
+//! | It has a gap | The leader's topic configs and log size, and two more lookups |
+
+mod logs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::Cluster;
+use klamm_plan::{Cluster, Gap, LogLimits};
 use klamm_protocol::{BrokerId, SmallString};
+use tokio::task::JoinSet;
 
-use super::view::{evidence_timeout, pinned};
-use crate::ReplicaOffsetKind::{LogEnd, LogStart};
-use crate::call::{Call, Effect};
-use crate::client::Route;
-use crate::leadership::weights::{Samples, list_offsets, log_sizes};
-use crate::leadership::{LeadershipError, observe};
-use crate::{
-    Admin, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions, ReplicaOffsetKind,
-    TopicPartition, TopicSelection,
-};
+use self::logs::{EARLIEST, LATEST, Logs, StartResults};
+use crate::{Admin, ConfigSource, PartitionError, TopicPartition};
 
-const POLICY: &str = "cleanup.policy";
-const KEYS: [&str; 3] = [POLICY, "retention.ms", "retention.bytes"];
+/// The compared partitions, by the broker that has their reference logs: usually the leader.
+pub(crate) type References = BTreeMap<BrokerId, Vec<TopicPartition>>;
 
-/// The ListOffsets timestamp that stands for the log start.
-const EARLIEST: i64 = -2;
+/// A comparison of one follower's logs.
+#[derive(Clone, Copy)]
+pub(crate) struct LogQuery {
+    pub(crate) follower: BrokerId,
+    pub(crate) now_ms: i64,
+    /// Whether the follower is known to have had a shorter retention. Nothing is then assumed.
+    pub(crate) has_refusal: bool,
+    pub(crate) reads_topic_configs: bool,
+}
 
-/// Returns the partitions that broker `id` follows, and of which it lacks retained records. If it
-/// `has_compacted` by default, this adds its [`compactable`] partitions.
-pub(crate) async fn incomplete_replicas(
-    admin: &Admin,
-    id: BrokerId,
-    now_ms: i64,
-    has_compacted: bool,
-) -> Result<BTreeSet<TopicPartition>, LeadershipError> {
-    let cluster = observe(admin, &TopicSelection::All).await?;
-    let address = cluster.addresses.get(&id).and_then(|it| it.parse().ok());
-    let address =
-        address.ok_or_else(|| LeadershipError::unreadable("its address", "it is fenced"))?;
-    let broker = pinned(admin, address, evidence_timeout(admin));
-    let call = |node| Call::new(Route::Node(node), Effect::Read, admin.deadline(None));
-    let (mut incomplete, mut retentions) = (BTreeSet::new(), BTreeMap::new());
-    for (leader, followed) in followed_partitions(&cluster, id) {
-        // The follower is read first, because the leader's log start can only advance meanwhile.
-        let mut starts = offsets(&broker, id, &followed, LogStart).await?;
-        let earliest = list_offsets(admin, call(leader), &followed, |_| EARLIEST).await?;
-        starts.retain(|it, start| earliest.get(it).unwrap_or(&0) < start);
-        if starts.is_empty() {
-            continue;
+/// The result of a [`LogQuery`].
+#[derive(Debug, Default)]
+pub(crate) struct LogReport {
+    /// Sorted by partition.
+    pub(crate) gaps: Vec<Gap>,
+    /// The topics whose configs were not read, so that the broker's defaults are assumed.
+    pub(crate) assumed: BTreeSet<SmallString>,
+    /// Why some partitions were not compared.
+    pub(crate) failure: Option<String>,
+    /// The partitions for which a broker has returned an error instead of its log start.
+    pub(crate) unreadable: BTreeMap<TopicPartition, PartitionError>,
+}
+
+/// A replica that starts later than its reference.
+#[derive(Clone, Copy)]
+struct LateReplica {
+    start: i64,
+    limits: LogLimits,
+}
+
+type Topics = BTreeSet<SmallString>;
+type Starts = BTreeMap<TopicPartition, i64>;
+
+impl LogQuery {
+    /// Returns a future that compares the logs, and can be spawned. A failure of one reference does
+    /// not hide the gaps that the others show.
+    pub(crate) fn run(
+        self,
+        admin: &Admin,
+        cluster: &Cluster,
+        references: References,
+    ) -> impl Future<Output = LogReport> + Send + use<> {
+        let follower = Logs::new(admin, cluster, self.follower);
+        let references: Vec<_> = references
+            .into_iter()
+            .map(|(id, partitions)| (Logs::new(admin, cluster, id), partitions))
+            .collect();
+
+        async move {
+            let mut report = LogReport::default();
+            let result = self.compare(follower, references, &mut report).await;
+            report.keep(result);
+            report.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
+            report
         }
-        let shorter = Vec::from_iter(starts.keys().cloned());
-        retentions.extend(read_retentions(&broker, &shorter).await?);
-        let since = |it: &TopicPartition| match retentions[&it.topic].millis {
-            Some(millis) if millis < now_ms => now_ms - millis,
-            _ => EARLIEST,
-        };
-        let retained = list_offsets(admin, call(leader), &shorter, since).await?;
-        for (partition, start) in starts {
-            // The offset is -1 if all records have expired.
-            if retained
-                .get(&partition)
-                .is_none_or(|first| (0..start).contains(first))
-            {
-                incomplete.insert(partition);
+    }
+
+    async fn compare(
+        self,
+        follower: Logs,
+        references: Vec<(Logs, Vec<TopicPartition>)>,
+        report: &mut LogReport,
+    ) -> Result<(), String> {
+        let later = later_starts(&follower, references, report).await?;
+        let partitions = later.iter().flat_map(|(_, starts)| starts.keys());
+        let topics = partitions.map(|name| name.topic.clone()).collect();
+        let (limits, assumed) = self.read_limits(&follower, topics).await?;
+        report.assumed = assumed;
+
+        let mut searches = JoinSet::new();
+        for (leader, starts) in later {
+            let mut replicas = BTreeMap::new();
+            for (name, start) in starts {
+                let limits = limits[&name.topic];
+                if limits.is_comparable(self.has_refusal) {
+                    replicas.insert(name, LateReplica { start, limits });
+                }
+            }
+            searches.spawn(self.find_gaps(follower.clone(), leader, replicas));
+        }
+
+        for result in searches.join_all().await {
+            let gaps = report.keep(result);
+            report.gaps.extend(gaps.into_iter().flatten());
+        }
+        Ok(())
+    }
+
+    /// Returns the limits of all `topics` on one broker, and the topics for which its defaults are
+    /// assumed.
+    async fn read_limits(
+        self,
+        logs: &Logs,
+        mut topics: Topics,
+    ) -> Result<(BTreeMap<SmallString, LogLimits>, Topics), String> {
+        let mut limits = BTreeMap::new();
+        if self.reads_topic_configs || self.has_refusal {
+            for (topic, result) in logs.topic_limits(&topics).await? {
+                match result {
+                    Ok((own, _)) => limits.insert(topic, own),
+                    Err(cause) if self.has_refusal => return Err(cause),
+                    // An election needs no permission on the topics' configs.
+                    Err(_) => continue,
+                };
             }
         }
+
+        topics.retain(|topic| !limits.contains_key(topic));
+        if !topics.is_empty() {
+            let defaults = logs.default_limits().await?;
+            limits.extend(topics.iter().map(|topic| (topic.clone(), defaults)));
+        }
+        Ok((limits, topics))
     }
-    let limit = |it: &TopicPartition| retentions[&it.topic].bytes;
-    if incomplete.iter().any(|it| limit(it).is_some()) {
-        // Retention by size never takes a log below its limit.
-        let sizes = log_sizes(
-            broker.clone(),
-            call(id),
-            incomplete.iter().cloned().collect(),
-        )
-        .await?;
-        incomplete.retain(|it| limit(it).is_none_or(|limit| sizes.get(it) < Some(&limit)));
+
+    async fn find_gaps(
+        self,
+        follower: Logs,
+        leader: Logs,
+        replicas: BTreeMap<TopicPartition, LateReplica>,
+    ) -> Result<Vec<Gap>, String> {
+        let covered_since = |name: &_| replicas[name].limits.covered_since(self.now_ms);
+        let mut gaps = BTreeMap::new();
+        for (name, covered) in leader.look_up(&replicas, covered_since).await? {
+            let partition = (name.topic.clone(), name.partition.0);
+            if let Some(gap) = Gap::find(partition, covered, replicas[&name].start, self.now_ms) {
+                gaps.insert(name, gap);
+            }
+        }
+
+        let sizes = follower.sizes(&gaps).await?;
+        gaps.retain(|name, _| !replicas[name].limits.is_full(sizes[name]));
+
+        let topics = gaps.keys().map(|name| name.topic.clone()).collect();
+        let (leader_limits, _) = self.read_limits(&leader, topics).await?;
+        let leader_sizes = leader.sizes(&gaps).await?;
+        let oldest = leader.look_up(&gaps, |_| 0).await?;
+        let after_oldest_segment = |name: &TopicPartition| {
+            let surplus = leader_sizes[name].saturating_sub(sizes[name]);
+            leader_limits[&name.topic].after_oldest_segment(oldest[name], surplus)
+        };
+        let later = leader.look_up(&oldest, after_oldest_segment).await?;
+        let ends = follower.look_up(&gaps, |_| LATEST).await?;
+
+        // The leader may have deleted the records since the first lookup.
+        gaps.retain(|name, gap| {
+            oldest
+                .get(name)
+                .is_some_and(|first| first.offset < gap.offsets.end)
+        });
+        for (name, gap) in &mut gaps {
+            let end = ends.get(name).map_or(i64::MAX, |end| end.offset);
+            gap.measure(end, later.get(name).copied());
+        }
+        Ok(gaps.into_values().collect())
     }
-    if has_compacted {
-        incomplete.extend(compactable(&broker, id, &cluster).await?);
-    }
-    Ok(incomplete)
 }
 
-/// Says why broker `id` must not lead its `count` [`incomplete_replicas`].
-pub(crate) fn describe_incomplete(id: BrokerId, count: usize, has_compacted: bool) -> String {
-    match has_compacted {
-        true => format!(
-            "under another cleanup policy, broker {id} may have compacted {count} of its \
-             partitions; as their leader, it would not serve the removed records"
-        ),
-        false => format!(
-            "under a shorter retention, broker {id} has deleted records of {count} of its \
-             partitions; as their leader, it would delete them on the other replicas too"
-        ),
+impl LogReport {
+    /// Returns the value of `result`, or records its error.
+    pub(crate) fn keep<T>(&mut self, result: Result<T, String>) -> Option<T> {
+        result.map_err(|cause| self.failure = Some(cause)).ok()
+    }
+
+    fn keep_starts(&mut self, results: StartResults) -> Starts {
+        let mut starts = Starts::new();
+        for (name, result) in results {
+            match result {
+                Ok(start) => starts.extend([(name, start.offset.0)]),
+                Err(cause) => self.unreadable.extend([(name, cause)]),
+            }
+        }
+        starts
     }
 }
 
-/// Returns the replicated partitions of broker `id` that have records, and inherit its policy.
-async fn compactable(
-    broker: &Admin,
-    id: BrokerId,
+/// Returns each reference with the follower's log starts that are later than its own.
+async fn later_starts(
+    follower: &Logs,
+    references: Vec<(Logs, Vec<TopicPartition>)>,
+    report: &mut LogReport,
+) -> Result<Vec<(Logs, Starts)>, String> {
+    // The follower is read first, because a leader's log start can only advance meanwhile.
+    let all = references
+        .iter()
+        .flat_map(|(_, partitions)| partitions)
+        .cloned()
+        .collect();
+    let own = report.keep_starts(follower.starts(all).await?);
+
+    let mut reads = JoinSet::new();
+    for (leader, mut partitions) in references {
+        // A log that starts at offset 0 has deleted nothing.
+        partitions.retain(|name| own.get(name).is_some_and(|&start| start > 0));
+        reads.spawn(async move { Ok((leader.starts(partitions).await?, leader)) });
+    }
+
+    let mut later = Vec::new();
+    for result in reads.join_all().await {
+        let Some((results, leader)) = report.keep(result) else {
+            continue;
+        };
+        let starts = report
+            .keep_starts(results)
+            .into_iter()
+            .filter_map(|(name, leader_start)| {
+                let start = *own.get(&name)?;
+                (start > leader_start).then_some((name, start))
+            });
+        later.push((leader, starts.collect()));
+    }
+    Ok(later)
+}
+
+/// Returns the replicated partitions of broker `id` that have records, and that only its default
+/// policy keeps from being compacted. Compaction leaves both ends of a log in place, so all of them
+/// are suspect if that default was different.
+pub(crate) async fn compactable(
+    admin: &Admin,
     cluster: &Cluster,
-) -> Result<Vec<TopicPartition>, LeadershipError> {
-    let hosted = (cluster.partitions())
-        .filter(|(.., it)| it.replicas.len() > 1 && it.replicas.contains(&id));
-    let mut partitions =
-        Vec::from_iter(hosted.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)));
-    let retentions = read_retentions(broker, &partitions).await?;
-    partitions.retain(|it| retentions[&it.topic].inherits_no_compaction);
-    let starts = offsets(broker, id, &partitions, LogStart).await?;
-    let ends = offsets(broker, id, &partitions, LogEnd).await?;
-    partitions.retain(|it| starts.get(it) != ends.get(it));
-    Ok(partitions)
-}
-
-/// A topic's limits, as one broker applies them.
-struct Retention {
-    millis: Option<i64>,
-    bytes: Option<i64>,
-    /// Whether only the broker's default policy keeps the topic from being compacted.
-    inherits_no_compaction: bool,
-}
-
-impl Retention {
-    fn new(configs: &BTreeMap<SmallString, ConfigEntry>) -> Self {
-        let [policy, millis, bytes] = KEYS.map(|key| configs.get(key)?.value.as_deref());
-        let deletes = policy.is_some_and(|it| it.contains("delete"));
-        let limit = |value: Option<&str>| value?.parse().ok().filter(|&it| deletes && it >= 0);
-        let compacts = policy.is_some_and(|it| it.contains("compact"));
-        let source = configs.get(POLICY).map(|it| it.source);
-        Self {
-            inherits_no_compaction: !compacts && source != Some(ConfigSource::DynamicTopic),
-            millis: limit(millis),
-            bytes: limit(bytes),
-        }
-    }
-}
-
-/// Groups the partitions that broker `id` follows by their leader.
-fn followed_partitions(cluster: &Cluster, id: BrokerId) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
-    let mut followed = BTreeMap::<_, Vec<_>>::new();
-    for (name, _, it) in cluster
-        .partitions()
-        .filter(|(.., it)| it.replicas.contains(&id))
-    {
-        if let Some(leader) = it.leader.filter(|&leader| leader != id) {
-            followed
-                .entry(leader)
-                .or_default()
-                .push(TopicPartition::new(name.clone(), it.index));
-        }
-    }
-    followed
-}
-
-async fn offsets(
-    broker: &Admin,
     id: BrokerId,
-    partitions: &[TopicPartition],
-    kind: ReplicaOffsetKind,
-) -> Result<Samples, LeadershipError> {
-    let timeout = broker.deadline(None).total();
-    let results = broker
-        .replica_offsets(id, partitions, kind, timeout)
-        .await?;
-    let offsets = results.into_iter().map(|(partition, result)| match result {
-        Ok(it) => Ok((partition, it.offset.0)),
-        Err(error) => Err(LeadershipError::unreadable(
-            format!("the offsets of {partition}"),
-            error,
-        )),
-    });
-    offsets.collect()
-}
+) -> Result<Vec<TopicPartition>, String> {
+    let mut hosted = BTreeMap::new();
+    for (name, _, partition) in cluster.partitions() {
+        if partition.replicas.len() > 1 && partition.replicas.contains(&id) {
+            hosted.insert(TopicPartition::new(name.clone(), partition.index), name);
+        }
+    }
 
-async fn read_retentions(
-    broker: &Admin,
-    partitions: &[TopicPartition],
-) -> Result<BTreeMap<SmallString, Retention>, LeadershipError> {
-    let mut topics = Vec::from_iter(
-        partitions
-            .iter()
-            .map(|it| ConfigResource::topic(it.topic.clone())),
-    );
-    topics.dedup();
-    let options = DescribeConfigsOptions {
-        keys: Some(KEYS.map(Into::into).into()),
-        ..Default::default()
-    };
-    let described = broker.poll_topic_configs(&topics, &options).await?;
-    let retentions = described.into_iter().map(|(topic, configs)| match configs {
-        Ok(configs) => Ok((topic.name, Retention::new(&configs))),
-        Err(error) => Err(LeadershipError::unreadable(
-            format!("the retention of {topic}"),
-            error,
-        )),
-    });
-    retentions.collect()
+    let logs = Logs::new(admin, cluster, id);
+    let topics = hosted.values().copied().cloned().collect();
+    let mut inheriting = BTreeSet::new();
+    for (topic, result) in logs.topic_limits(&topics).await? {
+        let (limits, policy_source) = result?;
+        if !limits.compacts() && policy_source != Some(ConfigSource::DynamicTopic) {
+            inheriting.insert(topic);
+        }
+    }
+    hosted.retain(|_, topic| inheriting.contains(*topic));
+
+    let starts = logs.look_up(&hosted, |_| EARLIEST).await?;
+    let ends = logs.look_up(&hosted, |_| LATEST).await?;
+    hosted.retain(|name, _| starts.get(name) != ends.get(name));
+    Ok(hosted.into_keys().collect())
 }

@@ -2,20 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{
-    Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified,
-    View,
-};
+use klamm_plan::{PartitionId, ReassignmentSchedule, ScheduleOptions, Unverified, View};
 use klamm_protocol::SmallString;
 use tokio::time::Instant;
 
-use super::{Incompatibility, ReassignError, ReassignOptions, Reassigner, configs, differences};
-use crate::leadership::admission::{
-    Accepted, Comparison, Incoming, Policy, Role, Strictness, compare,
-};
-use crate::leadership::{
-    AdmissionStep, LeadershipError, read_min_isr, require_alter, topic_partition,
-};
+use super::{ReassignError, ReassignOptions, Reassigner, configs, differences};
+use crate::leadership::{LeadershipError, read_min_isr, require_alter};
 use crate::{Admin, BrokerId};
 
 impl Reassigner<'_> {
@@ -83,86 +75,18 @@ impl Reassigner<'_> {
         self.inconclusive = schedule.unverified_trials(&self.view);
         self.unverified = schedule.unverified_disks(&self.view);
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
+        self.compared.clear();
+        self.warnings.clear();
         self.compare_brokers(&plan, schedule.incoming(&self.view))
             .await?;
+        Box::pin(self.compare_kept(&schedule)).await?;
+        // The copies can take hours, so each hand-over compares the logs again.
+        self.compared.clear();
         self.cordoned = cordoned_brokers(&self.view);
         let new = &schedule.new_brokers(&self.view) | &self.options.goal.add_brokers;
         self.differences = differences::read(self.admin, &self.view, &new).await;
         (self.plan, self.schedule, self.scheduled_at) = (plan, schedule, scheduled_at);
         Ok(())
-    }
-
-    /// Fails if a broker would not serve its `incoming` partitions as their present leaders do.
-    pub(super) async fn compare_brokers(
-        &mut self,
-        plan: &ReassignmentPlan,
-        incoming: BTreeMap<BrokerId, Vec<PartitionId>>,
-    ) -> Result<(), ReassignError> {
-        let incoming = incoming.into_iter();
-        let incoming = incoming.map(|(id, it)| (id, it.iter().map(topic_partition).collect()));
-        let (incoming, accepted) = (incoming.collect(), self.accepted());
-        let comparison = compare(
-            self.admin,
-            &self.view,
-            &incoming,
-            &accepted,
-            Role::Replica(plan),
-        );
-        let mut comparison = Box::pin(comparison).await;
-        Box::pin(self.apply_refusals(incoming, &mut comparison)).await?;
-        self.add_unverified(comparison.unverified);
-        (comparison.inconclusive).retain(|it| !self.inconclusive.contains(it));
-        self.inconclusive.append(&mut comparison.inconclusive);
-        let mut differences = Vec::new();
-        for (broker, objections) in comparison.objections {
-            differences.extend(objections.into_iter().map(|it| Incompatibility {
-                broker,
-                step: it.step,
-                name: it.name,
-                detail: it.detail,
-            }));
-        }
-        match differences.is_empty() {
-            true => Ok(()),
-            false => Err(ReassignError::Incompatible(differences)),
-        }
-    }
-
-    /// Journals the brokers that delete records, and checks the logs of those that an earlier run
-    /// has refused. A reassignment has no unchecked form, so an expected key accepts that loss too.
-    async fn apply_refusals(
-        &mut self,
-        mut incoming: Incoming,
-        comparison: &mut Comparison,
-    ) -> Result<(), ReassignError> {
-        let (view, mut journal) = (&self.view, self.file.journal().clone());
-        // A broker without replicas has deleted nothing.
-        incoming.retain(|id, _| {
-            journal.refusals.contains(*id)
-                || view
-                    .cluster
-                    .partitions()
-                    .any(|(.., it)| it.replicas.contains(id))
-        });
-        let policy = Policy {
-            strictness: Strictness::Differences,
-            accepted: self.accepted(),
-            clock: self.options.clock,
-        };
-        (comparison.apply_refusals(self.admin, view, &incoming, &policy, &mut journal.refusals))
-            .await;
-        for objections in comparison.objections.values_mut() {
-            objections.retain(|it| {
-                it.step != AdmissionStep::Logs || !policy.accepted.keys.covers_key(&it.name)
-            });
-        }
-        self.save(journal)?;
-        match comparison.unchecked_logs.pop_first() {
-            Some((id, cause)) => {
-                Err(LeadershipError::unreadable(format!("the logs of broker {id}"), cause).into())
-            }
-            None => Ok(()),
-        }
     }
 
     /// Compares the replicas that a new cordon makes leaders, and records the hand-overs that it
@@ -196,14 +120,6 @@ impl Reassigner<'_> {
             if known.all(|it| it.subject != item.subject) {
                 self.unverified.push(item);
             }
-        }
-    }
-
-    pub(super) fn accepted(&self) -> Accepted {
-        let keys = self.options.expected_keys.iter().cloned();
-        Accepted {
-            keys: keys.map(Expectation::Key).collect(),
-            listeners: self.options.excluded_listeners.clone(),
         }
     }
 

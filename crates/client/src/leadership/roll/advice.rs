@@ -6,6 +6,7 @@ use klamm_plan::{Expectations, PlanError, RollNode, RollPhase};
 use klamm_protocol::BrokerId;
 
 use super::{Roll, RollOptions, RollPart, StopCause, WaitReason};
+use crate::leadership::MissingRecords;
 
 /// What an operator can do after a run has failed, or was cancelled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub struct RollAdvice {
     pub choices: Vec<RollChoice>,
     /// How to accept the cause of the stop, if it may be intended.
     pub waiver: Option<Waiver>,
+    /// What the broker lacks, after [`StopCause::IncompleteReplicas`].
+    pub missing_records: Option<MissingRecords>,
 }
 
 /// A way to continue with the same plan file.
@@ -93,10 +96,9 @@ impl Roll<'_> {
         let failed = self.select(|it| it.failure.is_some() && it.phase() != RollPhase::Waiting);
         let changed = self.select(RollNode::is_touched);
         let mut choices = vec![self.continuation()];
-        let incomplete = self.select(|it| !it.incomplete_replicas().is_empty());
         if self.stop_cause() == Some(&StopCause::IncompleteReplicas) {
             // No restart brings the records back.
-            choices = incomplete.into_iter().map(RollChoice::Recopy).collect();
+            choices = self.plan.awaiting_copy().map(RollChoice::Recopy).collect();
         } else if self.options.part != RollPart::Whole {
             // The caller restarts one node at a time, and chooses the others itself.
             let restarted = self.select(|it| self.options.part == RollPart::After(it.id));
@@ -122,6 +124,7 @@ impl Roll<'_> {
             failed,
             choices,
             waiver: self.waiver(),
+            missing_records: self.missing_records.clone(),
         }
     }
 

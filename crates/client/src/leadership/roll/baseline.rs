@@ -45,8 +45,10 @@ impl Roll<'_> {
         let new_keys = expect.validate(&profiles).map_err(PlanError::Expectation)?;
         self.require_finished_nodes_to_match(&current)?;
         self.new_keys = new_keys;
-        for node in self.plan.nodes.iter_mut().filter(|it| !it.is_touched()) {
-            node.record_profile(current.get(&node.id).and_then(|it| it.as_ref().ok()));
+        for (id, profile) in current {
+            if !self.is_touched(id) {
+                self.plan.record_profile(id, profile.as_ref().ok());
+            }
         }
         Ok(())
     }
@@ -87,10 +89,13 @@ impl Roll<'_> {
             if step.contains(&node.id) && !self.options.expect.is_empty() {
                 node.declare_change();
             }
-            match profiles.get(&node.id) {
-                Some(Ok(profile)) => node.record_profile(Some(profile)),
-                Some(Err(reason)) if !node.is_touched() && !self.options.expect.is_empty() => {
-                    return Err(WaitReason::Unreadable.at(node.id, unreadable(node.id, reason)));
+        }
+
+        for (id, profile) in profiles {
+            match profile {
+                Ok(profile) => self.plan.record_profile(id, Some(&profile)),
+                Err(reason) if !self.is_touched(id) && !self.options.expect.is_empty() => {
+                    return Err(WaitReason::Unreadable.at(id, unreadable(id, &reason)));
                 }
                 _ => {}
             }

@@ -1,7 +1,4 @@
 //! Compares each restarted node with its baseline, before it leads.
-//!
-//! After an added `compact`, each replicated partition that has records and inherits that policy is
-//! listed as incomplete, and the other brokers that await the revert are drained too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +9,6 @@ use klamm_protocol::BrokerId;
 use super::baseline::{NO_BASELINE, unreadable};
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, WaitReason};
-use crate::leadership::read::retention::{describe_incomplete, incomplete_replicas};
 use crate::leadership::{LeadershipError, Poller};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -21,6 +17,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         step: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
+        self.compared.clear();
         for &id in step {
             match self.await_profile(id).await? {
                 Ok(profile) => {
@@ -30,14 +27,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 }
                 Err(reason) => {
                     if self.previews.get(&id) != Some(&true) {
-                        self.node_mut(id).record_profile(None);
+                        self.roll.plan.record_profile(id, None);
                     }
                     self.note(id, format!("what the restart changed on node {id}"), reason);
                 }
             }
-            if self.needs_log_check(id) {
-                self.require_complete_logs(id).await?;
-            }
+            self.screen_repaired(id).await?;
         }
         Ok(())
     }
@@ -99,9 +94,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     fn record(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
-        let node = self.node_mut(id);
-        node.record_profile(Some(profile));
-        let changes = node.changes().unwrap_or_default().to_vec();
+        self.roll.plan.record_profile(id, Some(profile));
+        let changes = self.node_mut(id).changes().unwrap_or_default().to_vec();
         self.save()?;
         self.emit(RollEvent::Compared(id, changes));
         Ok(())
@@ -145,7 +139,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
     }
 
-    fn note(&mut self, id: BrokerId, subject: String, reason: impl ToString) {
+    pub(super) fn note(&mut self, id: BrokerId, subject: String, reason: impl ToString) {
         self.emit(RollEvent::Inconclusive(Unverified::new(
             Some(id),
             subject,
@@ -153,54 +147,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         )));
     }
 
-    /// A broker that has been repaired may have run with a retention that no run has read.
-    fn needs_log_check(&self, id: BrokerId) -> bool {
-        let node = self
-            .roll
-            .plan
-            .node(id)
-            .expect("a step has only planned nodes");
-        let may_be_repaired =
-            node.is_repeated() || node.failure.is_some() || self.unwatched.contains(&id);
-        let responds = self.view.status(id) == Some(BrokerStatus::Responding);
-        node.may_lack_records() || may_be_repaired && responds && node.has_original_retention()
-    }
-
-    /// Followers adopt their leader's log start, so an incomplete replica must not be elected.
-    async fn require_complete_logs(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
-        let mut poller = Poller::new(self.roll.options.wait);
-        let had_shorter_retention = self.node_mut(id).may_lack_records();
-        let has_compacted = self.node_mut(id).may_be_compacted();
-        let subject = format!("that broker {id} has deleted no retained records");
-        let incomplete = loop {
-            let now_ms = self.unix_time_ms().cast_signed();
-            match incomplete_replicas(self.roll.admin, id, now_ms, has_compacted).await {
-                Ok(partitions) => break partitions,
-                Err(error) if !had_shorter_retention => {
-                    self.note(id, subject, error);
-                    return Ok(());
-                }
-                Err(error) => {
-                    let detail = format!("broker {id} may have deleted retained records: {error}");
-                    self.retry_comparison(&mut poller, id, detail).await?;
-                }
-            }
-        };
-        let names = incomplete.iter().map(ToString::to_string).collect();
-        self.node_mut(id).record_incomplete_replicas(names);
-        if incomplete.is_empty() {
-            if had_shorter_retention {
-                let reason = "the partitions that it follows start early enough, but klamm cannot check \
-                              its other partitions, or detect compaction";
-                self.note(id, subject, reason);
-            }
-            return Ok(());
-        }
-        let detail = describe_incomplete(id, incomplete.len(), has_compacted);
-        Err(self.fail(id, StopCause::IncompleteReplicas, detail))
-    }
-
-    async fn retry_comparison(
+    pub(super) async fn retry_comparison(
         &mut self,
         poller: &mut Poller,
         id: BrokerId,

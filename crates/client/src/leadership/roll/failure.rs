@@ -127,7 +127,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             // The broker must not copy its replicas from a leader that has the same change.
             brokers.extend(
                 self.roll
-                    .select(|it| it.is_repeat_pending() && it.endangers_records()),
+                    .select(|it| it.is_repeat_pending() && self.roll.plan.endangers_records(it)),
             );
         }
         if brokers.is_empty() {
@@ -159,6 +159,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             },
             is_urgent,
             lagging: failed_with(StopCause::Expired(WaitReason::NotInSync)),
+            clock: self.roll.options.clock,
         }
     }
 

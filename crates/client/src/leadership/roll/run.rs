@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::monitor::Monitor;
 use super::rivals::Rivals;
 use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
-use crate::leadership::admission::{DrainRecord, TrafficWatch};
+use crate::leadership::admission::{DrainRecord, Replicas, TrafficWatch};
 use crate::leadership::{Event, LeadershipError, Poller, RollFile, report_download};
 use crate::retry::Deadline;
 
@@ -39,6 +39,8 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) previews: BTreeMap<BrokerId, bool>,
     /// The nodes that an interrupted run has restarted, but not compared.
     pub(super) unwatched: BTreeSet<BrokerId>,
+    /// The replicas whose logs have passed their comparison in this step.
+    pub(super) compared: Replicas,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     /// The latest view that was no worse than the ones before it. Each action begins with it.
@@ -65,6 +67,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             down: roll.select(|it| it.is_down(&roll.view)),
             unwatched: roll
                 .select(|it| it.is_touched() && it.external.is_none() && it.changes().is_none()),
+            compared: Replicas::new(),
             failed: BTreeMap::new(),
             advanced_at: Instant::now(),
             roll,

@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{
-    Assessment, BrokerStatus, Cause, Finding, PartitionId, RollNode, Unverified, View,
-};
+use klamm_plan::{Assessment, BrokerStatus, Cause, Finding, PartitionId, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -34,7 +32,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         id: BrokerId,
     ) -> Result<Option<Watch>, LeadershipError> {
         // The repair proceeds even if this drain is incomplete, or the controller refuses it.
-        if self.node_mut(id).endangers_records()
+        if self.roll.endangers_records(id)
             && !self.roll.drained().contains(&id)
             && let Err(Setback::Stop(error)) = self.drain(&[id].into()).await
             && matches!(
@@ -60,6 +58,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut poller = Poller::new(self.roll.options.wait);
         let first = first(&self.roll.forecast()[0]);
         let mut drained = BTreeSet::new();
+        self.compared.clear();
         self.roll.views.reset();
         loop {
             let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
@@ -188,7 +187,13 @@ impl Roll<'_> {
         self.options.drain
             || !self.options.expect.is_empty()
             || !self.plan.refusals.is_empty()
-            || !self.select(RollNode::endangers_records).is_disjoint(step)
+            || step.iter().any(|&id| self.endangers_records(id))
+    }
+
+    fn endangers_records(&self, id: BrokerId) -> bool {
+        self.plan
+            .node(id)
+            .is_some_and(|node| self.plan.endangers_records(node))
     }
 
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.

@@ -2,18 +2,23 @@
 //! past says nothing about its successors, or about a difference that it had before.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use klamm_plan::{Change, Expectation, Expectations, RollNode, RollState, View};
+use klamm_plan::{BrokerStatus, Change, Expectation, Expectations, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
+use tokio::time::{Sleep, sleep};
 
 use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, Waiver};
-use crate::TopicPartition;
 use crate::leadership::admission::{
-    Accepted, Incoming, Policy, Strictness, incoming, incoming_of, is_retention, screen,
+    Accepted, Incoming, Policy, Strictness, incoming_of, is_retention, logs, replicas_of, screen,
+    successors,
 };
-use crate::leadership::{Admission, AdmissionStep};
+use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
+
+/// The pause after a comparison without a result. Its lookups are too costly for every poll.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Stops the roll if a broker must not receive its `incoming` partitions. `stopping` is the
@@ -24,11 +29,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         incoming: &Incoming,
         stopping: Option<BrokerId>,
     ) -> Result<(), Setback> {
-        let (policy, mut refusals) = (self.roll.policy(), self.roll.plan.refusals.clone());
+        let policy = Policy {
+            compared: self.compared.clone(),
+            ..self.roll.policy()
+        };
+        let mut refusals = self.roll.plan.refusals.clone();
         let screening = screen(self.roll.admin, view, incoming, &policy, &mut refusals);
         let admissions = Box::pin(screening).await;
         let mut is_changed = refusals != self.roll.plan.refusals;
-        self.roll.plan.refusals = refusals;
+        self.roll.plan.set_refusals(refusals);
         for it in &admissions {
             // Its correction must not count as a change of its later restart.
             if it.step == Some(AdmissionStep::Settings) && self.roll.plan.node(it.broker).is_some()
@@ -45,9 +54,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             for admission in admissions {
                 self.emit(RollEvent::Screened(admission));
             }
+            self.compared.extend(replicas_of(incoming));
             return Ok(());
         };
         if refusal.step.is_none() {
+            self.pause_before_comparison().await;
             return Err(Setback::Retry(refusal.detail));
         }
         let (broker, detail) = (refusal.broker, refusal.detail.clone());
@@ -64,6 +75,70 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     pub(super) async fn screen_stop(&mut self, step: &BTreeSet<BrokerId>) -> Result<(), Setback> {
         let view = self.roll.latest_view().clone();
         (self.screen(&view, &successors(&view, step), step.first().copied())).await
+    }
+
+    /// Fails if the restarted broker `id` has had a shorter retention, and any of its replicas has a
+    /// gap. The next stop could elect even a replica that the roll does not return to it.
+    pub(super) async fn screen_repaired(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
+        let has_refusal = self.roll.plan.refusals.contains(id);
+        if !has_refusal && !self.may_be_repaired(id) {
+            return Ok(());
+        }
+        let mut refusals = self.roll.plan.refusals.clone();
+        refusals.insert(id, false);
+
+        let policy = self.roll.policy();
+        let mut poller = Poller::new(self.roll.options.wait);
+        let objection = loop {
+            let admin = self.roll.admin;
+            let found =
+                logs::compare_refused(admin, &self.view, id, |_| true, &policy, &mut refusals);
+            let found = boxed(found).await;
+            let Some(item) = found.unverified else {
+                break found.objection;
+            };
+
+            // A mere suspicion must not stop the roll.
+            if !has_refusal {
+                self.emit(RollEvent::Inconclusive(item));
+                return Ok(());
+            }
+            self.pause_before_comparison().await;
+            self.retry_comparison(&mut poller, id, format!("not verified: {item}"))
+                .await?;
+        };
+
+        if let Some((missing, detail)) = objection {
+            self.roll.plan.set_refusals(refusals);
+            self.roll.missing_records = Some(missing);
+            return Err(self.fail(id, StopCause::IncompleteReplicas, detail));
+        }
+        if has_refusal {
+            self.roll.plan.set_refusals(refusals);
+            let subject = format!("that broker {id} has deleted no retained records");
+            let reason = "the partitions that it follows start early enough, but klamm cannot check \
+                          its other partitions, or detect compaction";
+            self.note(id, subject, reason);
+        }
+        Ok(())
+    }
+
+    /// Whether broker `id` may have run with a shorter retention that no run has read.
+    fn may_be_repaired(&self, id: BrokerId) -> bool {
+        let node = self
+            .roll
+            .plan
+            .node(id)
+            .expect("a step has only planned nodes");
+        let was_unobserved =
+            node.is_repeated() || node.failure.is_some() || self.unwatched.contains(&id);
+        let responds = self.view.status(id) == Some(BrokerStatus::Responding);
+
+        was_unobserved && responds && node.has_original_retention()
+    }
+
+    fn pause_before_comparison(&self) -> Sleep {
+        sleep(RETRY_PAUSE.min(self.roll.options.wait))
     }
 }
 
@@ -116,6 +191,8 @@ impl Roll<'_> {
                 ..Default::default()
             },
             clock: self.options.clock,
+            zookeeper_topic_configs: true,
+            compared: BTreeSet::new(),
         }
     }
 
@@ -135,15 +212,4 @@ impl Roll<'_> {
         let all = declared.chain(keys.map(|it| Expectation::Key(it.to_owned())));
         all.filter(|it| *it != Expectation::Nothing).collect()
     }
-}
-
-/// The controller replaces a stopped leader with the first in-sync replica.
-fn successors(view: &View, step: &BTreeSet<BrokerId>) -> Incoming {
-    let elections = view.cluster.partitions().filter_map(|(name, _, it)| {
-        it.leader.filter(|id| step.contains(id))?;
-        let mut replicas = it.replicas.iter().copied();
-        let successor = replicas.find(|id| it.isr.contains(id) && !step.contains(id))?;
-        Some((TopicPartition::new(name.clone(), it.index), successor))
-    });
-    incoming(view, elections)
 }

@@ -1,22 +1,21 @@
 //! Explains why `--execute` stopped, and what to do next.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::{
     AdmissionStep, Incompatibility, LeadershipError, PlanFileError, ReassignError, ReassignReport,
-    ReassignmentJournalFile,
 };
 use klamm_client::{ElectLeadersError, ErrorCode};
-use klamm_plan::ReassignmentState;
+use klamm_plan::{Cluster, ReassignmentState};
 
 use super::NOT_STARTED;
 use crate::commands::reassignments::by_cause;
 use crate::commands::reassignments::generate::refusal;
 use crate::connect::read_problem;
-use crate::engines::leadership::{not_serving_advice, refusal_problem, stall_advice};
-use crate::ui::command;
+use crate::engines::leadership::{
+    Fault, Procedure, not_serving_advice, refusal_problem, stall_advice,
+};
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -32,13 +31,13 @@ const DENIED: [ErrorCode; 2] = [
     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
 ];
 
-pub(super) fn of_preparation(error: ReassignError, journal: &Path) -> Problem {
+pub(super) fn of_preparation(error: ReassignError, cluster: &Cluster) -> Problem {
     match error {
         ReassignError::Refused(obstacles) => {
             refusal(NOT_STARTED, &obstacles, "or generate the file again")
         }
         ReassignError::Incompatible(differences) => {
-            incompatible(NOT_STARTED, &differences, journal)
+            incompatible(NOT_STARTED, &differences, cluster)
         }
         ReassignError::Leadership(LeadershipError::Election(
             ElectLeadersError::NotAuthorized { code, .. },
@@ -60,13 +59,13 @@ pub(super) fn of_preparation(error: ReassignError, journal: &Path) -> Problem {
     }
 }
 
-pub(super) fn of_execution(error: ReassignError, journal: &Path) -> Problem {
+pub(super) fn of_execution(error: ReassignError, cluster: &Cluster) -> Problem {
     let (what, next) = match &error {
         ReassignError::Incompatible(differences) => {
-            return incompatible(STOPPED, differences, journal);
+            return incompatible(STOPPED, differences, cluster);
         }
         ReassignError::Leadership(LeadershipError::NotAdmitted(admission)) => {
-            return refusal_problem(admission);
+            return refusal_problem(admission, cluster);
         }
         ReassignError::Leadership(LeadershipError::NotServing { broker, .. }) => {
             (STOPPED, not_serving_advice(*broker))
@@ -127,54 +126,62 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
         .next(next))
 }
 
-fn incompatible(what: &str, differences: &[Incompatibility], journal: &Path) -> Problem {
-    let details = Vec::from_iter(differences.iter().map(|it| it.detail.as_str()));
-    let flags = BTreeSet::from_iter(differences.iter().map(|it| match it.step {
-        AdmissionStep::Listeners => format!("--exclude-listener {}", quoted(&it.name)),
-        _ => format!("--expect {}", quoted(&it.name)),
-    }));
-    let remedy = match differences.iter().all(|it| it.step == AdmissionStep::Logs) {
-        true => {
-            "elect the broker with no other command before it has copied these replicas again, as \
-             docs/reference/admission.md describes. Then wait until it is in sync"
-        }
-        false => "correct the broker's configuration, restart it",
+fn incompatible(what: &str, differences: &[Incompatibility], cluster: &Cluster) -> Problem {
+    let details: Vec<_> = differences
+        .iter()
+        .map(|found| found.detail.as_str())
+        .collect();
+    let flags: BTreeSet<_> = differences
+        .iter()
+        .map(|found| match found.step {
+            AdmissionStep::Listeners => format!("--exclude-listener {}", quoted(&found.name)),
+            _ => format!("--expect {}", quoted(&found.name)),
+        })
+        .collect();
+
+    let procedures = procedures(differences, cluster);
+    let next = match procedures.first() {
+        Some(procedure) => procedure.advice(),
+        None => "correct the broker's listeners, restart it, and repeat this command".to_owned(),
     };
-    let mut next = format!(
-        "{remedy}, and repeat this command with the same journal. Only if you accept this effect, \
-         add {}",
-        Vec::from_iter(flags).join(" ")
-    );
-    let commands = protective_drain(differences, journal);
-    if !commands.is_empty() {
-        next = format!(
-            "a refused broker also deletes records as a follower, which any election can make \
-             permanent. First run the commands below, which drain it and record that in a plan \
-             file. Then {next}. Finally, restore the plan without --dry-run"
-        );
-    }
+    let mut lines: Vec<_> = procedures.iter().flat_map(Procedure::steps).collect();
+    lines.extend(procedures.iter().flat_map(Procedure::alternatives));
+    let flags = Vec::from_iter(flags).join(" ");
+    lines.push(format!(
+        "# alternative: only if you accept this effect, add {flags}"
+    ));
+
     Problem::failure(what)
         .because(details.join("\n"))
         .next(next)
-        .commands(commands)
+        .commands(lines)
 }
 
-/// Returns the commands that keep elections from the brokers that are deleting records. No election
-/// reads the journal's refusals, so the preview of the restore records them in the drain's plan.
-fn protective_drain(differences: &[Incompatibility], journal: &Path) -> Vec<String> {
-    let refusals = ReassignmentJournalFile::read(journal)
-        .unwrap_or_default()
-        .refusals;
-    let deleting = (differences.iter())
-        .filter(|it| it.step == AdmissionStep::Settings && refusals.contains(it.broker));
-    let ids = BTreeSet::from_iter(deleting.map(|it| it.broker.to_string()));
-    if ids.is_empty() {
-        return Vec::new();
-    }
-    let ids = Vec::from_iter(ids);
-    let plan = format!("drain-{}.json", ids.join("-"));
-    vec![
-        command::planned(&format!("drain {} --plan {plan}", ids.join(" "))),
-        command::planned(&format!("restore {plan} --dry-run")),
-    ]
+/// Returns one procedure for each broker whose settings or logs differ.
+fn procedures<'a>(differences: &'a [Incompatibility], cluster: &Cluster) -> Vec<Procedure<'a>> {
+    let has_replicas = |broker| {
+        cluster
+            .partitions()
+            .any(|(.., partition)| partition.replicas.contains(&broker))
+    };
+    let fault = |found: &'a Incompatibility| match &found.missing_records {
+        Some(missing) => Fault::Logs(missing),
+        None if found.deletes_as_follower() && has_replicas(found.broker) => Fault::Retention,
+        None => Fault::Limits,
+    };
+
+    let mut faults: Vec<_> = differences
+        .iter()
+        .filter(|found| found.step != AdmissionStep::Listeners)
+        .map(|found| (found.broker, fault(found)))
+        .collect();
+    faults.sort_by_key(|&(broker, fault)| (broker, matches!(fault, Fault::Limits)));
+    faults.dedup_by_key(|(broker, _)| *broker);
+
+    let procedures = faults.into_iter().map(|(broker, fault)| {
+        let mut procedure = Procedure::new(broker, fault, !cluster.prefers(broker));
+        procedure.last_step = "repeat this command with the same journal";
+        procedure
+    });
+    procedures.collect()
 }

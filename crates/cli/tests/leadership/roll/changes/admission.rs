@@ -205,3 +205,44 @@ async fn interrupted_roll_finishes_its_trial() {
         Box::pin(interrupt_with(Signal::HUP, 129)),
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_broker_that_still_leads_gets_the_urgent_drain() {
+    let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
+    let admin = c.create_topic().await;
+    let servers = c.servers();
+    let line = |args| format!("klamm {args} --bootstrap-server {servers}");
+    c.restart_first(&admin, Change::ClosedPort).await;
+
+    let commands = async {
+        c.expect(
+            &line("elect --all --pace --plan elect.json"),
+            1,
+            "stays drained",
+        )
+        .await;
+        // This partition stands for the trial of a restore that was killed.
+        let idle = [NewTopic {
+            placement: Placement::Assigned(vec![ids(&[1, 2, 3])]),
+            ..NewTopic::new("idle", 1, 1)
+        }];
+        admin
+            .create_topics(&idle, Default::default())
+            .await
+            .unwrap();
+
+        let text = c
+            .expect(
+                &line("restore elect.json --pace"),
+                1,
+                "urgent: drain the broker",
+            )
+            .await;
+        c.expect(text.lines().last().unwrap(), 0, "").await;
+    };
+    under_load(config(&servers), 3, commands).await;
+    assert_eq!(
+        usable_cluster(&admin).await.leader_counts()[&BrokerId(1)],
+        0
+    );
+}

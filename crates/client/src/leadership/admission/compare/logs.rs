@@ -1,68 +1,270 @@
-//! Finds the brokers that have been corrected after a recorded refusal, but still lack records.
-//! Followers adopt their leader's log start, so an election would delete those everywhere.
+//! Decides what the [`Gap`]s of a new leader mean.
+//!
+//! | The broker has | Compared | Evidence |
+//! | --- | --- | --- |
+//! | No recorded refusal | Its incoming partitions | A wide gap, unless the leader is faulty |
+//! | A recorded refusal | All its replicas, so that the record can end | Any gap, and a possible compaction |
 
-use std::time::UNIX_EPOCH;
+mod describe;
 
-use klamm_plan::{Refusals, View};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{AdmissionStep, Comparison, Role, find_pairs, settings};
-use crate::leadership::admission::Policy;
-use crate::leadership::read::retention::{describe_incomplete, incomplete_replicas};
-use crate::{Admin, BrokerId, TopicPartition};
+use klamm_plan::{BrokerStatus, Cluster, Gap, Partition, Refusals, Unverified, View};
+use tokio::task::JoinSet;
 
-/// The number of partitions that an objection names.
-const MAX_NAMED: usize = 10;
+use super::{Comparison, Role, find_pairs, settings};
+use crate::leadership::admission::{Incoming, MissingRecords, Policy, Strictness};
+use crate::leadership::moves::find;
+use crate::leadership::read::retention::{LogQuery, LogReport, References, compactable};
+use crate::leadership::{observe, topic_partition};
+use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
 
-/// Checks the logs of a refused `broker`, and ends its record once all are complete. Only its
-/// `incoming` partitions can cause an objection.
-pub(super) async fn compare(
+/// What the logs of one broker show.
+#[derive(Debug, Default)]
+pub(crate) struct LogFindings {
+    pub(crate) has_refusal: bool,
+    /// The evidence against the broker, with its description.
+    pub(crate) objection: Option<(MissingRecords, String)>,
+    /// Describes the gaps that refuse no broker.
+    pub(crate) warning: Option<String>,
+    pub(crate) unverified: Option<Unverified>,
+}
+
+/// Compares the `incoming` replicas of brokers without a recorded refusal.
+pub(crate) async fn compare_incoming(
     admin: &Admin,
     view: &View,
-    (broker, incoming): (BrokerId, &[TopicPartition]),
+    incoming: &Incoming,
+    policy: &Policy,
+) -> BTreeMap<BrokerId, LogFindings> {
+    let mut findings = BTreeMap::new();
+    for (broker, mut report) in read_gaps(admin, view, incoming, policy).await {
+        let mut found = LogFindings {
+            unverified: unverified(broker, &report),
+            ..Default::default()
+        };
+
+        // The replacement of a faulty leader is a repair, which must not be blocked.
+        let is_evidence = |gap: &&Gap| {
+            let partition = view.cluster.partition(&gap.partition.0, gap.partition.1);
+            gap.is_wide && partition.is_some_and(|partition| has_healthy_leader(view, partition))
+        };
+        let grounds: Vec<_> = report.gaps.iter().filter(is_evidence).cloned().collect();
+        if grounds.is_empty() {
+            found.warning = describe::tolerated(broker, &report);
+        } else {
+            // One restart should repair a refused broker, so the operator needs the whole list.
+            if policy.strictness >= Strictness::Differences {
+                add_other_gaps(admin, view, query(admin, view, broker, policy), &mut report).await;
+            }
+            let missing = MissingRecords {
+                gaps: grounds,
+                replicas: partitions_with_gaps(&report),
+                may_be_compacted: false,
+            };
+            found.objection = Some((missing, describe::deleted(broker, &report)));
+        }
+        findings.insert(broker, found);
+    }
+    findings
+}
+
+/// Compares all replicas of a `broker` with a recorded refusal, and ends that record once they are
+/// complete. Only the incoming ones can cause an objection.
+pub(crate) async fn compare_refused(
+    admin: &Admin,
+    view: &View,
+    broker: BrokerId,
+    is_incoming: impl Fn(&TopicPartition) -> bool,
     policy: &Policy,
     refusals: &mut Refusals,
-    comparison: &mut Comparison,
-) {
-    let now = (policy.clock)().duration_since(UNIX_EPOCH);
-    let now_ms = i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX);
-    let has_compacted = refusals.may_be_compacted(broker);
+) -> LogFindings {
     // The settings come first, so that a correction in between cannot end the record.
     let is_corrected = is_corrected(admin, view, broker, policy).await;
-    let incomplete = match incomplete_replicas(admin, broker, now_ms, has_compacted).await {
-        Ok(incomplete) => incomplete,
-        Err(error) => {
-            let doubt = format!("not verified: that broker {broker} has all records: {error}");
-            comparison.unchecked_logs.insert(broker, doubt);
-            return;
-        }
+    let may_be_compacted = refusals.may_be_compacted(broker);
+    let query = LogQuery {
+        has_refusal: true,
+        ..query(admin, view, broker, policy)
     };
-    let names = Vec::from_iter(incomplete.iter().map(ToString::to_string));
-    if incoming.iter().any(|it| incomplete.contains(it)) {
-        let mut detail = describe_incomplete(broker, names.len(), has_compacted);
-        detail += &format!(": {}", names[..names.len().min(MAX_NAMED)].join(", "));
-        if names.len() > MAX_NAMED {
-            detail += ", and others, which a run records in its file as incomplete_replicas";
+
+    let mut report = LogReport::default();
+    let mut replicas = BTreeSet::new();
+    if let Some(cluster) = report.keep(read_all_topics(admin).await) {
+        let references = references(&cluster, hosted(&cluster, broker), |_, partition| {
+            partition.leader.filter(|&leader| leader != broker)
+        });
+        report = query.run(admin, &cluster, references).await;
+        replicas = partitions_with_gaps(&report);
+        if may_be_compacted {
+            let suspects = report.keep(compactable(admin, &cluster, broker).await);
+            replicas.extend(suspects.into_iter().flatten());
         }
-        let cause = match has_compacted {
-            true => "log.cleanup.policy",
-            false => "log.retention.ms",
+    }
+
+    let mut found = LogFindings {
+        has_refusal: true,
+        unverified: unverified(broker, &report),
+        ..Default::default()
+    };
+    if found.unverified.is_some() {
+        return found;
+    }
+    if replicas.is_empty() && is_corrected {
+        refusals.remove(broker);
+        return found;
+    }
+
+    refusals.set_incomplete_replicas(broker, replicas.iter().map(ToString::to_string).collect());
+    if replicas.iter().any(&is_incoming) {
+        let detail = match may_be_compacted {
+            true => describe::compacted(broker, &replicas),
+            false => describe::deleted(broker, &report),
         };
-        comparison.object(broker, AdmissionStep::Logs, cause, detail);
+        let mut gaps = report.gaps;
+        gaps.retain(|gap| is_incoming(&topic_partition(&gap.partition)));
+        found.objection = Some((
+            MissingRecords {
+                gaps,
+                replicas,
+                may_be_compacted,
+            },
+            detail,
+        ));
     }
-    match names.is_empty() && is_corrected {
-        true => refusals.remove(broker),
-        false => refusals.set_incomplete_replicas(broker, names),
+    found
+}
+
+/// Finds the gaps of all brokers at once. A faulty broker gets no further load, and the comparison
+/// of settings reports an unreachable one.
+pub(crate) async fn read_gaps(
+    admin: &Admin,
+    view: &View,
+    incoming: &Incoming,
+    policy: &Policy,
+) -> BTreeMap<BrokerId, LogReport> {
+    let mut queries = JoinSet::new();
+    for (&broker, names) in incoming {
+        let references = references(&view.cluster, names.clone(), |name, partition| {
+            let is_new = !policy.compared.contains(&(broker, name.clone()));
+            reference(view, partition, broker).filter(|_| is_new)
+        });
+        if is_responding(view, broker) && !references.is_empty() {
+            let report = query(admin, view, broker, policy).run(admin, &view.cluster, references);
+            queries.spawn(async move { (broker, report.await) });
+        }
     }
+
+    let mut reports = BTreeMap::from_iter(queries.join_all().await);
+    for (broker, report) in &mut reports {
+        // Neither a deleted topic nor an offline or unfinished replica can get a new leader.
+        report.unreadable.retain(|name, error| {
+            let partition = find(&view.cluster, name);
+            let is_in_sync = partition.is_some_and(|partition| partition.isr.contains(broker));
+            is_in_sync && error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        });
+    }
+    reports
+}
+
+/// Extends `report` to all replicas of its broker, as far as they can be read.
+async fn add_other_gaps(admin: &Admin, view: &View, query: LogQuery, report: &mut LogReport) {
+    let Ok(cluster) = read_all_topics(admin).await else {
+        return;
+    };
+    let known = partitions_with_gaps(report);
+    let references = references(
+        &cluster,
+        hosted(&cluster, query.follower),
+        |name, partition| {
+            reference(view, partition, query.follower).filter(|_| !known.contains(name))
+        },
+    );
+
+    let others = query.run(admin, &cluster, references).await;
+    report.gaps.extend(others.gaps);
+    report.assumed.extend(others.assumed);
+}
+
+/// Whether the leader of `partition` has no fault, so that replacing it can wait.
+pub(crate) fn has_healthy_leader(view: &View, partition: &Partition) -> bool {
+    view.has_working_leader(partition) && partition.leader.is_some_and(|id| view.is_usable(id))
+}
+
+/// Returns the broker with whose log that of `follower` is compared. Another in-sync follower
+/// stands in for a leader that is faulty or unreachable.
+fn reference(view: &View, partition: &Partition, follower: BrokerId) -> Option<BrokerId> {
+    if partition.leader == Some(follower) || !partition.replicas.contains(&follower) {
+        return None;
+    }
+    let mut replicas = partition.leader.iter().chain(&partition.isr).copied();
+    replicas
+        .find(|&id| id != follower && is_responding(view, id) && !partition.offline.contains(&id))
+}
+
+/// Groups partitions by the reference that `choose` returns, and omits those without one.
+fn references(
+    cluster: &Cluster,
+    names: Vec<TopicPartition>,
+    choose: impl Fn(&TopicPartition, &Partition) -> Option<BrokerId>,
+) -> References {
+    let mut references = References::new();
+    for name in names {
+        if let Some(id) = find(cluster, &name).and_then(|partition| choose(&name, partition)) {
+            references.entry(id).or_default().push(name);
+        }
+    }
+    references
 }
 
 /// Whether `broker` retains every partition that it follows for as long as its leader does. Until
 /// then, its logs are complete only by its own standard.
 async fn is_corrected(admin: &Admin, view: &View, broker: BrokerId, policy: &Policy) -> bool {
-    let partitions = view.cluster.partitions();
-    let hosted = partitions.filter(|(.., it)| it.replicas.contains(&broker));
-    let hosted = hosted.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index));
-    let pairs = find_pairs(view, &[(broker, hosted.collect())].into());
-    let (accepted, mut found) = (&policy.accepted.keys, Comparison::default());
-    settings::compare(admin, view, &pairs, accepted, Role::Leader, &mut found).await;
+    let pairs = find_pairs(view, &[(broker, hosted(&view.cluster, broker))].into());
+    let mut found = Comparison::default();
+    settings::compare(admin, view, &pairs, policy, Role::Leader, &mut found).await;
     found.deleting.is_empty() && found.unverified.is_empty()
+}
+
+/// A command's view may have only some of the topics.
+async fn read_all_topics(admin: &Admin) -> Result<Cluster, String> {
+    let cluster = observe(admin, &TopicSelection::All).await;
+    cluster.map_err(|error| error.to_string())
+}
+
+fn query(admin: &Admin, view: &View, follower: BrokerId, policy: &Policy) -> LogQuery {
+    LogQuery {
+        follower,
+        now_ms: policy.now_ms(),
+        has_refusal: false,
+        reads_topic_configs: policy.reads_topic_configs(admin, view),
+    }
+}
+
+fn hosted(cluster: &Cluster, broker: BrokerId) -> Vec<TopicPartition> {
+    cluster
+        .partitions()
+        .filter(|(.., partition)| partition.replicas.contains(&broker))
+        .map(|(name, _, partition)| TopicPartition::new(name.clone(), partition.index))
+        .collect()
+}
+
+fn is_responding(view: &View, broker: BrokerId) -> bool {
+    view.status(broker) == Some(BrokerStatus::Responding)
+}
+
+fn partitions_with_gaps(report: &LogReport) -> BTreeSet<TopicPartition> {
+    report
+        .gaps
+        .iter()
+        .map(|gap| topic_partition(&gap.partition))
+        .collect()
+}
+
+fn unverified(broker: BrokerId, report: &LogReport) -> Option<Unverified> {
+    let reason = report.failure.clone().or_else(|| {
+        let (name, error) = report.unreadable.first_key_value()?;
+        Some(format!("failed to read the log start of {name}: {error}"))
+    })?;
+    let subject = format!("that broker {broker} has deleted no retained records");
+    Some(Unverified::new(Some(broker), subject, reason))
 }

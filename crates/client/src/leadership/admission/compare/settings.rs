@@ -11,7 +11,7 @@ use klamm_protocol::SmallString;
 
 use self::Limit::{Expiry, Max, Min, Retention};
 use self::Scope::{Coordinator, Topic};
-use super::{AdmissionStep, Comparison, Pairs, Role, brokers_of};
+use super::{AdmissionStep, Comparison, Pairs, Policy, Role, brokers_of};
 use crate::leadership::admission::sample::Replica;
 use crate::leadership::read::profile::read_profiles;
 use crate::leadership::read::view::{MIN_ISR, caps_min_isr, forwarder};
@@ -71,7 +71,7 @@ pub(super) async fn compare(
     admin: &Admin,
     view: &View,
     pairs: &Pairs,
-    accepted: &Expectations,
+    policy: &Policy,
     role: Role<'_>,
     comparison: &mut Comparison,
 ) {
@@ -82,6 +82,7 @@ pub(super) async fn compare(
             (comparison.unverified).push(Unverified::new(Some(id), subject, reason));
         }
     }
+    let accepted = &policy.accepted.keys;
     let mut differences = Vec::new();
     for (&broker, leaders) in pairs {
         for (&leader, topics) in leaders {
@@ -102,10 +103,7 @@ pub(super) async fn compare(
         }
     }
     let topics = differences.iter().flat_map(|(.., topics)| topics.iter());
-    // An election may run on a schedule, so in ZooKeeper mode it assumes that the topics set nothing.
-    let uses_zookeeper = view.uses_zookeeper || admin.client.pool().has_zookeeper_broker();
-    let reads_topics = matches!(role, Role::Replica(_)) || !uses_zookeeper;
-    let overrides = match reads_topics {
+    let overrides = match policy.reads_topic_configs(admin, view) {
         true => read_overrides(admin, topics.cloned().collect()).await,
         false => Overrides::new(),
     };
@@ -211,6 +209,11 @@ fn setting(key: &str) -> Option<(&'static str, Limit, Scope)> {
 /// Returns `name` if it is the key of a compared setting.
 pub(super) fn key(name: &str) -> Option<&'static str> {
     setting(name).map(|it| it.0)
+}
+
+/// Whether a stricter value of `key` deletes records, instead of rejecting them.
+pub(crate) fn is_deleting(key: &str) -> bool {
+    matches!(setting(key), Some((_, Retention | Expiry, _)))
 }
 
 pub(crate) fn is_retention(key: &str) -> bool {

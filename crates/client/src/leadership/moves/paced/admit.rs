@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{PacedWork, Pacer, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
 use crate::leadership::admission::{
-    Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
+    Candidate, Command, DrainRecord, Evacuation, Progress, Terms, TrafficWatch, Trial, admit,
 };
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::find;
@@ -98,7 +98,7 @@ impl<N: FnMut(Event)> Pacer<N> {
         if is_refused(work, broker) {
             self.traffic.remove(&broker);
             skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
-            drain_refused(work, broker).await;
+            drain_refused(work, &self.terms, broker).await;
             return Ok(());
         }
         // An admission can take long enough for another broker to restart with other settings.
@@ -117,7 +117,7 @@ impl<N: FnMut(Event)> Pacer<N> {
         self.leaders.remove(&broker);
         self.traffic.remove(&broker);
         skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
-        drain_refused(work, broker).await;
+        drain_refused(work, &self.terms, broker).await;
         if refusal_of(work, broker).stranded.is_some() {
             (self.notify)(Event::Stranded { broker });
         }
@@ -268,7 +268,7 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
 
 /// Completes the drains of brokers that still lead a partition which the file lists. Their
 /// followers may be stalled, and then no election gets as far as their admission.
-pub(super) async fn complete_drains(work: &mut impl PacedWork) {
+pub(super) async fn complete_drains(work: &mut impl PacedWork, terms: &Terms) {
     let listed = work.drains().map(|it| it.listed()).unwrap_or_default();
     let mut leaders = BTreeSet::new();
     for (topic, index) in &listed {
@@ -276,7 +276,7 @@ pub(super) async fn complete_drains(work: &mut impl PacedWork) {
     }
     let refused = Vec::from_iter(work.admissions().iter().map(|it| it.broker));
     for broker in refused.into_iter().filter(|id| leaders.contains(id)) {
-        drain_refused(work, broker).await;
+        drain_refused(work, terms, broker).await;
     }
 }
 
@@ -286,7 +286,7 @@ pub(super) async fn complete_drains(work: &mut impl PacedWork) {
 /// A later run completes an interrupted drain. The broker may have been repaired by then, so that
 /// run takes only the leaderships from it that the file lists already, and those of a trial's
 /// second partition, which has the same topic.
-async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
+async fn drain_refused(work: &mut impl PacedWork, terms: &Terms, broker: BrokerId) {
     let (reason, has_just_failed) = match refusal_of(work, broker).result {
         AdmissionResult::Failed => (DrainReason::FailedTrial, true),
         // The file keeps its more serious reason.
@@ -294,12 +294,15 @@ async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
         _ => return,
     };
     let (admin, latest) = (work.admin().clone(), work.view().clone());
-    let Some(record) = work.drains() else { return };
+    let (Some(record), Some(policy)) = (work.drains(), &terms.policy) else {
+        return;
+    };
     let evacuation = Evacuation {
         brokers: [broker].into(),
         reason,
         is_urgent: true,
         lagging: BTreeSet::new(),
+        clock: policy.clock,
     };
     let listed = record.listed();
     let topics = BTreeSet::from_iter(listed.iter().map(|(topic, _)| topic.as_str()));

@@ -1,0 +1,225 @@
+//! Each command against each kind of evidence.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const CHECK: &str = "check --stop 1";
+const REASSIGN: &str = "reassignments --execute @file --journal @p";
+const NARROW: &str = "up to 2 days old, that it lacks in t-0";
+const WIDE: &str = "(t-0, t-1): it lacks 2 records, up to 2 days";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    ShorterDefault,
+    WideGap,
+    NarrowGap,
+    /// A narrow gap, after the same command has refused the shorter default.
+    RecordedRefusal,
+}
+
+impl Case {
+    fn plan_reassignment(&self, replicas: &[i32]) {
+        let file = json!({"partitions": [{"topic": "t", "partition": 0, "replicas": replicas}]});
+        fs::write(self.f.expand("@file"), file.to_string()).unwrap();
+    }
+
+    /// Requires that the command warns and succeeds, and that records are lost.
+    async fn lose(&mut self, flags: &str, text: &str) {
+        let finished = self.run(flags, 0, text).await;
+        if self.command == CHECK {
+            self.f.stop_node(BrokerId(1)).await;
+        }
+        assert!(self.records().await < RECORDS, "{finished}");
+    }
+}
+
+/// `lenient` has the flags of the form that only warns, if the command has one.
+async fn apply_row(evidence: Evidence, command: &'static str, lenient: Option<&str>, strict: &str) {
+    let mut case = Case::new(command, true).await;
+    case.plan_reassignment(&[2, 3]);
+    if evidence == Evidence::RecordedRefusal {
+        case.keep(strict, 1, SHORTER).await;
+    }
+    if evidence != Evidence::ShorterDefault {
+        case.set_retention(7).await;
+    }
+    if let Evidence::NarrowGap | Evidence::RecordedRefusal = evidence {
+        case.lengthen_segments().await;
+    }
+
+    let (warning, refusal) = match evidence {
+        Evidence::ShorterDefault => (SHORTER, Some(SHORTER)),
+        Evidence::WideGap | Evidence::RecordedRefusal => {
+            ("broker 2 has deleted records", Some(WIDE))
+        }
+        Evidence::NarrowGap => (NARROW, None),
+    };
+    if lenient.is_some() && command != CHECK {
+        case.keep("--dry-run", 0, warning).await;
+    }
+    let Some(refusal) = refusal else {
+        return case.lose(strict, warning).await;
+    };
+
+    let finished = case.keep(strict, 1, refusal).await;
+    assert!(
+        finished.to_string().contains("# 1. drain broker 2"),
+        "{finished}"
+    );
+    match lenient {
+        Some(flags) if evidence == Evidence::RecordedRefusal => {
+            drop(case.keep(flags, 1, refusal).await)
+        }
+        Some(flags) => case.lose(flags, warning).await,
+        None => case.lose("--expect log.retention.ms", "").await,
+    }
+}
+
+async fn apply_to_all_commands(evidence: Evidence) {
+    for (command, paced, safe) in COMMANDS {
+        Box::pin(apply_row(evidence, command, Some(paced), safe)).await;
+    }
+    Box::pin(apply_row(evidence, REASSIGN, None, "")).await;
+
+    // A check has no file.
+    if evidence != Evidence::RecordedRefusal {
+        Box::pin(apply_row(evidence, CHECK, Some(""), "--strict")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shorter_default_refuses_the_strict_forms() {
+    apply_to_all_commands(Evidence::ShorterDefault).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wide_gap_refuses_the_strict_forms() {
+    apply_to_all_commands(Evidence::WideGap).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn narrow_gap_only_warns() {
+    apply_to_all_commands(Evidence::NarrowGap).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn narrow_gap_after_a_refusal_refuses_all_checked_forms() {
+    apply_to_all_commands(Evidence::RecordedRefusal).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expected_key_accepts_no_gap_in_a_roll() {
+    let mut case = Case::new(
+        "roll --plan @p --settle 0s --expect log.retention.ms",
+        false,
+    )
+    .await;
+    case.f.reassign(0, &[2, 1]).await;
+    case.keep("--before 2", 0, "").await;
+    case.set_retention(7).await;
+    case.f.stop_node(BrokerId(2)).await;
+    case.f.start_node(BrokerId(2)).await;
+
+    let refusal = case.keep("--after 2", 1, WIDE).await;
+    assert!(!refusal.stderr.contains("klamm drain"), "{refusal}");
+    case.recopy().await;
+    case.keep("--after 2", 0, "").await;
+    assert_eq!(case.f.counts().await, [1, 1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reassignment_removes_no_complete_replica_beside_an_incomplete_one() {
+    let mut case = Case::new(REASSIGN, true).await;
+    case.set_retention(7).await;
+    for (replicas, status, text) in [
+        (&[1, 2, 3][..], 0, ""),
+        (&[1, 2], 1, WIDE),
+        (&[1, 3], 0, ""),
+    ] {
+        case.plan_reassignment(replicas);
+        case.keep("", status, text).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advice_of_check_keeps_the_records_of_a_narrow_gap() {
+    let mut case = Case::new("elect", false).await;
+    case.lengthen_segments().await;
+    let report = case
+        .f
+        .run("check")
+        .await
+        .replace("drain-2.json", &case.f.expand("@p"));
+    let printed: Vec<_> = report
+        .lines()
+        .filter_map(|line| line.strip_prefix("    klamm "))
+        .collect();
+    let follow = async |step: usize, status| {
+        let finished = klamm(printed[step]).await;
+        assert_eq!(finished.code, Some(status), "{report}\n{finished}");
+    };
+
+    follow(0, 0).await;
+    follow(1, 0).await;
+    case.set_retention(7).await;
+    follow(2, 1).await;
+    case.recopy().await;
+    follow(2, 0).await;
+    assert_eq!(
+        (case.f.counts().await, case.records().await),
+        ([0, 2, 0], RECORDS)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_of_0_8_still_refuse() {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plan/tests/plan/5c676f6c");
+    let mut case = Case::new("elect", true).await;
+    case.set_retention(7).await;
+    case.lengthen_segments().await;
+    case.plan_reassignment(&[2, 3]);
+
+    for (name, command, text) in [
+        ("elect-refused.json", "elect --all --pace --plan @p", WIDE),
+        ("reassignment-journal.json", REASSIGN, WIDE),
+        ("roll-refused.json", PLAIN_ROLL, WIDE),
+        (
+            "roll-shortened.json",
+            "restore @p",
+            "electing it may delete records",
+        ),
+    ] {
+        let mut file: Value = fs::read_to_string(fixtures.join(name))
+            .unwrap()
+            .parse()
+            .unwrap();
+        file["cluster_id"] = usable_cluster(&case.f.admin).await.id.into();
+        file.as_object_mut().unwrap().remove("checksum");
+        fs::write(case.f.expand("@p"), file.to_string()).unwrap();
+
+        case.command = command;
+        case.keep("", 1, text).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_of_another_command_is_named() {
+    let mut case = Case::new("elect", true).await;
+    case.plan_reassignment(&[2, 3]);
+    let kinds = [
+        ("elect --all --plan @p", "it is the plan of an election"),
+        (PLAIN_ROLL, "it is the plan of a roll"),
+        (REASSIGN, "it is the journal of a reassignment"),
+    ];
+    for (writer, name) in kinds {
+        case.command = writer;
+        case.keep("--strict", 1, SHORTER).await;
+        for (reader, _) in kinds.into_iter().filter(|&(reader, _)| reader != writer) {
+            case.command = reader;
+            let finished = case.keep("", 2, name).await;
+            assert!(!finished.stderr.contains("damaged"), "{finished}");
+        }
+        fs::remove_file(case.f.expand("@p")).unwrap();
+    }
+}

@@ -1,0 +1,68 @@
+//! Applies the policy for records to the brokers that would take over after a stop.
+
+use klamm_plan::{Refusals, Verdict};
+
+use super::{CheckOptions, CheckOutcome};
+use crate::Admin;
+use crate::leadership::admission::logs::has_healthy_leader;
+use crate::leadership::admission::{Incoming, Policy, Role, Strictness, compare, successors};
+use crate::leadership::moves::find;
+
+/// Adds the findings about the successors to `outcome`. They fail only a strict check.
+pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut CheckOutcome) {
+    // Excluding a topic accepts its outage, but not the loss of its records.
+    let view = outcome.unfiltered.as_ref().unwrap_or(&outcome.view);
+    let mut planned = Incoming::new();
+    let mut repairs = Incoming::new();
+    for (broker, names) in successors(view, &options.stop) {
+        for name in names {
+            let partition = find(&view.cluster, &name);
+            let can_wait = partition.is_some_and(|partition| has_healthy_leader(view, partition));
+            let group = if can_wait { &mut planned } else { &mut repairs };
+            group.entry(broker).or_default().push(name);
+        }
+    }
+
+    // The stop of a faulty leader is a repair, which must not be blocked.
+    for (incoming, is_repair) in [(planned, false), (repairs, true)] {
+        let strictness = match options.strict && !is_repair {
+            true => Strictness::Differences,
+            false => Strictness::Override,
+        };
+        let policy = Policy {
+            zookeeper_topic_configs: options.topic_configs && options.zookeeper_topic_configs,
+            ..Policy::at(strictness, options.clock)
+        };
+        let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
+        comparison
+            .add_logs(admin, view, &incoming, &policy, &mut Refusals::default())
+            .await;
+
+        // A check does not require DESCRIBE_CONFIGS on the cluster.
+        outcome.notes.append(&mut comparison.unverified);
+        let unread = comparison
+            .logs
+            .values_mut()
+            .filter_map(|logs| logs.unverified.take());
+        match is_repair {
+            true => outcome.notes.extend(unread),
+            false => outcome.assessment.unverified.extend(unread),
+        }
+
+        for broker in incoming.into_keys() {
+            let admission = comparison.decide(broker, strictness);
+            if !admission.is_admitted() {
+                outcome
+                    .assessment
+                    .refuse_successor(broker, admission.detail.clone());
+            } else if admission.warnings.is_empty() {
+                continue;
+            }
+            admission.merge_into(&mut outcome.successors);
+        }
+    }
+
+    if options.strict && outcome.assessment.verdict() != Verdict::Safe {
+        outcome.passed = false;
+    }
+}

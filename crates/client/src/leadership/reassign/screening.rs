@@ -1,0 +1,189 @@
+//! Applies the policy for records to a reassignment. It has no unchecked form, so an expected key
+//! accepts missing records too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule};
+
+use super::{Incompatibility, ReassignError, Reassigner};
+use crate::BrokerId;
+use crate::leadership::admission::logs::{LogFindings, has_healthy_leader, read_gaps};
+use crate::leadership::admission::{
+    Accepted, Incoming, Policy, Role, Strictness, compare, incoming, is_retention, replicas_of,
+};
+use crate::leadership::moves::find;
+use crate::leadership::{AdmissionStep, LeadershipError, topic_partition};
+
+impl Incompatibility {
+    /// Whether this is a setting under which the broker deletes records even while it only follows.
+    pub fn deletes_as_follower(&self) -> bool {
+        self.step == AdmissionStep::Settings && is_retention(&self.name)
+    }
+}
+
+impl Reassigner<'_> {
+    /// Describes the [gaps](klamm_plan::Gap) that have not stopped the run.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Fails if a broker would not serve its `incoming` partitions as their present leaders do.
+    pub(super) async fn compare_brokers(
+        &mut self,
+        plan: &ReassignmentPlan,
+        incoming: BTreeMap<BrokerId, Vec<PartitionId>>,
+    ) -> Result<(), ReassignError> {
+        let incoming = incoming
+            .into_iter()
+            .map(|(id, partitions)| (id, partitions.iter().map(topic_partition).collect()))
+            .collect();
+        Box::pin(self.screen(incoming, Role::Replica(plan))).await
+    }
+
+    /// Fails if a partition would lose a complete replica, and keep a follower that must not lead.
+    pub(super) async fn compare_kept(
+        &mut self,
+        schedule: &ReassignmentSchedule,
+    ) -> Result<(), ReassignError> {
+        let view = &self.view;
+        let mut removed = Vec::new();
+        let mut kept = Vec::new();
+        for (id, target) in schedule.open_targets() {
+            // The replacement of a faulty broker is a repair, which must not be blocked.
+            let partition = view.cluster.partition(&id.0, id.1);
+            let Some(partition) = partition.filter(|now| has_healthy_leader(view, now)) else {
+                continue;
+            };
+            for &broker in partition
+                .isr
+                .iter()
+                .filter(|&&broker| view.is_usable(broker))
+            {
+                let list = if target.contains(&broker) {
+                    &mut kept
+                } else {
+                    &mut removed
+                };
+                list.push((topic_partition(id), broker));
+            }
+        }
+
+        // The removal of an incomplete replica loses nothing.
+        let policy = self.policy();
+        let followers = incoming(view, removed.clone());
+        let settings = compare(self.admin, view, &followers, &policy, Role::Leader).await;
+        let mut complete = BTreeSet::from_iter(removed);
+        complete.retain(|(name, broker)| {
+            let leader = find(&view.cluster, name).and_then(|partition| partition.leader);
+            leader == Some(*broker) || !settings.deleting.contains_key(broker)
+        });
+        for (broker, report) in read_gaps(self.admin, view, &followers, &policy).await {
+            for gap in report.gaps.iter().filter(|gap| gap.is_wide) {
+                complete.remove(&(topic_partition(&gap.partition), broker));
+            }
+        }
+
+        let shrinking: BTreeSet<_> = complete.into_iter().map(|(name, _)| name).collect();
+        kept.retain(|(name, _)| shrinking.contains(name));
+        self.screen(incoming(view, kept), Role::Leader).await
+    }
+
+    /// Compares the brokers, and journals those that delete records.
+    async fn screen(
+        &mut self,
+        mut incoming: Incoming,
+        role: Role<'_>,
+    ) -> Result<(), ReassignError> {
+        let policy = self.policy();
+        let view = &self.view;
+        let mut comparison = compare(self.admin, view, &incoming, &policy, role).await;
+
+        // A broker without replicas has deleted nothing.
+        let mut journal = self.file.journal().clone();
+        incoming.retain(|id, _| {
+            let mut partitions = view.cluster.partitions();
+            journal.refusals.contains(*id)
+                || partitions.any(|(.., partition)| partition.replicas.contains(id))
+        });
+        comparison
+            .add_logs(self.admin, view, &incoming, &policy, &mut journal.refusals)
+            .await;
+        self.save(journal)?;
+
+        self.add_unverified(comparison.unverified);
+        comparison
+            .inconclusive
+            .retain(|item| !self.inconclusive.contains(item));
+        self.inconclusive.append(&mut comparison.inconclusive);
+
+        let mut differences = Vec::new();
+        for (broker, objections) in comparison.objections {
+            differences.extend(objections.into_iter().map(|objection| Incompatibility {
+                broker,
+                step: objection.step,
+                name: objection.name,
+                detail: objection.detail,
+                missing_records: None,
+            }));
+        }
+        for (broker, found) in comparison.logs {
+            differences.extend(self.judge_logs(broker, found, &policy)?);
+        }
+        if !differences.is_empty() {
+            return Err(ReassignError::Incompatible(differences));
+        }
+
+        self.compared = replicas_of(&incoming);
+        Ok(())
+    }
+
+    /// Records the warnings about the logs of `broker`, and returns the evidence that stops the run.
+    fn judge_logs(
+        &mut self,
+        broker: BrokerId,
+        found: LogFindings,
+        policy: &Policy,
+    ) -> Result<Option<Incompatibility>, LeadershipError> {
+        if let Some(item) = found.unverified {
+            if found.has_refusal || self.options.strict {
+                let subject = format!("the logs of broker {broker}");
+                return Err(LeadershipError::unreadable(subject, item.reason));
+            }
+            self.add_unverified(vec![item]);
+        }
+        let warning = found.warning.filter(|text| !self.warnings.contains(text));
+        self.warnings.extend(warning);
+
+        let Some((missing, detail)) = found.objection else {
+            return Ok(None);
+        };
+        let key = match missing.may_be_compacted {
+            true => "log.cleanup.policy",
+            false => "log.retention.ms",
+        };
+        if policy.accepted.keys.covers_key(key) {
+            return Ok(None);
+        }
+        Ok(Some(Incompatibility {
+            broker,
+            step: AdmissionStep::Logs,
+            name: key.to_owned(),
+            detail,
+            missing_records: Some(missing),
+        }))
+    }
+
+    fn policy(&self) -> Policy {
+        let keys = self.options.expected_keys.iter().cloned();
+        Policy {
+            strictness: Strictness::Differences,
+            accepted: Accepted {
+                keys: keys.map(Expectation::Key).collect(),
+                listeners: self.options.excluded_listeners.clone(),
+            },
+            clock: self.options.clock,
+            zookeeper_topic_configs: true,
+            compared: self.compared.clone(),
+        }
+    }
+}
