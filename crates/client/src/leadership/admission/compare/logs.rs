@@ -3,7 +3,7 @@
 //! | The broker has | Compared | Evidence |
 //! | --- | --- | --- |
 //! | No recorded refusal | Its incoming partitions | A wide gap, unless the leader is faulty |
-//! | A recorded refusal | All its replicas, so that the record can end | Any gap, and a possible compaction |
+//! | A recorded refusal | All its replicas | Any gap, and a possible compaction |
 
 mod describe;
 
