@@ -3,9 +3,6 @@
 //! The brokers skip their controlled shutdown where it has no use or would only wait: after
 //! `--stop-on-eof` without `--dir`, without a controller quorum, and while a killed broker is not
 //! fenced yet.
-//!
-//! After `kill -9`, a restart with the same `--dir` warns of unclean elections, because every
-//! replica shut down uncleanly. Only a crash of the machine loses the unflushed records.
 
 mod control;
 

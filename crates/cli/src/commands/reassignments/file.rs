@@ -2,7 +2,7 @@
 
 mod goal;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use klamm_plan::{Assignment, BrokerId, BrokerState, Cluster, PartitionId, ReassignmentGoal, View};
@@ -98,12 +98,17 @@ impl File {
     /// Whether each partition that `cluster` lacks was deleted since klamm wrote the file. A topic
     /// without a recorded id may be misspelt instead.
     pub(super) fn proves_deletions(&self, cluster: &Cluster) -> bool {
+        let present_ids: BTreeSet<_> = cluster
+            .topics
+            .values()
+            .filter_map(|topic| Some(topic.id?.to_string()))
+            .collect();
         let is_deleted = |name: &str| {
-            let present_id = cluster.topics.get(name).and_then(|topic| topic.id);
-            let present_id = present_id.map(|id| id.to_string());
-            let recorded_id = self.topic_ids.get(name);
-            recorded_id.is_some() && recorded_id != present_id.as_ref()
+            self.topic_ids
+                .get(name)
+                .is_some_and(|id| !present_ids.contains(id))
         };
+
         self.partitions
             .iter()
             .filter(|entry| cluster.partition(&entry.topic, entry.partition).is_none())

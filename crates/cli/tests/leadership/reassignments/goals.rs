@@ -94,7 +94,11 @@ async fn deleted_topic_is_skipped() {
         let mut edited = generated.clone();
         edited["partitions"][0] =
             serde_json::json!({"topic": topic, "partition": partition, "replicas": [1, 3]});
-        for topic_ids in [generated["topic_ids"].clone(), serde_json::json!({})] {
+        for topic_ids in [
+            generated["topic_ids"].clone(),
+            serde_json::json!({}),
+            serde_json::json!({topic: generated["topic_ids"]["t"]}),
+        ] {
             edited["topic_ids"] = topic_ids;
             fs::write(f.expand("@file"), edited.to_string()).unwrap();
             f.expect(EXECUTE, 1, "does not exist").await;
