@@ -598,14 +598,16 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
         partitions have too few replicas
           PARTITION  PROBLEM AFTER STOPPING
           single-0   offline: replicas [2], ISR []
-          next step: add replicas as shown below; --exclude-topic accepts an outage during the restart
-          instead
-            klamm reassignments --generate --replication-factor 3 --topic single --bootstrap-server SERVERS > replicas-3.json
 
         these nodes share too many replicas
           PARTITION  PROBLEM AFTER STOPPING
           t-0        under min ISR 2: replicas [1,2,3], ISR [3]
-          next step: stop fewer nodes together, or one at a time
+
+        next steps
+          1. Add replicas as shown below; --exclude-topic accepts an outage during the restart instead.
+               klamm reassignments --generate --replication-factor 3 --topic single --bootstrap-server SERVERS > replicas-3.json
+          2. Stop fewer nodes together, or one at a time.
+          Then check again.
 
         cluster ID, checked only on the listener at ADDRESSES
         not safe to stop 1,2: 2 problems (1 offline, 1 under_min_isr)
@@ -619,7 +621,7 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
     .await;
 
     f.kill(3).await;
-    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3. If its process is still running, then unless you run klamm guard and it has paused the broker, kill it with SIGKILL before you repair its disks or its connection to the controller, because acks=1 writes to it will be lost","if broker 3 is lost for good, start a new broker with the same id and empty, formatted log directories; it copies the replicas from their leaders"],"commands":[]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
+    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["Start broker 3, unless you stopped it for a repair that is unfinished. If a start fails, read the log, and check free disk space and memory.","If broker 3 has been running all along, and klamm guard has not paused it, kill it with SIGKILL. It is fenced, so the acks=1 writes that it accepts are lost.","In that case, also repair its host, disks or controller connection.","If broker 3 is lost for good, start a new broker with the same id and empty, formatted log directories. It copies the replicas from their leaders."],"commands":[]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
     f.expect(
         "check --stop 1 --output plain",
         1,

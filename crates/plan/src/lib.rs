@@ -21,13 +21,14 @@
 //! # Ok::<(), klamm_plan::PlanError>(())
 //! ```
 
+#[doc(hidden)]
+pub mod advice;
 mod assign;
 mod certificate;
 mod change;
 mod check;
 mod cluster;
 mod compat;
-mod cure;
 mod drain;
 mod eligibility;
 mod error;
@@ -59,8 +60,6 @@ pub use check::{Finding, FindingKind, Quorum, regression};
 pub use cluster::{Cluster, Partition, Topic};
 #[allow(deprecated, reason = "released functions")]
 pub use compat::{check_health, check_stop};
-#[doc(hidden)]
-pub use cure::Cure;
 pub use drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
 pub use eligibility::Leadership;
 pub use error::PlanError;

@@ -9,7 +9,7 @@ use std::thread;
 use fastrand::Rng;
 
 use crate::scenario::Scenario;
-use crate::sweep::{Base, Case, bases, link_cases};
+use crate::sweep::{Base, Case, bases, incident_cases, link_cases};
 use crate::{Report, simulate};
 
 /// A set of runs.
@@ -27,7 +27,7 @@ pub enum Cases {
     /// No case.
     #[default]
     None,
-    /// Every base, every set of cut links, and the sample of the other cases that this seed draws.
+    /// Every base, set of cut links and incident, and the sample of the other cases that this seed draws.
     Sample(u64),
     /// Every case whose name matches. A name is `BASE` or `BASE/STEP/DISRUPTION`, and each part of
     /// the pattern may end with `*`.
@@ -44,10 +44,11 @@ impl Campaign {
     /// end the campaign.
     pub fn run(&self, mut observe: impl FnMut(&Report) -> ControlFlow<()>) -> Report {
         let mut jobs = Vec::from_iter(self.seeds.clone().map(Job::Seed));
-        let links = link_cases()
+        let advice = link_cases()
             .into_iter()
+            .chain(incident_cases())
             .filter(|it| self.cases.includes(&it.name));
-        jobs.extend(links.map(|it| Job::Case(it.into())));
+        jobs.extend(advice.map(|it| Job::Case(it.into())));
         let mut total = Report::default();
         for base in bases().iter().filter(|it| self.cases.concerns(it)) {
             let listing = Job::Case(base.case().into()).run();

@@ -40,7 +40,7 @@ use klamm_client::leadership::plan::Unverified;
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
-pub(crate) use self::diagnosis::Symptoms;
+pub(crate) use self::diagnosis::{Symptoms, serves_applications};
 pub(crate) use self::elections::ElectionRules;
 use self::evidence::Evidence;
 pub(crate) use self::relocations::{RelocationRules, Targets};
@@ -107,6 +107,8 @@ pub(crate) struct Checker {
     pub(crate) election_rules: ElectionRules,
     pub(crate) stop_rules: StopRules,
     pub(crate) relocation: Option<RelocationRules>,
+    /// Whether even an unclean election must keep all committed records.
+    pub(crate) forbids_loss: bool,
     /// The unclean leaders that the operator has accepted, by topic and partition.
     pub(crate) confirmed: BTreeMap<(String, i32), BrokerId>,
     /// The unclean leader that the operator has demanded.

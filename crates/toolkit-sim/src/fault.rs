@@ -60,6 +60,8 @@ pub(crate) enum Fault {
     TopicCreation,
     /// One of the scenario's topics is deleted. The broker's id selects it.
     TopicDeletion,
+    /// The logs lose their unflushed records. This accompanies a [`Self::Crash`].
+    PowerLoss,
 }
 
 impl Fault {

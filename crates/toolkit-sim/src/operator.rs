@@ -7,6 +7,7 @@ mod incident;
 mod moves;
 mod reassign;
 mod recover;
+mod responder;
 mod retire;
 mod rival;
 mod roll;
@@ -111,6 +112,7 @@ impl Operator {
             Command::BalanceAndRestore => self.balance_and_restore().await,
             Command::Check { waits } => self.check_all(waits).await,
             Command::Diagnose => self.diagnose().await,
+            Command::Respond => self.respond().await,
             Command::Reassign(placement) => self.reassign(placement).await,
             Command::Recover { to } => self.recover(to).await,
         }

@@ -174,8 +174,10 @@ pub(crate) enum Command {
         /// `--wait`.
         waits: bool,
     },
-    /// `check`, and the cures that it advises.
+    /// `check` and its steps, in a cluster whose only faults are cut links.
     Diagnose,
+    /// `check` and its steps, in any incident.
+    Respond,
     Reassign(Placement),
     /// The scenario's node is lost.
     Recover {
@@ -417,7 +419,7 @@ impl Command {
     /// When the command starts. A recovery needs an outage to have developed.
     pub(crate) fn start(self) -> Duration {
         match self {
-            Self::Recover { .. } => 2 * START,
+            Self::Recover { .. } | Self::Respond => 2 * START,
             _ => START,
         }
     }

@@ -24,9 +24,13 @@
 //! The cases `links/SET/VARIANT` cut each of the 64 sets of links among three brokers, with four
 //! kinds of traffic, two min ISRs, and before and after the ISRs shrink. The operator checks the
 //! stop of each broker, and then follows the advice of `check` until no fault is visible.
+//!
+//! The cases `incidents/INCIDENT/LAYOUT` have each fault on each node, a lost quorum, or offline
+//! partitions. The steps of `check` must end them, and lose no record that an intact replica has.
 
 mod bases;
 mod disruptions;
+mod incidents;
 mod links;
 
 use std::collections::BTreeMap;
@@ -35,6 +39,7 @@ use fastrand::Rng;
 
 pub(crate) use self::bases::{Base, bases};
 use self::disruptions::{Family, disruptions};
+pub(crate) use self::incidents::incident_cases;
 pub(crate) use self::links::link_cases;
 use crate::scenario::Scenario;
 use crate::steps::{Step, StepKind};

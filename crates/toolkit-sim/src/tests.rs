@@ -1,5 +1,6 @@
 mod admissions;
 mod drains;
+mod incidents;
 mod postcondition;
 mod records;
 mod removals;

@@ -1,14 +1,15 @@
 //! `klamm check`: reports by exit status whether the cluster is healthy, whether nodes can stop, or
 //! whether a broker is ready.
 
-mod brokers;
 mod causes;
 mod corrections;
-mod cures;
+#[cfg(test)]
+mod incidents;
 mod metrics;
 mod ready;
 mod report;
 mod risks;
+mod sections;
 mod steps;
 mod successors;
 
@@ -37,7 +38,7 @@ use crate::ui::unverified::{self, StrictArgs};
 ///
 /// A cluster is healthy if every partition has a leader, every replica is in sync, every broker
 /// responds and replicates, every group coordinator serves its groups, and every controller keeps
-/// up with the quorum leader. Problems are grouped by cause, each with the next step. Risks, such as
+/// up with the quorum leader. Problems are grouped by cause, and numbered steps follow. Risks, such as
 /// a slow follower or a topic that would block a roll, are listed too, but do not fail the check.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
@@ -148,7 +149,10 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
     for warning in &report.warnings {
         out.warn(warning);
     }
-    unverified::warn(&report.unverified, out);
+    match args.output {
+        Format::Table => unverified::warn_briefly(&report.unverified, out),
+        _ => unverified::warn(&report.unverified, out),
+    }
     for note in &report.notes {
         out.note(&format!("not verified: {note}"));
     }

@@ -1,15 +1,18 @@
-//! The next steps that need new replicas. A `klamm reassignments --generate` command is offered only
-//! if its placement succeeds on the current view.
+//! The wording of next steps. Those in this file need new replicas, and have a
+//! `klamm reassignments --generate` command only if its placement succeeds on the current view.
 
 pub(crate) mod goals;
+mod list;
+mod subject;
+mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{
-    BrokerId, Controllers, PartitionId, PlacementObstacle, PlacementOptions, View, fill_brokers,
-    place_replicas,
-};
+use klamm_plan::advice::{IdReuse, Replacement};
+use klamm_plan::{BrokerId, PlacementOptions, View, fill_brokers, place_replicas};
 
+pub(crate) use self::list::StepList;
+pub(crate) use self::subject::name_nodes;
 use crate::ui::command;
 use crate::ui::escape::quoted;
 use crate::ui::table::abridged;
@@ -100,87 +103,60 @@ pub(crate) fn fill_empty_brokers(view: &View) -> Option<Remedy> {
 /// Returns the next step in case a broker that is down never returns, unless its replicas are
 /// already being replaced. `view` must have all topics.
 pub(crate) fn remove_broker(view: &View, id: BrokerId) -> Option<Remedy> {
-    let mut options = PlacementOptions::default();
-    options.remove.insert(id);
-    let obstacles = place_replicas(view, &options, |_, _| true)
-        .err()
-        .unwrap_or_default();
-    let blocked = BTreeSet::from_iter(obstacles.values().flatten().map(|(name, _)| name.as_str()));
-    let others = place_replicas(view, &options, |name, _| !blocked.contains(name));
-    let can_move = others.is_ok_and(|it| !it.is_empty()) && blocked.len() <= MAX_TOPICS;
-    let step = match (blocked.is_empty(), can_move) {
-        (true, false) => return None,
-        (true, true) => "replace its replicas:".to_owned(),
-        (false, false) => reuse_id(view, &obstacles),
-        (false, true) => reuse_id(view, &obstacles) + ". Some topics can get new replicas now:",
-    };
-    // A voter with an empty log can help to elect a leader that lacks committed metadata.
-    let caution = match &view.controllers {
-        Controllers::Quorum(quorum) if quorum.voters.contains(&id) => {
-            "it is also a controller, so follow docs/nodes/quorum-recovery.md before you format \
-             any node with its id; for its partitions, "
-        }
-        Controllers::Unavailable(_) | Controllers::Denied(_) => {
-            "check whether it is also a controller, and if so, follow \
-             docs/nodes/quorum-recovery.md before you format any node with its id; for its \
-             partitions, "
-        }
-        _ => "",
-    };
-    let mut args = vec![format!("{GENERATE} --remove-broker {id}")];
-    args.extend(
-        blocked
-            .iter()
-            .map(|name| format!("--exclude-topic={}", quoted(name))),
-    );
-    let command = format!("{} > remove-{id}.json", command::klamm(&args.join(" ")));
-    Some(Remedy {
-        advice: format!("if broker {id} is lost for good, {caution}{step}"),
-        commands: Vec::from_iter(can_move.then_some(command)),
-    })
+    let ids = [id].into();
+    let mut remedy = replace_brokers(&ids, &Replacement::of(view, &ids)?);
+
+    remedy.advice = format!("if broker {id} is lost for good, {}", remedy.advice);
+    Some(remedy)
 }
 
-/// Returns the next step in case several brokers never return, if all their replicas can be replaced.
-/// They must be removed together, because no new replica list may name a broker that is down.
-pub(crate) fn remove_brokers(view: &View, ids: &BTreeSet<BrokerId>) -> Option<Remedy> {
-    let mut options = PlacementOptions::default();
-    options.remove.clone_from(ids);
-    let assignments = place_replicas(view, &options, |_, _| true).ok()?;
-    let ids = Vec::from_iter(ids.iter().map(ToString::to_string));
-    let (list, file) = (ids.join(","), format!("remove-{}.json", ids.join("-")));
-    let command = command::klamm(&format!("{GENERATE} --remove-broker {list}"));
-    (!assignments.is_empty()).then(|| Remedy {
-        advice: format!(
-            "if brokers {list} are all lost for good, replace their replicas together:"
-        ),
-        commands: vec![format!("{command} > {file}")],
-    })
+fn replace_brokers(ids: &BTreeSet<BrokerId>, replacement: &Replacement) -> Remedy {
+    let mut advice = String::new();
+    if replacement.may_be_voter {
+        advice += "follow docs/nodes/quorum-recovery.md before you format a node that is also a \
+                   controller. For the partitions, ";
+    }
+    advice += &match &replacement.reuse {
+        Some(reuse) => reuse_id(reuse),
+        None => "plan new replicas on other brokers".to_owned(),
+    };
+
+    let Some(excluded) = &replacement.move_except else {
+        return advice.into();
+    };
+    if replacement.reuse.is_some() {
+        advice += ". Some topics can get new replicas now";
+    }
+
+    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    let mut args = format!("{GENERATE} --remove-broker {}", ids.join(","));
+    for name in excluded {
+        args += &format!(" --exclude-topic={}", quoted(name));
+    }
+
+    let command = format!("{} > remove-{}.json", command::klamm(&args), ids.join("-"));
+    Remedy {
+        advice,
+        commands: vec![command],
+    }
 }
 
-/// Advises an empty broker in place of one whose replicas cannot be reassigned, if that is safe. An
-/// offline partition could elect the empty replica, and the others would then truncate their logs.
-fn reuse_id(view: &View, obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>) -> String {
-    let leaderless = Vec::from_iter(
-        obstacles
-            .get(&PlacementObstacle::NoLeader)
-            .into_iter()
-            .flatten(),
-    );
-    let mut partitions =
-        (leaderless.iter()).filter_map(|(name, index)| view.cluster.partition(name, *index));
+fn reuse_id(reuse: &IdReuse) -> String {
     let replace = "start a new broker with the same id and empty, formatted log directories";
-    if partitions.any(|it| it.replicas.len() > 1) {
-        "first recover its offline partitions that have another replica, and check again".to_owned()
-    } else if obstacles.contains_key(&PlacementObstacle::Hidden) {
-        "check again as a user who may describe all topics".to_owned()
-    } else if leaderless.is_empty() {
-        format!("{replace}; it copies the replicas from their leaders")
-    } else {
-        let names = leaderless
-            .iter()
-            .map(|(name, index)| format!("{name}-{index}"));
-        let names = abridged(names, MAX_TOPICS);
-        format!("{replace}; the partitions with no other replica ({names}) lose all their records")
+
+    match reuse {
+        IdReuse::Safe => format!("{replace}. It copies the replicas from their leaders"),
+        IdReuse::Unverified => "check again as a user who may describe all topics".to_owned(),
+        IdReuse::AfterRecovery => {
+            "first recover the offline partitions that have another replica".to_owned()
+        }
+        IdReuse::Empties(partitions) => {
+            let names = partitions
+                .iter()
+                .map(|(name, index)| format!("{name}-{index}"));
+            let names = abridged(names, MAX_TOPICS);
+            format!("{replace}. Partitions with no other replica lose all their records: {names}")
+        }
     }
 }
 
@@ -192,6 +168,8 @@ pub(crate) fn topic_flag(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use klamm_plan::Controllers;
+
     use super::*;
     use crate::connect::testing::cluster;
 
@@ -229,7 +207,7 @@ mod tests {
     #[test]
     fn empty_replacement_is_not_advised_while_another_replica_awaits_recovery() {
         for (up, leader, replicas, isr, text, commands) in [
-            (&[1, 2][..], 1, &[1, 3][..], &[1][..], "replace its", 1),
+            (&[1, 2][..], 1, &[1, 3][..], &[1][..], "plan new", 1),
             (&[1], 1, &[1, 3], &[1], "same id", 0),
             (&[1], -1, &[1, 3], &[], "first recover", 0),
             (&[1], -1, &[3], &[], "lose all their records", 0),

@@ -37,3 +37,16 @@ pub(crate) fn warn(unverified: &[Unverified], out: &Output) {
         out.warn(&format!("not verified: {item}"));
     }
 }
+
+/// Like [`warn`], but only for the first few items, because one firewall hides every broker.
+pub(crate) fn warn_briefly(unverified: &[Unverified], out: &Output) {
+    const MAX_ITEMS: usize = 6;
+
+    let (shown, omitted) = unverified.split_at(unverified.len().min(MAX_ITEMS));
+    warn(shown, out);
+    if let more @ 1.. = omitted.len() {
+        out.warn(&format!(
+            "not verified: {more} more; --output json lists all"
+        ));
+    }
+}

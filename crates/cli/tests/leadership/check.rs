@@ -45,16 +45,19 @@ async fn hung_disk_fails_the_health_check() {
         f.expect("check --stop 2", 1, "broker 3 does not replicate"),
     );
     expect![[r#"
-        broker 3 does not replicate from broker 1
-          its replica of t-0 stayed at offset 0 for 10 s, while the leader was at 1
-          next step: search the log of broker 3 for ReplicaFetcher errors with leaderId=1. If whole fetches
-          fail, repair its connection to the inter-broker listener of broker 1. Otherwise, check the disks
-          of both brokers
-
         BROKER  STATE       LEADS  OUT OF SYNC  LAG  RELEASE
              1  responding      1            0    0  4.4
              2  responding      0            0    0  4.4
              3  responding      0            0    1  4.4
+
+        broker 3 does not replicate from broker 1
+          its replica of t-0 stayed at offset 0 for 10 s, while the leader was at 1
+
+        next steps
+          1. Search the log of broker 3 for ReplicaFetcher errors with leaderId=1. Repair what they show:
+             the network, the inter-broker listener, a password, a certificate, or the brokers' ACL for
+             CLUSTER_ACTION. Without such errors, check the disks at both ends.
+          Then check again. See "A stalled follower" in docs/guides/incidents.md.
 
         cluster ID, checked only on the listener at ADDRESSES
         not healthy: 1 problem (1 link_stalled)

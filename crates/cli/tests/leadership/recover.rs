@@ -199,6 +199,14 @@ impl Fixture {
     }
 }
 
+/// Cuts each printed command before its temporary path and its addresses.
+fn without_journal(report: &str) -> String {
+    report
+        .lines()
+        .flat_map(|line| [line.split(" --journal ").next().unwrap(), "\n"])
+        .collect()
+}
+
 #[tokio::test]
 async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_order() {
     let f = Fixture::offline().await;
@@ -219,13 +227,24 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
 
         4 partitions: broker 1 would allow a clean election, and the loss relative to broker 1 is unknown
           t-0, t-1, t-2, t-3
-          next step: if that replica can be brought back intact, do so instead of an unclean election; if it
-          has crashed, start it and repeat this command
+          next step: follow the numbered steps, which may avoid an unclean election
         1 partition: the election discards records that another running replica has
           t-1
           next step: if you need those records, copy that replica's log first
+        next steps
+          1. If broker 1 lost power or has a damaged disk, do not start it yet: Kafka would elect it, even
+             if it has lost records. Copy its partition directories, and elect the best running replicas.
+             This loses the records that no running replica has.
+               klamm recover --topic t
+          2. Start broker 1. If a start fails, read the log, and check free disk space and memory.
+          3. If broker 1 has been running all along, repair its host, disks or controller connection. Avoid
+             killing it: it may be the last in-sync replica.
+          4. If broker 1 cannot be brought back, elect the best running replicas. This loses the records
+             that no running replica has.
+               klamm recover --topic t
+          Then check again. See "Offline partitions" in docs/guides/incidents.md.
         4 partitions would be recovered
-    "#]].assert_eq(&f.run(&format!("{RECOVER} --dry-run")).await);
+    "#]].assert_eq(&without_journal(&f.run(&format!("{RECOVER} --dry-run")).await));
     let elect = "elect --election-type unclean --all-topic-partitions --dry-run";
     let warning = "t-0: broker 2 (last epoch 0, end offset 10) would be elected, but broker 3 has";
     f.expect(elect, 0, warning).await;

@@ -227,7 +227,7 @@ impl<'a> Check<'a> {
             }
             if !self.views.is_partial() {
                 let mut outcome = result?;
-                read_elrs(admin, &mut outcome.view).await;
+                read_elrs(admin, &mut outcome).await;
                 if self.options.stop.is_empty() {
                     outcome.profiles = survey(admin, &outcome.view).await;
                     return Ok(outcome);
@@ -344,22 +344,37 @@ impl<'a> Check<'a> {
     }
 }
 
-/// Adds the ELRs that decide whether a failing leader can stop. Without them, no stop is advised.
-async fn read_elrs(admin: &Admin, view: &mut View) {
-    let mut names = Vec::from_iter(view.stranded_partitions().map(|(name, _)| name.clone()));
+/// Adds the ELRs and last known leaders on which the advice depends. Without them, it assumes the
+/// worst.
+async fn read_elrs(admin: &Admin, outcome: &mut CheckOutcome) {
+    let view = outcome.unfiltered();
+    let mut names: Vec<_> = view
+        .cluster
+        .partitions()
+        .filter(|(.., partition)| view.needs_elr(partition))
+        .map(|(name, ..)| name.clone())
+        .collect();
     names.dedup();
     if names.is_empty() {
         return;
     }
-    let Ok(latest) = observe_with_elr(&forwarder(admin), &TopicSelection::Named(names)).await
-    else {
+
+    let topics = TopicSelection::Named(names);
+    let Ok(latest) = observe_with_elr(&forwarder(admin), &topics).await else {
         return;
     };
-    for (name, _, described) in latest.partitions() {
-        if let Some(partition) = view.cluster.partition_mut(name, described.index)
-            && (partition.leader_epoch, &partition.isr) == (described.leader_epoch, &described.isr)
-        {
-            partition.elr.clone_from(&described.elr);
+
+    for view in outcome.unfiltered.iter_mut().chain([&mut outcome.view]) {
+        for (name, _, described) in latest.partitions() {
+            if let Some(partition) = view.cluster.partition_mut(name, described.index)
+                && partition.leader_epoch == described.leader_epoch
+                && partition.isr == described.isr
+            {
+                partition.elr.clone_from(&described.elr);
+                partition
+                    .last_known_elr
+                    .clone_from(&described.last_known_elr);
+            }
         }
     }
 }

@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
+mod advice;
 mod balance;
 mod change;
 mod check;
-mod cure;
 mod drain;
 mod eligibility;
 mod filling;

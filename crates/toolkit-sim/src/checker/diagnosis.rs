@@ -1,4 +1,4 @@
-//! Checks what `check` says about a cluster whose only faults are cut links.
+//! Checks what `check` says about cut links, and the effect of its advice.
 
 use std::collections::BTreeSet;
 
@@ -110,8 +110,23 @@ impl Checker {
     }
 }
 
+/// Whether applications can write to every partition and use every group, and leaders can change.
+pub(crate) fn serves_applications(cluster: &Cluster) -> bool {
+    let works = |partition: &Partition| {
+        is_writable(cluster, partition)
+            && cluster.nodes[partition.state.leader()].accepts_applications()
+            && !cluster.fails_to_load(partition)
+    };
+
+    cluster.quorum.leader.is_some() && cluster.partitions.values().all(works)
+}
+
 fn is_writable(cluster: &Cluster, partition: &Partition) -> bool {
+    // Without a quorum, dead brokers stay in the ISR.
+    let isr = partition.state.isr().iter();
+    let running = isr.filter(|&&id| !cluster.nodes[id].is_down()).count();
+
     partition.state.leader().known().is_some()
-        && partition.state.isr().len() >= partition.min_isr
+        && running >= partition.min_isr
         && cluster.blocking_links(partition).next().is_none()
 }

@@ -60,6 +60,10 @@ impl Checker {
         });
         let findings = findings.chain(unconfirmed).collect();
         self.judge(cluster, Check::Recovery, findings);
+        if self.forbids_loss {
+            return;
+        }
+
         let partition = cluster.partitions.get_mut(&change.place);
         partition.expect("it was just read").accept_loss(change.to);
     }

@@ -139,6 +139,11 @@ impl Cluster {
         node.faults.insert(fault, self.now);
         match fault {
             Fault::Crash if !node.is_down() => self.crash(id),
+            Fault::PowerLoss => {
+                for partition in self.partitions.values_mut() {
+                    partition.lose_unflushed_records(id);
+                }
+            }
             Fault::Bounce => self.bounce(id),
             Fault::Reset | Fault::ProxyRestart | Fault::ClosedPort | Fault::ReusedAddress => {
                 node.disconnect(Disconnect::Close);

@@ -61,18 +61,34 @@ impl Cluster {
 
     /// Returns all cut links, including those that no partition uses.
     pub(crate) fn cuts(&self) -> Vec<Link> {
-        let brokers = || (1..=self.spec.brokers).map(BrokerId);
-        let links =
-            brokers().flat_map(|leader| brokers().map(move |follower| Link { leader, follower }));
-        Vec::from_iter(links.filter(|&it| it.leader != it.follower && self.cut_since(it).is_some()))
+        self.links()
+            .filter(|&link| self.cut_since(link).is_some())
+            .collect()
     }
 
-    pub(crate) fn repair_link(&mut self, named: &StalledLink) {
-        for link in self.cuts().into_iter().filter(|it| it.is_named_by(named)) {
-            if let Some(fault) = link.fault(&self.spec) {
-                self.end_fault(fault, link.leader);
-            }
+    /// Returns the faults that cut the selected links, each with its node.
+    pub(crate) fn faults_of_links(
+        &self,
+        is_selected: impl Fn(Link) -> bool,
+    ) -> Vec<(BrokerId, Fault)> {
+        let mut faults = Vec::new();
+        for link in self.links().filter(|&link| is_selected(link)) {
+            faults.extend(link.fault(&self.spec).map(|fault| (link.leader, fault)));
+            faults.extend([
+                (link.leader, Fault::FollowerCut),
+                (link.follower, Fault::Stall),
+            ]);
         }
+
+        faults.retain(|&(id, fault)| self.nodes[id].has(fault));
+        faults
+    }
+
+    fn links(&self) -> impl Iterator<Item = Link> {
+        let brokers = || (1..=self.spec.brokers).map(BrokerId);
+        brokers()
+            .flat_map(move |leader| brokers().map(move |follower| Link { leader, follower }))
+            .filter(|link| link.leader != link.follower)
     }
 
     /// Iterates over the cut links that keep `partition` from committing: the follower is in the

@@ -14,6 +14,10 @@ impl Log {
         self.0.push(epoch);
     }
 
+    pub(super) fn truncate(&mut self, end: usize) {
+        self.0.truncate(end);
+    }
+
     /// Returns the largest epoch up to `epoch`, and its end offset, unless the log ends before it.
     pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, usize)> {
         let end = self.0.partition_point(|it| *it <= epoch);

@@ -152,6 +152,11 @@ impl Node {
         self.is_listening() && !self.has(Fault::Pause)
     }
 
+    /// Unlike the toolkit, the applications are not behind the firewall of [`Fault::ClientCut`].
+    pub(crate) fn accepts_applications(&self) -> bool {
+        self.is_serving() && !self.has(Fault::ClosedPort) && !self.has(Fault::ReusedAddress)
+    }
+
     /// Whether the process runs, and can reach the other members of the quorum.
     pub(crate) fn is_connected(&self) -> bool {
         !self.is_down() && !self.has(Fault::Pause) && !self.has(Fault::ControllerCut)

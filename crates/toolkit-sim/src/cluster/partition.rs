@@ -21,6 +21,7 @@ const FETCH_DELAY: Duration = Duration::from_millis(1_800);
 /// How long producers write to a replaced leader, which acknowledges nothing.
 const STALE_WRITES: Duration = Duration::from_secs(1);
 const RECORDS_PER_SECOND: usize = (1_000 / TICK.as_millis()) as usize;
+const UNFLUSHED_RECORDS: usize = 10 * RECORDS_PER_SECOND;
 
 pub(crate) struct Partition {
     pub(crate) topic: String,
@@ -74,6 +75,8 @@ pub(crate) struct Replica {
     pub(crate) current_at: Duration,
     /// The records that a throttled copy may fetch in this tick.
     pub(crate) allowance: Option<f64>,
+    /// Whether the log has lost records in a power loss.
+    is_damaged: bool,
     /// A leader's knowledge of its followers.
     followers: BTreeMap<BrokerId, Progress>,
     next_fetch: Duration,
@@ -139,6 +142,25 @@ impl Partition {
         }
     }
 
+    /// Truncates the log on broker `id`, and gives up the committed records that no other has.
+    pub(super) fn lose_unflushed_records(&mut self, id: BrokerId) {
+        let Some(damaged) = self
+            .replicas
+            .iter_mut()
+            .find(|replica| replica.broker == id)
+        else {
+            return;
+        };
+        let end = damaged.log.end().saturating_sub(UNFLUSHED_RECORDS);
+        damaged.is_damaged = true;
+        damaged.log.truncate(end);
+        damaged.high_watermark = damaged.high_watermark.min(end);
+
+        let others = self.replicas.iter().filter(|replica| replica.broker != id);
+        let kept = others.map(|replica| self.committed.shared_with(&replica.log));
+        self.committed.truncate(kept.max().unwrap_or(end));
+    }
+
     /// Lets broker `id` apply a state, unless its replica has been removed since.
     pub(super) fn apply(&mut self, id: BrokerId, state: &State, now: Duration, backoff: Duration) {
         if let Some(replica) = self.replicas.iter_mut().find(|it| it.broker == id) {
@@ -167,7 +189,11 @@ impl Partition {
                 });
             }
         }
-        let leader = self.replica(state.leader());
+
+        // A broker without power can be elected until it is fenced. That does harm only if it leads.
+        let leader = self
+            .replica(state.leader())
+            .filter(|leader| !leader.is_damaged);
         self.has_lost_records |= leader.is_some_and(|it| !it.log.contains(&self.committed));
     }
 
@@ -209,6 +235,10 @@ impl Partition {
         let (before, rest) = self.replicas.split_at_mut(index);
         let (leader, after) = rest.split_first_mut().expect("the index is valid");
         let (node, epoch) = (&nodes[leader.broker], leader.state.leader_epoch());
+        if leader.is_damaged && leader.broker == self.state.leader() {
+            self.has_lost_records |= !leader.log.contains(&self.committed);
+        }
+
         let has_producers = match leader.broker == self.state.leader() {
             true => now >= self.leader_since + spec.discovery_time,
             false => now <= self.leader_since + STALE_WRITES,
@@ -264,6 +294,7 @@ impl Replica {
             followers: followers(state, now),
             next_fetch: now,
             in_flight: 0,
+            is_damaged: false,
             allowance: None,
         }
     }

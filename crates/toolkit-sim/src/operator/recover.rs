@@ -53,6 +53,12 @@ impl Operator {
         self.require("recover", exit);
     }
 
+    /// Runs the plain command that `check` prints.
+    pub(super) async fn recover_once(&self, admin: &Admin) -> Exit {
+        self.recover_partitions(admin, None, &Cell::new(false), &Reassigning::default())
+            .await
+    }
+
     /// Lists the best replicas first, as the command advises. Returns whether that advice applies.
     fn replace_reassignments(&self, reassigning: &Reassigning) -> bool {
         let (skipped, cluster) = (reassigning.take(), &mut self.world.cluster());

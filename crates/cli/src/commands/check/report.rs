@@ -1,21 +1,23 @@
 //! The output of `klamm check`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::leadership::CheckOutcome;
-use klamm_plan::{BrokerId, Cause, Controllers, Finding, FindingKind, Unverified, View};
+use klamm_plan::advice::{self, Situation};
+use klamm_plan::{Assessment, BrokerId, Controllers, Finding, FindingKind, Unverified, View};
 use serde::{Serialize, Serializer};
 
-use super::brokers::refusing_leaders;
 use super::causes::Diagnosis;
 use super::risks::Risks;
 use super::steps::Steps;
+use super::{sections, successors};
+use crate::engines::remedy::StepList;
 use crate::ui::table::{
-    Align, Cell, Look, Style, Table, abridged, closing, plural, printable, word, wrapped,
+    Align, Cell, Look, Style, Table, abridged, closing, plural, printable, word,
 };
 
-/// The number of problems that the table shows for one cause, so that all causes fit on a screen.
-const MAX_ROWS: usize = 10;
+/// The lines of a screen. The table of brokers comes before them, and may scroll away.
+const MAX_LINES: usize = 40;
 /// The number of addresses by which the table identifies the listener.
 const MAX_ADDRESSES: usize = 3;
 
@@ -36,6 +38,8 @@ pub(super) struct Report {
     #[serde(serialize_with = "as_strings", skip_serializing_if = "Vec::is_empty")]
     pub(super) notes: Vec<Unverified>,
     causes: Vec<Diagnosis>,
+    #[serde(skip)]
+    steps: StepList,
     brokers: Vec<BrokerRow>,
     /// The number of problems of each kind.
     pub(super) counts: BTreeMap<&'static str, usize>,
@@ -54,13 +58,13 @@ pub(super) struct Report {
 }
 
 #[derive(Serialize)]
-struct ProblemRow {
+pub(super) struct ProblemRow {
     kind: &'static str,
-    topic: Option<String>,
+    pub(super) topic: Option<String>,
     partition: Option<i32>,
-    detail: String,
+    pub(super) detail: String,
     /// An index into [`Report::causes`].
-    cause: usize,
+    pub(super) cause: usize,
     severity: &'static str,
 }
 
@@ -88,53 +92,66 @@ impl Report {
     }
 
     pub(super) fn new(outcome: &CheckOutcome, stop: &[BrokerId]) -> Self {
-        let CheckOutcome {
-            view, assessment, ..
-        } = outcome;
-        let verdict = assessment.verdict();
-        let mut kinds: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
-        let mut counts = BTreeMap::new();
-        for (cause, finding) in &assessment.problems {
-            *counts.entry(finding.kind.name()).or_default() += 1;
-            kinds.entry(cause.clone()).or_default().push(finding.kind);
+        let situation = Situation {
+            view: &outcome.view,
+            unfiltered: outcome.unfiltered(),
+            problems: &outcome.assessment.problems,
+            stop,
+            profiles: &outcome.profiles,
+        };
+        let steps = StepList::new(&outcome.view, advice::steps(situation))
+            .repairing_successors_with(|id| successors::remedy(outcome, id));
+
+        Self {
+            ok: outcome.passed,
+            notes: outcome.notes.clone(),
+            ..Self::of(situation, &outcome.assessment, steps)
         }
-        let is_complete = !view.assumes_default_min_isr
-            && view.topic_names().eq(outcome.unfiltered().topic_names());
-        let causes = kinds.iter().map(|(cause, kinds)| {
-            // Excluding a topic accepts its outage, but not the loss of its records.
-            let view = match cause {
-                Cause::BrokerDown(_) => outcome.unfiltered(),
-                _ => view,
-            };
-            let mut diagnosis = Diagnosis::new(view, cause, kinds, stop, is_complete);
-            if let Cause::UnfitSuccessor(id) = *cause {
-                diagnosis.steps = Steps(Vec::from_iter(super::successors::remedy(outcome, id)));
-            }
-            diagnosis
-        });
-        let row = |(cause, finding)| ProblemRow::new(view, finding, kinds.range(..cause).count());
+    }
+
+    pub(super) fn of(situation: Situation<'_>, assessment: &Assessment, steps: StepList) -> Self {
+        let Situation {
+            view,
+            unfiltered,
+            problems,
+            stop,
+            profiles,
+        } = situation;
+        let verdict = assessment.verdict();
+
+        let mut causes = BTreeSet::new();
+        let mut counts = BTreeMap::new();
+        for (cause, finding) in problems {
+            causes.insert(cause.clone());
+            *counts.entry(finding.kind.name()).or_default() += 1;
+        }
+
+        let row = |(cause, finding)| ProblemRow::new(view, finding, causes.range(..cause).count());
+        let diagnosis = |cause| Diagnosis::new(view, cause, &steps);
         let severities = FindingKind::PROBLEMS.iter();
         let is_unsupported = view.controllers == Controllers::Unknown;
         let quorum_checked = !is_unsupported && !matches!(view.controllers, Controllers::Denied(_));
         let warning =
             "the brokers do not support DescribeQuorum, so the controllers were not checked";
+
         Self {
-            ok: outcome.passed,
+            ok: problems.is_empty(),
             stop: stop.iter().map(|id| id.0).collect(),
             partitions_checked: view.cluster.partitions().count(),
             quorum_checked,
-            problems: assessment.problems.iter().cloned().map(row).collect(),
+            problems: problems.iter().cloned().map(row).collect(),
             verdict: verdict.name(),
             unverified: assessment.unverified.clone(),
-            unverified_advice: Steps(refusing_leaders(view).collect()),
-            notes: outcome.notes.clone(),
-            causes: causes.collect(),
-            brokers: broker_rows(outcome),
+            unverified_advice: Steps(steps.select(BTreeSet::is_empty)),
+            notes: Vec::new(),
+            causes: causes.iter().map(diagnosis).collect(),
+            steps,
+            brokers: broker_rows(situation),
             counts,
             severities: severities.map(|&it| (it, severity(view, it))).collect(),
-            assumes_default_min_isr: outcome.unfiltered().assumes_default_min_isr,
+            assumes_default_min_isr: unfiltered.assumes_default_min_isr,
             risks: match stop {
-                [] => Risks::new(view, outcome.unfiltered(), &outcome.profiles, verdict),
+                [] => Risks::new(view, unfiltered, profiles, verdict),
                 _ => Risks::default(),
             },
             cluster_id: view.cluster.id.clone(),
@@ -148,16 +165,48 @@ impl Report {
     }
 
     pub(super) fn table(&self, look: Look) -> String {
-        let causes = self.causes.iter().enumerate();
-        let mut sections = Vec::from_iter(self.risks.render(look));
-        sections.extend(causes.map(|(index, it)| self.cause_section(index, it, look)));
+        let column = match self.stop.is_empty() {
+            true => "PROBLEM",
+            false => "PROBLEM AFTER STOPPING",
+        };
+        let mut findings = sections::render(&self.causes, &self.problems, column, look);
         if !self.unverified_advice.is_empty() {
-            let heading = closing("klamm cannot connect to some leaders", Style::Warn, look);
-            sections.push(heading + &self.unverified_advice.render(look));
+            findings.push(closing(
+                "klamm cannot connect to some leaders",
+                Style::Warn,
+                look,
+            ));
         }
+        findings.extend(self.steps.render(look));
+        findings.push(self.scope(look) + &self.conclusion(look));
+        let findings = findings.join("\n");
+
+        let mut parts = Vec::from_iter(self.risk_section(findings.lines().count(), look));
         if self.stop.is_empty() {
-            sections.push(self.broker_table(look));
+            parts.push(self.broker_table(look));
         }
+        parts.push(findings);
+        parts.join("\n")
+    }
+
+    /// During an incident, the risks are only counted if they do not fit beside `other_lines`.
+    fn risk_section(&self, other_lines: usize, look: Look) -> Option<String> {
+        let section = self.risks.render(look)?;
+        let fits = section.lines().count() + other_lines < MAX_LINES;
+        if fits || self.problems.is_empty() {
+            return Some(section);
+        }
+
+        let counts: Vec<_> = FindingKind::RISKS
+            .iter()
+            .filter(|&&kind| self.risks.count(kind) > 0)
+            .map(|&kind| format!("{} {}", self.risks.count(kind), kind.name()))
+            .collect();
+        let text = format!("risks, which --output json lists: {}", counts.join(", "));
+        Some(closing(&text, Style::Warn, look))
+    }
+
+    fn conclusion(&self, look: Look) -> String {
         let is_clean = self.unverified.is_empty() && self.risks.caveat.is_empty();
         let style = match (self.ok, is_clean) {
             (true, true) => Style::Good,
@@ -165,8 +214,7 @@ impl Report {
             (false, _) => Style::Bad,
         };
         let summary = self.summary() + &self.risks.caveat;
-        sections.push(self.scope(look) + &closing(&summary, style, look));
-        sections.join("\n")
+        closing(&summary, style, look)
     }
 
     /// Names the cluster and the listener to which the verdict applies.
@@ -201,44 +249,6 @@ impl Report {
             let missing = plural(self.unverified.len(), "item");
             format!("unverified: no problem found{subject} in {partitions}, {missing} not verified")
         }
-    }
-
-    fn cause_section(&self, index: usize, cause: &Diagnosis, look: Look) -> String {
-        let problems = self.problems.iter().filter(|row| row.cause == index);
-        let (partitions, nodes): (Vec<_>, Vec<_>) = problems.partition(|row| row.topic.is_some());
-        let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
-        let omitted = |rows: &[&ProblemRow]| match rows.len().saturating_sub(MAX_ROWS) {
-            0 => String::new(),
-            more => prose(&format!("and {more} more; --output plain lists all")),
-        };
-        let mut text = closing(&cause.summary, Style::Bad, look);
-        for row in nodes.iter().take(MAX_ROWS) {
-            // The heading already has the start of some details.
-            let rest = row.detail.strip_prefix(&cause.summary);
-            let detail = rest.map_or(Some(&*row.detail), |rest| rest.strip_prefix(": "));
-            text.extend(detail.map(prose));
-        }
-        text += &omitted(&nodes);
-        if !partitions.is_empty() {
-            let heading = if self.stop.is_empty() {
-                "PROBLEM"
-            } else {
-                "PROBLEM AFTER STOPPING"
-            };
-            let mut table = Table::new(&[("PARTITION", Align::Text), (heading, Align::Left)]);
-            for row in partitions.iter().take(MAX_ROWS) {
-                let (topic, index) = row.columns();
-                table.row(vec![
-                    format!("{topic}-{index}").into(),
-                    (&row.detail).into(),
-                ]);
-            }
-            let width = look.width.map(|width| width.saturating_sub(2));
-            let table = table.render(Look { width, ..look });
-            text.extend(table.lines().flat_map(|line| ["  ", line, "\n"]));
-            text += &omitted(&partitions);
-        }
-        text + &cause.steps.render(look)
     }
 
     fn broker_table(&self, look: Look) -> String {
@@ -285,7 +295,7 @@ impl ProblemRow {
     }
 
     /// The topic and the partition index, or dashes.
-    fn columns(&self) -> (&str, String) {
+    pub(super) fn columns(&self) -> (&str, String) {
         let index = self.partition.map(|index| index.to_string());
         let topic = self.topic.as_deref().unwrap_or("-");
         (topic, index.unwrap_or_else(|| "-".to_owned()))
@@ -305,7 +315,7 @@ fn severity(view: &View, kind: FindingKind) -> &'static str {
     }
 }
 
-fn broker_rows(CheckOutcome { view, profiles, .. }: &CheckOutcome) -> Vec<BrokerRow> {
+fn broker_rows(Situation { view, profiles, .. }: Situation<'_>) -> Vec<BrokerRow> {
     let leaders = view.cluster.leader_counts();
     let mut out_of_sync: BTreeMap<BrokerId, usize> = BTreeMap::new();
     for (_, _, partition) in view.cluster.partitions() {

@@ -87,6 +87,20 @@ impl RecoverArgs {
     /// Returns this command without `--strict`, and without `--wait`, which has already passed.
     /// It prompts again if it `can_ask`.
     pub(super) fn command_without_strict(&self, can_ask: bool) -> String {
+        let mut words = self.words();
+        words.extend(self.execution.dry_run.then(|| "--dry-run".to_owned()));
+        words.extend((self.execution.yes && !can_ask).then(|| "--yes".to_owned()));
+        command::klamm(&words.join(" "))
+    }
+
+    /// Returns the command that runs this recovery after a prompt.
+    pub(super) fn command(&self) -> String {
+        let mut words = self.words();
+        words.extend(self.strict.strict.then(|| "--strict".to_owned()));
+        command::klamm(&words.join(" "))
+    }
+
+    fn words(&self) -> Vec<String> {
         let execution = &self.execution;
         let partitions = match &self.partition {
             Some(PartitionSet::Numbers(numbers)) => {
@@ -103,9 +117,7 @@ impl RecoverArgs {
         words.extend(flags("batch-size", execution.batch_size));
         words.extend(flags("pause", execution.pause.map(Shown)));
         words.extend(flags("timeout", self.connection.timeout.map(Shown)));
-        words.extend(execution.dry_run.then(|| "--dry-run".to_owned()));
-        words.extend((execution.yes && !can_ask).then(|| "--yes".to_owned()));
-        command::klamm(&words.join(" "))
+        words
     }
 }
 

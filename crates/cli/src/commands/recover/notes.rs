@@ -7,6 +7,9 @@ use super::report::{Replica, Row, RowResult};
 use crate::ui::command;
 use crate::ui::escape::quoted;
 
+/// The advice for an offline partition with a stopped broker.
+const FOLLOW_STEPS: &str = "follow the numbered steps, which may avoid an unclean election";
+
 /// A note on one partition. The report groups the notes with the same [`Heading`].
 pub(super) struct Note {
     pub(super) heading: Heading,
@@ -85,23 +88,18 @@ pub(super) fn notes_on(
 /// Names the replicas that could not be read, because they may have records that the others lack.
 fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
     let missing = || row.replicas.iter().filter(|it| it.end_offset.is_none());
-    let is_offline = match row.result {
-        RowResult::Recovered => dry_run,
-        result => result == RowResult::Skipped || result == RowResult::Failed,
-    };
+    let is_offline = row.is_offline(dry_run);
     let clean = brokers(missing().filter(|it| it.clean_candidate), " or ");
     let all = brokers(missing(), " and broker ");
     let last_leader = missing().find(|it| it.last_known_leader);
     let unknown = format!("the loss relative to broker {all} is unknown");
-    let wait = "if that replica can be brought back intact, do so instead of an unclean \
-                election; if it has crashed, start it and repeat this command";
     let (text, advice) = if is_offline && !clean.is_empty() {
         let text = format!("broker {clean} would allow a clean election, and {unknown}");
-        (text, wait)
+        (text, FOLLOW_STEPS)
     } else if is_offline && let Some(Replica { broker, .. }) = last_leader {
         (
             format!("broker {broker} was the last leader, and {unknown}"),
-            wait,
+            FOLLOW_STEPS,
         )
     } else if row.result == RowResult::Recovered && missing().next().is_some() {
         let advice = "copy that log before the broker starts again: it will be truncated";

@@ -58,6 +58,7 @@ pub(super) fn summary(report: &Report, look: Look) -> String {
             text += &format!("    and {more} more; --output json lists all\n");
         }
     }
+    text.extend(report.steps.render(look));
     if !report.unplanned.is_empty() {
         let names = abridged(report.unplanned.clone());
         text += &closing(

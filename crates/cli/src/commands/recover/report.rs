@@ -5,11 +5,13 @@ use klamm_client::leadership::{
     Aftermath, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
 };
 use klamm_client::{BrokerId, ErrorCode, PartitionError};
+use klamm_plan::advice::offline_steps;
 use klamm_plan::{PartitionId, RecoveryObstacle, RecoveryReplica, ReplicaState};
 use serde::Serialize;
 
 use super::args::RecoverArgs;
 use super::notes::{Note, Section, notes_on};
+use crate::engines::remedy::StepList;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -20,6 +22,9 @@ pub(super) struct Report {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) unplanned: Vec<String>,
     unverified: Vec<String>,
+    /// The order in which to start the stopped brokers, as `check` gives it.
+    #[serde(skip)]
+    pub(super) steps: StepList,
 }
 
 #[derive(Serialize)]
@@ -125,12 +130,29 @@ impl Report {
             }
             row
         });
+        let partitions: Vec<_> = rows.collect();
+
+        let lacks_log = |row: &Row| {
+            row.replicas
+                .iter()
+                .any(|replica| replica.end_offset.is_none())
+        };
+        let mut steps = StepList::default();
+        if partitions
+            .iter()
+            .any(|row| row.is_offline(dry_run) && lacks_log(row))
+        {
+            let view = recovery.view();
+            steps = StepList::new(view, offline_steps(view)).recovering_with(&args.command());
+        }
+
         let unplanned = recovery.unplanned(|topic, index| args.selects(topic, index));
         let unverified = [recovery.unverified_stops(), aftermath.unverified.clone()].concat();
         Self {
             dry_run,
             interrupted: false,
-            partitions: rows.collect(),
+            partitions,
+            steps,
             unplanned: Vec::from_iter(
                 unplanned
                     .iter()
@@ -252,6 +274,13 @@ impl Row {
         };
     }
 
+    pub(super) fn is_offline(&self, dry_run: bool) -> bool {
+        match self.result {
+            RowResult::Recovered => dry_run,
+            result => matches!(result, RowResult::Skipped | RowResult::Failed),
+        }
+    }
+
     /// The replica that klamm elects.
     pub(super) fn chosen(&self) -> Option<&Replica> {
         self.replicas
@@ -313,7 +342,7 @@ fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static
     let is_isolated = |id| replicas.iter().any(|it| it.broker == id && it.is_isolated);
     match obstacle {
         RecoveryObstacle::NoLiveReplica => {
-            "start a broker that hosts a replica, or repair its disk. If every replica is lost, \
+            "start its brokers in the numbered order, or repair its disk. If every replica is lost, \
              first bring back all other offline partitions that still have a replica, because \
              Kafka can elect an empty one for them too. Only then start a broker with an empty \
              disk, recover this partition without records, and reset its groups to offset 0:"

@@ -1,0 +1,389 @@
+//! The whole report for each kind of incident, in one snapshot: `tests/snapshots/advice.txt`.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use expect_test::expect_file;
+use klamm_client::ErrorCode;
+use klamm_plan::advice::{self, Situation};
+use klamm_plan::{
+    BrokerId, BrokerState, BrokerStatus, Controllers, LogDir, NodeProfile, Partition, Quorum,
+    Reassignment, SettingSource, StalledLink, Topic, Unverified, View,
+};
+
+use super::report::Report;
+use crate::connect::testing::cluster;
+use crate::engines::remedy::StepList;
+use crate::ui::table::Look;
+
+const TOPIC: &str = "orders";
+
+type Incident = (&'static str, fn(&mut Site));
+
+const INCIDENTS: &[Incident] = &[
+    ("a broker is down", |site| site.fence(3)),
+    ("a combined node is down", |site| {
+        site.set_voters(1..=3, 1..=2);
+        site.fence(3);
+    }),
+    ("a broker is down in ZooKeeper mode", |site| {
+        site.view.controllers = Controllers::Unknown;
+        site.view.uses_zookeeper = true;
+        site.fence(3);
+    }),
+    ("a rack is down", |site| {
+        site.ids()
+            .filter(|id| id % 3 == 0)
+            .for_each(|id| site.fence(id));
+    }),
+    ("a topic's only replica is down", |site| {
+        site.add_topic("scratch", &[3]);
+        site.fence(3);
+    }),
+    ("the last leader is late after a power loss", |site| {
+        site.drop_from_isrs(1);
+        site.drop_from_isrs(2);
+        site.fence(3);
+    }),
+    ("the last leader is early after a power loss", |site| {
+        site.drop_from_isrs(1);
+        site.fence(2);
+        site.drop_from_isrs(3);
+    }),
+    (
+        "the in-sync replicas are down, beside a stale one",
+        |site| {
+            site.drop_from_isrs(1);
+            site.fence(2);
+            site.fence(3);
+        },
+    ),
+    ("several last leaders are down", |site| {
+        site.add_topic("pair", &[3, 2]);
+        site.drop_from_isrs(1);
+        site.partitions().next().unwrap().isr = vec![BrokerId(3)];
+        site.fence(3);
+        site.fence(2);
+    }),
+    ("all replicas run, and none is eligible", |site| {
+        site.ids().for_each(|id| site.drop_from_isrs(id));
+    }),
+    ("two dedicated controllers are dead", Site::lose_quorum),
+    ("two combined nodes are dead", |site| {
+        site.lose_quorum();
+        site.fail(2, BrokerStatus::Silent, "connection refused");
+        site.fail(3, BrokerStatus::Silent, "connection refused");
+    }),
+    ("a controller is down", |site| {
+        site.set_voters(101..=103, 101..=102)
+    }),
+    ("a controller has a new disk", |site| {
+        site.set_voters(101..=103, 101..=102);
+        if let Controllers::Quorum(quorum) = &mut site.view.controllers {
+            quorum.observers.insert(BrokerId(103));
+        }
+    }),
+    ("a broker is frozen", |site| {
+        site.fail(3, BrokerStatus::Silent, "timed out");
+    }),
+    ("the last in-sync replica has just failed", |site| {
+        site.partitions().last().unwrap().isr.truncate(1);
+        site.fail(
+            *site.ids().end(),
+            BrokerStatus::Silent,
+            "connection refused",
+        );
+    }),
+    ("a listener is at its connection limit", |site| {
+        site.fail(3, BrokerStatus::Hung, "timed out").is_unconfirmed = true;
+    }),
+    ("a follower reaches no leader", |site| {
+        site.stall(|_, follower| follower == 3);
+        site.fail(
+            3,
+            BrokerStatus::Hung,
+            "it receives no records from 2 leaders",
+        );
+    }),
+    ("a leader serves no follower", Site::isolate_leader),
+    ("the same, after the ISRs have shrunk", |site| {
+        site.isolate_leader();
+        site.shrink_isrs();
+    }),
+    ("the same, without ELRs", |site| {
+        site.isolate_leader();
+        site.shrink_isrs();
+        site.partitions().for_each(|partition| partition.elr = None);
+    }),
+    ("one link is cut", |site| {
+        site.stall(|leader, follower| (leader, follower) == (1, 3));
+        site.shrink_isrs();
+    }),
+    ("an ACL stops all replication", |site| {
+        site.stall(|_, _| true);
+        site.shrink_isrs();
+    }),
+    ("one advertised listener is wrong", |site| site.hide(3)),
+    ("all advertised listeners are wrong", |site| {
+        site.ids().for_each(|id| site.hide(id))
+    }),
+    ("most certificates have expired", |site| {
+        for id in site.ids().skip(1) {
+            site.fail(id, BrokerStatus::TlsFailed, "its certificate has expired");
+        }
+    }),
+    ("a broker applies no metadata", |site| {
+        site.fail(3, BrokerStatus::Stale, "it is 40 offsets behind");
+    }),
+    ("a broker is slow", |site| {
+        site.fail(
+            3,
+            BrokerStatus::Slow,
+            "it does not list its log directories",
+        );
+    }),
+    ("a broker recovers its logs", |site| {
+        site.fence(3);
+        site.view.starting.insert(BrokerId(3));
+    }),
+    ("a throttle was left behind", |site| {
+        site.drop_from_isrs(3);
+        site.broker(3).is_throttled = true;
+    }),
+    ("a log directory has failed", |site| {
+        let mut dir = LogDir::default();
+        dir.path = "/data/2".into();
+        dir.error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+        site.broker(3).log_dirs = Some(vec![dir]);
+    }),
+    ("a leader rejects its partition", |site| {
+        site.broker(1).unserved.insert((TOPIC.into(), 0));
+    }),
+    ("a coordinator has failed to load", |site| {
+        site.add_topic("__consumer_offsets", &[1, 2, 3]);
+        site.view.dead_coordinators.insert(0);
+    }),
+    ("a reassignment's target is dead", |site| {
+        let target = BrokerId(99);
+        let partition = site.partitions().next().unwrap();
+        partition.replicas.push(target);
+        partition.reassigning = true;
+
+        let mut reassignment = Reassignment::default();
+        reassignment.adding.push(target);
+        site.view
+            .reassignments
+            .insert((TOPIC.into(), 0), reassignment);
+    }),
+];
+
+#[test]
+fn reports_match_the_snapshot() {
+    let mut text = String::new();
+    for (name, cause) in INCIDENTS {
+        let mut site = Site::new(3, 3);
+        cause(&mut site);
+        text += &format!("=== {name}\n{}\n", site.report());
+    }
+
+    expect_file!["../../../tests/snapshots/advice.txt"].assert_eq(&text);
+}
+
+#[test]
+fn one_fault_on_thirty_brokers_fits_forty_lines() {
+    let mut too_long = String::new();
+    for (name, cause) in INCIDENTS {
+        let mut site = Site::new(30, 600);
+        cause(&mut site);
+
+        let report = site.report();
+        let parts: Vec<_> = report
+            .split("\n\n")
+            .filter(|part| !part.starts_with("BROKER"))
+            .collect();
+        let rest = parts.join("\n\n");
+        if let lines @ 41.. = rest.lines().count() {
+            too_long += &format!("=== {name}: {lines} lines\n{rest}");
+        }
+    }
+
+    assert!(too_long.is_empty(), "{too_long}");
+}
+
+#[test]
+fn every_cause_has_a_step_in_json() {
+    for (name, cause) in INCIDENTS {
+        let mut site = Site::new(3, 3);
+        cause(&mut site);
+
+        let json = serde_json::to_value(site.check()).unwrap();
+        for cause in json["causes"].as_array().unwrap() {
+            assert!(cause["next_steps"][0].is_string(), "{name}: {cause}");
+        }
+    }
+}
+
+/// A cluster with three replicas and a min ISR of two.
+struct Site {
+    view: View,
+    brokers: i32,
+    profiles: BTreeMap<BrokerId, NodeProfile>,
+}
+
+impl Site {
+    fn new(brokers: i32, partitions: i32) -> Self {
+        let partition = |index| {
+            let replicas = (0..3).map(|rank| BrokerId((index + rank) % brokers + 1));
+            Partition::new(index, replicas.collect())
+        };
+        let mut topic = Topic::new(None, (0..partitions).map(partition).collect());
+        topic.min_isr = 2;
+
+        let mut cluster = cluster(&Vec::from_iter(1..=brokers), &[]);
+        cluster.topics.insert(TOPIC.into(), topic);
+        let mut site = Self {
+            view: View::new(cluster),
+            brokers,
+            profiles: BTreeMap::new(),
+        };
+        site.set_voters(101..=103, 101..=103);
+        site
+    }
+
+    fn check(&self) -> Report {
+        let assessment = self.view.check_health();
+        let situation = Situation {
+            view: &self.view,
+            unfiltered: &self.view,
+            problems: &assessment.problems,
+            stop: &[],
+            profiles: &self.profiles,
+        };
+        let steps = StepList::new(&self.view, advice::steps(situation));
+        Report::of(situation, &assessment, steps)
+    }
+
+    fn report(&self) -> String {
+        self.check().table(Look::default())
+    }
+
+    fn ids(&self) -> RangeInclusive<i32> {
+        1..=self.brokers
+    }
+
+    fn broker(&mut self, id: i32) -> &mut BrokerState {
+        self.view.brokers.get_mut(&BrokerId(id)).unwrap()
+    }
+
+    fn partitions(&mut self) -> impl Iterator<Item = &mut Partition> {
+        let topics = self.view.cluster.topics.values_mut();
+        topics.flat_map(|topic| &mut topic.partitions)
+    }
+
+    fn add_topic(&mut self, name: &'static str, replicas: &[i32]) {
+        let partition = Partition::new(0, replicas.iter().copied().map(BrokerId).collect());
+        let topic = Topic::new(None, vec![partition]);
+        self.view.cluster.topics.insert(name.into(), topic);
+    }
+
+    fn set_voters(&mut self, voters: RangeInclusive<i32>, caught_up: RangeInclusive<i32>) {
+        let mut quorum = Quorum::default();
+        quorum.voters.extend(voters.map(BrokerId));
+        quorum.caught_up.extend(caught_up.map(BrokerId));
+        self.view.controllers = Controllers::Quorum(quorum);
+    }
+
+    fn lose_quorum(&mut self) {
+        let key = "controller.quorum.bootstrap.servers";
+        let servers = "node-1:9093,node-2:9093,node-3:9093";
+        let profile = NodeProfile::new([(SettingSource::File, key, Some(servers))]);
+
+        self.profiles.insert(BrokerId(1), profile);
+        self.view.controllers = Controllers::Unavailable("timed out".into());
+    }
+
+    fn fail(&mut self, id: i32, status: BrokerStatus, reason: &str) -> &mut BrokerState {
+        *self.broker(id) = BrokerState::new(status, reason);
+        self.broker(id)
+    }
+
+    fn hide(&mut self, id: i32) {
+        let reason = "unknown host";
+        self.fail(id, BrokerStatus::Unreachable, reason);
+
+        let subject = format!("that broker {id} serves requests");
+        self.view
+            .unverified
+            .push(Unverified::new(Some(BrokerId(id)), subject, reason));
+    }
+
+    fn fence(&mut self, id: i32) {
+        self.drop_from_isrs(id);
+        self.view.brokers.remove(&BrokerId(id));
+        self.view.cluster.brokers.remove(&BrokerId(id));
+        self.view.cluster.addresses.remove(&BrokerId(id));
+    }
+
+    fn drop_from_isrs(&mut self, id: i32) {
+        for partition in self.partitions() {
+            drop_from_isr(partition, BrokerId(id));
+        }
+    }
+
+    fn isolate_leader(&mut self) {
+        self.stall(|leader, _| leader == 1);
+        let leader = self.fail(
+            1,
+            BrokerStatus::Hung,
+            "2 followers receive no records from it",
+        );
+        leader.serves_no_follower = true;
+    }
+
+    /// Stalls the links that `is_cut` selects by leader and follower.
+    fn stall(&mut self, is_cut: fn(i32, i32) -> bool) {
+        let mut links = BTreeMap::new();
+        for partition in self.partitions() {
+            let index = partition.index;
+            let (&leader, followers) = partition.replicas.split_first().unwrap();
+            let reason = format!(
+                "its replica of {TOPIC}-{index} stayed at offset 7 for 10 s, while the leader was at 9"
+            );
+
+            for &follower in followers.iter().filter(|id| is_cut(leader.0, id.0)) {
+                let new = StalledLink::new(leader, Some(follower), &reason);
+                let link = links.entry((leader, follower)).or_insert(new);
+                link.partitions.insert((TOPIC.into(), index));
+                link.is_in_sync = true;
+            }
+        }
+        self.view.stalled_links = links.into_values().collect();
+    }
+
+    fn shrink_isrs(&mut self) {
+        for link in &mut self.view.stalled_links {
+            link.is_in_sync = false;
+            for (name, index) in &link.partitions {
+                let partition = self.view.cluster.partition_mut(name, *index).unwrap();
+                drop_from_isr(partition, link.follower.unwrap());
+            }
+        }
+    }
+}
+
+/// Changes a partition as Kafka's controller would.
+fn drop_from_isr(partition: &mut Partition, id: BrokerId) {
+    if !partition.isr.contains(&id) {
+        return;
+    }
+
+    partition.isr.retain(|&member| member != id);
+    partition.reported_isr.clone_from(&partition.isr);
+    partition.leader = partition.isr.first().copied();
+    if partition.isr.len() < 2 {
+        partition.elr.get_or_insert_default().push(id);
+    }
+    if partition.isr.is_empty() {
+        partition.last_known_elr = Some(vec![id]);
+    }
+}

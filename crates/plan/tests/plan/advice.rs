@@ -1,0 +1,348 @@
+//! The steps that end an outage. Broker 1 leads `t-0` and `t-1`, and broker 2 leads `t-2`.
+
+use klamm_plan::advice::{Action, Condition, Shutdown, Situation, Step, Suspect};
+use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, StalledLink, View};
+
+use super::*;
+
+const LEADER: BrokerId = BrokerId(1);
+
+type Case = (&'static str, fn(&mut View), Option<Action>);
+
+fn steps_of(view: &View, unfiltered: &View) -> Vec<Step> {
+    klamm_plan::advice::steps(Situation {
+        view,
+        unfiltered,
+        problems: &view.check_health().problems,
+        stop: &[],
+        profiles: &Default::default(),
+    })
+}
+
+fn actions(view: &View) -> Vec<Action> {
+    let steps = steps_of(view, view);
+    steps.into_iter().map(|step| step.action).collect()
+}
+
+/// Returns the first action that takes partitions from broker 1, or that refuses to.
+fn cure(view: &View) -> Option<Action> {
+    let is_cure = |step: &Step| match step.action {
+        Action::BypassLinks(_) | Action::MoveCoordinators(_) => true,
+        Action::Repair(_) => false,
+        _ => step.nodes.contains(&LEADER),
+    };
+
+    let step = steps_of(view, view).into_iter().find(is_cure)?;
+    Some(step.action)
+}
+
+fn healthy_view() -> View {
+    let mut view = View::new(cluster(3, &[&[1, 2, 3], &[1, 3, 2], &[2, 1, 3]]));
+    view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    view
+}
+
+fn partition(view: &mut View, index: i32) -> &mut Partition {
+    view.cluster.partition_mut("t", index).unwrap()
+}
+
+fn broker(view: &mut View, id: i32) -> &mut BrokerState {
+    view.brokers.get_mut(&BrokerId(id)).unwrap()
+}
+
+fn shrink(view: &mut View, index: i32, isr: &[i32], elr: &[i32]) {
+    let it = partition(view, index);
+    (it.isr, it.reported_isr, it.elr) = (ids(isr), ids(isr), Some(ids(elr)));
+}
+
+fn stall(view: &mut View, leader: i32, follower: i32, index: i32) {
+    let mut link = StalledLink::new(BrokerId(leader), Some(BrokerId(follower)), "");
+    link.partitions.insert(("t".into(), index));
+    view.stalled_links.push(link);
+}
+
+fn assert_cures(view: &View, cases: &[Case]) {
+    for (name, change, expected) in cases {
+        let mut view = view.clone();
+        change(&mut view);
+        assert_eq!(cure(&view), *expected, "{name}");
+    }
+}
+
+/// Broker 1 serves no follower, and is the last in-sync replica of `t-0`.
+fn isolated_view() -> View {
+    let mut view = healthy_view();
+    broker(&mut view, 1).status = BrokerStatus::Hung;
+    broker(&mut view, 1).serves_no_follower = true;
+    stall(&mut view, 1, 2, 0);
+    stall(&mut view, 1, 3, 0);
+    shrink(&mut view, 0, &[1], &[3]);
+    view
+}
+
+#[test]
+fn stop_needs_a_successor_for_each_partition() {
+    let restart = || Some(Action::RestartLastReplica);
+    let cases: &[Case] = &[
+        ("ELR", |_| {}, Some(Action::StopLeader)),
+        (
+            "full ISR",
+            |it| shrink(it, 0, &[1, 2, 3], &[]),
+            Some(Action::Drain),
+        ),
+        ("shrinking", |it| stall(it, 1, 2, 1), Some(Action::Drain)),
+        ("unread ELR", |it| partition(it, 0).elr = None, restart()),
+        ("empty ELR", |it| shrink(it, 1, &[1], &[]), restart()),
+        (
+            "failed disk",
+            |it| partition(it, 0).offline = ids(&[3]),
+            restart(),
+        ),
+        (
+            "below min ISR",
+            |it| partition(it, 0).offline = ids(&[2]),
+            restart(),
+        ),
+        (
+            "one replica",
+            |it| *partition(it, 1) = Partition::new(1, ids(&[1])),
+            restart(),
+        ),
+    ];
+    assert_cures(&isolated_view(), cases);
+}
+
+#[test]
+fn leader_that_others_need_keeps_running() {
+    let blocker = |change: fn(&mut View)| {
+        let mut view = isolated_view();
+        change(&mut view);
+        match cure(&view) {
+            Some(Action::RepairRunning(_, problem)) => problem.partition,
+            cure => panic!("{cure:?}"),
+        }
+    };
+    let only_voter = |view: &mut View| {
+        let mut quorum = Quorum::default();
+        (quorum.voters, quorum.caught_up) = (ids(&[1]), ids(&[1]));
+        view.controllers = Controllers::Quorum(quorum);
+    };
+    let followed = Some(("t".into(), 2));
+    assert_eq!(blocker(|it| shrink(it, 2, &[2, 1], &[])), followed);
+    assert_eq!(
+        blocker(|it| broker(it, 3).status = BrokerStatus::Stale),
+        None
+    );
+    assert_eq!(
+        blocker(|it| _ = broker(it, 1).hidden.insert(("u".into(), 0))),
+        None
+    );
+    assert_eq!(blocker(only_voter), None);
+}
+
+#[test]
+fn link_is_bypassed_only_through_a_proven_leader() {
+    let mut view = healthy_view();
+    stall(&mut view, 1, 3, 0);
+    shrink(&mut view, 0, &[1, 2], &[]);
+    let transfer = Some(Action::BypassLinks([(("t".into(), 0), BrokerId(2))].into()));
+    let cases: &[Case] = &[
+        ("proven", |_| {}, transfer),
+        ("drained", |it| partition(it, 2).leader = Some(LEADER), None),
+        ("also cut", |it| stall(it, 2, 3, 2), None),
+        ("out of sync", |it| shrink(it, 0, &[1], &[2]), None),
+    ];
+    assert_cures(&view, cases);
+}
+
+#[test]
+fn dead_coordinator_prefers_a_proven_leader() {
+    let name = "__consumer_offsets";
+    for (isr, successor) in [(&[1, 3, 2][..], Some(2)), (&[1, 3], Some(3)), (&[1], None)] {
+        let mut view = healthy_view();
+        shrink(&mut view, 1, isr, &[]);
+        let topic = view.cluster.topics["t"].clone();
+        view.cluster.topics.insert(name.into(), topic);
+        view.dead_coordinators.insert(1);
+        let transfer = |id| Action::MoveCoordinators([((name.into(), 1), BrokerId(id))].into());
+        let expected = successor.map_or(Action::StopIfSafe(Shutdown::Restart), transfer);
+        assert_eq!(cure(&view), Some(expected));
+    }
+}
+
+fn quorum(voters: &[i32], caught_up: &[i32]) -> Controllers {
+    let mut quorum = Quorum::default();
+    quorum.voters = ids(voters);
+    quorum.caught_up = ids(caught_up);
+    Controllers::Quorum(quorum)
+}
+
+/// Broker 3 is down, and has left the ISRs.
+fn degraded_view() -> View {
+    let mut view = healthy_view();
+    view.controllers = quorum(&[9], &[9]);
+    view.brokers.remove(&BrokerId(3));
+    view.cluster.brokers.remove(&BrokerId(3));
+    (0..3).for_each(|index| shrink(&mut view, index, &[1, 2], &[]));
+    view
+}
+
+/// Broker 3 is down, and `t-0` is offline.
+fn offline_view(last_leader: i32) -> View {
+    let mut view = degraded_view();
+    shrink(&mut view, 0, &[], &[3]);
+    partition(&mut view, 0).leader = None;
+    partition(&mut view, 0).last_known_elr = Some(ids(&[last_leader]));
+    view
+}
+
+#[test]
+fn recovery_precedes_every_start_of_a_last_leader() {
+    let plain = offline_view(3);
+    let mut combined = plain.clone();
+    combined.controllers = quorum(&[1, 2, 3], &[1, 2]);
+    let mut unread = plain.clone();
+    partition(&mut unread, 0).last_known_elr = None;
+    let excluded = degraded_view();
+
+    for (view, all) in [
+        (&plain, &plain),
+        (&combined, &combined),
+        (&unread, &unread),
+        (&excluded, &plain),
+    ] {
+        let steps = steps_of(view, all);
+        assert_eq!(steps[0].action, Action::Recover);
+        assert_eq!(steps[0].condition, Some(Condition::MayHaveLostData));
+        assert_eq!(steps[1].action, Action::Start);
+
+        let is_harmful = |step: &Step| {
+            matches!(
+                step.action,
+                Action::StartVoter | Action::KillFenced | Action::Replace(_)
+            )
+        };
+        assert!(!steps.iter().any(is_harmful), "{steps:?}");
+    }
+}
+
+#[test]
+fn returned_last_leader_is_stopped_only_if_no_other_partition_needs_it() {
+    let mut view = offline_view(1);
+    assert_eq!(actions(&view)[0], Action::CopyLogs(ids(&[3])));
+
+    view.cluster.topics.get_mut("t").unwrap().min_isr = 1;
+    assert_eq!(actions(&view)[0], Action::StopLastLeader);
+
+    view.assumes_default_min_isr = true;
+    assert_eq!(actions(&view)[0], Action::CopyLogs(ids(&[3])));
+}
+
+#[test]
+fn no_step_needs_a_missing_controller() {
+    for (mut view, is_gradual) in [
+        (isolated_view(), true),
+        (offline_view(3), true),
+        (degraded_view(), false),
+    ] {
+        view.controllers = Controllers::Unavailable("timeout".into());
+        let start = Action::StartQuorum {
+            addresses: None,
+            is_gradual,
+        };
+        assert_eq!(actions(&view), [start, Action::Repair(Suspect::Quorum)]);
+    }
+}
+
+#[test]
+fn kill_needs_proof_that_the_broker_is_not_starting() {
+    let mut view = degraded_view();
+    assert!(actions(&view).contains(&Action::KillFenced));
+
+    for (controllers, uses_zookeeper) in [
+        (Controllers::Unknown, true),
+        (quorum(&[9], &[9]), true),
+        (Controllers::Denied([].into()), false),
+    ] {
+        view.controllers = controllers;
+        view.uses_zookeeper = uses_zookeeper;
+        assert!(!actions(&view).contains(&Action::KillFenced));
+    }
+}
+
+#[test]
+fn stopping_broker_is_not_killed() {
+    for (isr, is_killed) in [(&[1, 2, 3][..], true), (&[1, 2], false)] {
+        let mut view = healthy_view();
+        (0..3).for_each(|index| shrink(&mut view, index, isr, &[]));
+        stall(&mut view, 1, 3, 0);
+        stall(&mut view, 2, 3, 2);
+        broker(&mut view, 3).status = BrokerStatus::Hung;
+
+        let kill = Action::StopIfSafe(Shutdown::Kill);
+        assert_eq!(actions(&view).contains(&kill), is_killed);
+    }
+}
+
+#[test]
+fn removal_of_a_hung_broker_keeps_the_min_isr() {
+    let repair = || Action::Repair(Suspect::Replication);
+    for (isr, expected) in [
+        (
+            &[1, 2, 3][..],
+            vec![Action::Drain, Action::StopIfSafe(Shutdown::Kill), repair()],
+        ),
+        (&[1, 2], vec![Action::RepairLeading(Suspect::Replication)]),
+        (
+            &[1],
+            vec![Action::Drain, repair(), Action::RestartLastReplica],
+        ),
+    ] {
+        let mut view = healthy_view();
+        shrink(&mut view, 0, isr, &[]);
+        broker(&mut view, 1).status = BrokerStatus::Hung;
+        assert_eq!(actions(&view), expected);
+
+        // Another leader's partition now needs the broker.
+        shrink(&mut view, 2, &[2, 1], &[]);
+        assert!(!actions(&view).contains(&Action::RestartLastReplica));
+    }
+}
+
+#[test]
+fn unreachable_leader_is_drained_only_to_a_reachable_one() {
+    let repair = || Action::Repair(Suspect::Address);
+    for (unreachable, expected) in [
+        (&[1][..], vec![Action::Drain, repair()]),
+        (&[3], vec![]),
+        (&[1, 2, 3], vec![repair()]),
+    ] {
+        let mut view = healthy_view();
+        for &id in unreachable {
+            broker(&mut view, id).status = BrokerStatus::Unreachable;
+        }
+        assert_eq!(actions(&view), expected);
+    }
+}
+
+#[test]
+fn incomplete_check_warns_before_a_stop() {
+    let mut view = isolated_view();
+    view.assumes_default_min_isr = true;
+    assert_eq!(
+        actions(&view)[..2],
+        [Action::CheckAllTopics, Action::StopLeader]
+    );
+}
+
+#[test]
+fn second_unchecked_stop_waits_for_the_next_check() {
+    let mut view = View::new(cluster(2, &[&[1], &[2]]));
+    broker(&mut view, 1).status = BrokerStatus::Hung;
+    broker(&mut view, 2).status = BrokerStatus::Hung;
+
+    let mut steps = steps_of(&view, &view);
+    steps.retain(|step| step.action == Action::RestartLastReplica);
+    let restarted: Vec<_> = steps.into_iter().flat_map(|step| step.nodes).collect();
+    assert_eq!(restarted, [LEADER]);
+}
