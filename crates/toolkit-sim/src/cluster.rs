@@ -139,7 +139,7 @@ impl Cluster {
 
     pub(crate) fn trace(&mut self, event: impl Display) {
         let line = format!("{:7.1} {event}", self.now.as_secs_f64());
-        self.report.trace.push(line);
+        self.report.record_event(line);
     }
 
     pub(crate) fn reach(&mut self, milestone: Milestone) {

@@ -28,7 +28,8 @@ pub struct Report {
     pub(crate) requests: u64,
     pub(crate) milestones: BTreeMap<Milestone, u64>,
     response_bytes: usize,
-    /// A hash of a single run's requests and responses, with their times and nodes.
+    /// A hash of all requests, responses and events, with their times. It does not depend on the
+    /// order of the runs.
     digest: u64,
 }
 
@@ -127,8 +128,17 @@ impl Report {
     ) {
         self.requests += 1;
         self.response_bytes += response.len();
+        self.add_to_digest((now, node, request, response));
+    }
+
+    pub(crate) fn record_event(&mut self, line: String) {
+        self.add_to_digest((self.trace.len(), &line));
+        self.trace.push(line);
+    }
+
+    fn add_to_digest(&mut self, value: impl Hash) {
         let mut hasher = DefaultHasher::new();
-        (now, node, request, response).hash(&mut hasher);
+        value.hash(&mut hasher);
         self.digest = self.digest.wrapping_add(hasher.finish());
     }
 
@@ -144,6 +154,7 @@ impl Report {
         self.elapsed += other.elapsed;
         self.requests += other.requests;
         self.response_bytes += other.response_bytes;
+        self.digest = self.digest.wrapping_add(other.digest);
         for (milestone, count) in other.milestones {
             *self.milestones.entry(milestone).or_default() += count;
         }
@@ -162,13 +173,14 @@ impl fmt::Display for Report {
             runs,
             requests,
             response_bytes,
+            digest,
             ..
         } = self;
         let (failed, seconds) = (self.failures().count(), self.elapsed.as_secs());
         write!(
             f,
             "{failed} of {runs} runs failed; {seconds} simulated seconds, {requests} requests, \
-             {response_bytes} response bytes"
+             {response_bytes} response bytes, digest {digest:016x}"
         )
     }
 }
