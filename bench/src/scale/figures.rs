@@ -16,6 +16,7 @@ pub(super) struct Comparison {
 pub(super) struct Limits {
     /// The responses, as a multiple of the cluster's state.
     pub(super) states: Target,
+    pub(super) cpu: Target,
     pub(super) memory: Target,
     /// The growth of both the responses and the CPU time.
     pub(super) growth: Target,
@@ -31,7 +32,7 @@ impl Comparison {
             it.traffic.megabytes() / it.state.megabytes()
         });
         states.notes = self.notes(|it| Unit::Megabytes.format(it.state.megabytes()) + " of state");
-        let cpu = self.row("CPU", Unit::Milliseconds, Target::NONE, cpu_milliseconds);
+        let cpu = self.row("CPU", Unit::Milliseconds, limits.cpu, cpu_milliseconds);
         let memory = self.row("peak memory", Unit::MiB, limits.memory, |it| {
             it.process.mebibytes
         });
