@@ -1,6 +1,7 @@
 # The image of the manifests in kubernetes/: the static klamm binary, kubectl and a shell.
 # The build context is a directory with exactly one static archive:
-#   docker build --file container/toolkit.Dockerfile --tag klamm-toolkit target/artifacts
+#   docker build --platform linux/amd64 --file container/toolkit.Dockerfile --tag klamm-toolkit \
+#     target/artifacts
 
 FROM alpine:3.22 AS archive
 COPY klamm-*-x86_64-unknown-linux-musl.tar.gz /archives/

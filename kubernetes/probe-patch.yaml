@@ -10,6 +10,8 @@ spec:
         - name: klamm-probe
           secret:
             secretName: klamm-probe
+            # A missing Secret must fail only the probe, and not keep the broker from starting.
+            optional: true
       initContainers:
         - name: copy-klamm
           image: klamm-toolkit  # EDIT
