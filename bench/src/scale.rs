@@ -157,7 +157,14 @@ impl Runner<'_> {
     }
 
     fn measure(&mut self, binary: &Path, command: Command, spec: Spec) -> Option<Cost> {
-        let result = command.measure(binary, spec, &self.options.arguments);
+        let arguments = &self.options.arguments;
+        let result = command.measure(binary, spec, arguments).and_then(|cost| {
+            // A baseline may be a release that compares no logs.
+            if binary == klamm_harness::binary() {
+                command.verify_lookups(cost.lookups, arguments)?;
+            }
+            Ok(cost)
+        });
         if let Err(error) = &result {
             eprintln!(
                 "error: {} {}, {spec}: {error}",

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Instant, SystemTime};
 
@@ -24,6 +24,16 @@ const NO_OP_INTERVAL_MS: i64 = 500;
 /// The time between two records of a busy partition.
 const RECORD_INTERVAL_MS: i64 = 100;
 const INITIAL_LOG_END: i64 = 1_000_000_000;
+
+/// Kafka's default `log.retention.hours`.
+pub(super) const RETENTION_HOURS: i64 = 168;
+/// The log start of most replicas, whose oldest segment still has expired records.
+const USUAL_LOG_START: i64 = 100_000_000;
+/// The first record within the retention. A *late* replica has rolled a segment here, and has
+/// deleted all earlier ones.
+pub(super) const FIRST_RETAINED: i64 = 200_000_000;
+/// One in this many replicas is late.
+const LATE_INTERVAL: usize = 5;
 
 #[derive(Clone, Copy)]
 pub(super) struct Spec {
@@ -54,6 +64,8 @@ pub(super) struct Cluster {
     pub(super) controller_port: u16,
     /// The number of leaders that clients have elected.
     pub(super) elections: usize,
+    /// The number of offsets that clients have looked up by timestamp.
+    pub(super) lookups: AtomicUsize,
     /// The number of metadata records, apart from no-op records.
     changes: i64,
     last_change_ms: i64,
@@ -98,6 +110,8 @@ pub(super) struct Partition {
     pub(super) replicas: [i32; RACKS],
     pub(super) leader: i32,
     pub(super) leader_epoch: i32,
+    /// The replica that starts at [`FIRST_RETAINED`].
+    pub(super) late_replica: Option<i32>,
     /// One bit for each rack whose replica has reported its latest offset.
     read_racks: AtomicU8,
 }
@@ -126,8 +140,13 @@ impl Cluster {
                 for id in replicas {
                     brokers[id as usize - 1].hosted.push((position, index));
                 }
+
+                let earlier_replicas = (first as usize + index as usize) * RACKS;
+                let late =
+                    (0..RACKS).find(|n| (earlier_replicas + n).is_multiple_of(LATE_INTERVAL));
                 Partition {
                     replicas,
+                    late_replica: late.map(|n| replicas[n]),
                     leader: replicas[0],
                     leader_epoch: 0,
                     read_racks: 0.into(),
@@ -148,6 +167,7 @@ impl Cluster {
             topics,
             controller_port,
             elections: 0,
+            lookups: 0.into(),
             changes: spec.partitions.into(),
             last_change_ms: 0,
             started: Instant::now(),
@@ -192,7 +212,7 @@ impl Cluster {
     /// The end offset of every replica on a broker.
     pub(super) fn log_end(&self, id: i32) -> i64 {
         match (self.broker(id).status, self.spec.load) {
-            (Status::CatchingUp, _) => self.elapsed_ms(),
+            (Status::CatchingUp, _) => FIRST_RETAINED + self.elapsed_ms(),
             (_, Load::Idle) => INITIAL_LOG_END,
             (_, Load::Busy) => INITIAL_LOG_END + self.elapsed_ms() / RECORD_INTERVAL_MS,
         }
@@ -286,6 +306,14 @@ impl Cluster {
 }
 
 impl Partition {
+    pub(super) fn log_start(&self, replica: i32) -> i64 {
+        if self.late_replica == Some(replica) {
+            FIRST_RETAINED
+        } else {
+            USUAL_LOG_START
+        }
+    }
+
     pub(super) fn mark_read(&self, replica: i32) {
         self.read_racks
             .fetch_or(1 << rack(replica), Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! Runs one command against a new mock, and verifies its effect.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -43,6 +44,8 @@ pub(super) struct Cost {
     pub(super) traffic: Traffic,
     /// The responses that describe the whole cluster once.
     pub(super) state: Traffic,
+    /// The number of offsets that were looked up by timestamp.
+    pub(super) lookups: usize,
     pub(super) mock_cpu: Duration,
     /// For a roll, the traffic in each of [`PHASES`].
     pub(super) phases: Vec<PhaseTraffic>,
@@ -106,6 +109,7 @@ impl Command {
             process: process?,
             traffic: mock.traffic(),
             state,
+            lookups: mock.cluster().read().lookups.load(Ordering::Relaxed),
             mock_cpu: usage::cpu_time(std::process::id())? - cpu_before,
             phases: phases?,
         };
@@ -175,6 +179,26 @@ impl Command {
             }
         }
         Ok(())
+    }
+
+    /// Checks the number of `lookups` by timestamp, each of which reads a segment on a real broker.
+    /// A check must send none, and a paced or strict move needs them to compare the logs.
+    pub(super) fn verify_lookups(self, lookups: usize, extra: &[String]) -> Result<()> {
+        let compares_logs = match self {
+            Self::Check | Self::Ready | Self::Generate => false,
+            Self::Drain => extra
+                .iter()
+                .any(|flag| flag == "--pace" || flag == "--strict"),
+            Self::Elect | Self::Roll(_) => true,
+        };
+
+        match (compares_logs, lookups) {
+            (true, 0) => Err("found no lookup by timestamp, so no logs were compared".into()),
+            (false, 1..) => {
+                Err(format!("found {lookups} lookups by timestamp, but expected 0").into())
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -27,7 +27,8 @@ pub(super) struct Limits {
 impl Comparison {
     pub(super) fn costs(&self, limits: &Limits) -> [Row; 5] {
         let mut bytes = self.row("responses", Unit::Megabytes, Target::NONE, megabytes);
-        bytes.notes = self.notes(|it| it.traffic.to_string());
+        bytes.notes =
+            self.notes(|cost| format!("{}; {} lookups by timestamp", cost.traffic, cost.lookups));
         let mut states = self.row("responses / state", Unit::Factor, limits.states, |it| {
             it.traffic.megabytes() / it.state.megabytes()
         });

@@ -1,3 +1,4 @@
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_protocol::ErrorCode;
@@ -12,7 +13,9 @@ use klamm_protocol::messages::list_offsets::{
 };
 
 use super::apis::Handler;
-use super::cluster::{Cluster, DEFAULT_BACKOFF_MS, Load, SharedCluster, Spec, Status};
+use super::cluster::{
+    Cluster, DEFAULT_BACKOFF_MS, FIRST_RETAINED, Load, SharedCluster, Spec, Status,
+};
 use super::command::{Command, Wait};
 
 const SPEC: Spec = Spec {
@@ -45,6 +48,57 @@ fn success_without_an_effect_fails() {
         let error = command.verify(&cluster, led).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+#[test]
+fn only_paced_or_strict_moves_look_up_timestamps() {
+    let strict = ["--strict".to_owned()];
+    for (command, extra, compares_logs) in [
+        (Command::Check, &[][..], false),
+        (Command::Ready, &[], false),
+        (Command::Drain, &[], false),
+        (Command::Drain, &strict, true),
+        (Command::Elect, &[], true),
+    ] {
+        assert_eq!(command.verify_lookups(1, extra).is_ok(), compares_logs);
+        assert_eq!(command.verify_lookups(0, extra).is_err(), compares_logs);
+    }
+}
+
+#[test]
+fn a_fifth_of_the_replicas_start_later_without_a_gap() {
+    let cluster = cluster();
+    let offsets = |broker, timestamp| {
+        let partition = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        let request = ListOffsetsRequest {
+            replica_id: -2,
+            topics: vec![ListOffsetsTopic {
+                name: TOPIC.into(),
+                partitions: (0..20).map(partition).collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = request.handle(&cluster, broker).ok()?;
+        let partitions = response.topics[0].partitions.iter();
+        Some(Vec::from_iter(partitions.map(|found| found.offset)))
+    };
+    let lookups = || cluster.read().lookups.load(Ordering::Relaxed);
+
+    let starts = [1, 2, 3]
+        .map(|broker| offsets(broker, -2).unwrap())
+        .concat();
+    let late = starts.iter().filter(|&&start| start >= FIRST_RETAINED);
+    assert_eq!((late.count(), lookups()), (starts.len() / 5, 0));
+
+    let yesterday = cluster.read().unix_ms() - 86_400_000;
+    assert_eq!(offsets(1, yesterday), Some(vec![FIRST_RETAINED; 20]));
+    assert_eq!(lookups(), 20);
+    assert_eq!(offsets(1, 0), None);
 }
 
 #[test]

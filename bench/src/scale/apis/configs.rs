@@ -9,12 +9,14 @@ use klamm_protocol::{ErrorCode, SmallString};
 
 use super::{Handler, error_code};
 use crate::Result;
-use crate::scale::cluster::{Cluster, DEFAULT_BACKOFF_MS, HOST, SharedCluster};
+use crate::scale::cluster::{Cluster, DEFAULT_BACKOFF_MS, HOST, RETENTION_HOURS, SharedCluster};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 /// The number of settings that Apache Kafka 4.4.0 describes for a broker.
 const BROKER_KEYS: usize = 314;
+/// Kafka's default `log.segment.bytes`.
+const SEGMENT_BYTES: &str = "1073741824";
 
 /// Kafka's `ConfigSource`.
 #[derive(Clone, Copy)]
@@ -105,18 +107,25 @@ fn min_isr() -> Config {
     Config::new("min.insync.replicas", "2", Source::DynamicDefaultBroker)
 }
 
-fn topic_configs() -> [Config; 4] {
-    let default = |key, value| Config::new(key, value, Source::Default);
+fn topic_configs() -> [Config; 10] {
+    let default = |key, value: &str| Config::new(key, value, Source::Default);
     [
         min_isr(),
+        default("cleanup.policy", "delete"),
         default("follower.replication.throttled.replicas", ""),
         default("leader.replication.throttled.replicas", ""),
+        default("remote.storage.enable", "false"),
+        default("retention.bytes", "-1"),
+        default("retention.ms", &(RETENTION_HOURS * 3_600_000).to_string()),
+        default("segment.bytes", SEGMENT_BYTES),
+        default("segment.ms", "604800000"),
         default("unclean.leader.election.enable", "false"),
     ]
 }
 
 fn broker_configs(cluster: &Cluster, id: i32) -> Vec<Config> {
     let own = |key, value: &str| Config::new(key, value, Source::StaticBroker);
+    let default = |key, value: &str| Config::new(key, value, Source::Default);
     let listener = format!("PLAINTEXT://{HOST}:{}", cluster.broker(id).port);
     let backoff = cluster.spec.backoff_ms;
     let backoff_source = match backoff {
@@ -133,6 +142,11 @@ fn broker_configs(cluster: &Cluster, id: i32) -> Vec<Config> {
             "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
         ),
         own("listeners", &listener),
+        default("log.cleanup.policy", "delete"),
+        default("log.retention.bytes", "-1"),
+        default("log.retention.hours", &RETENTION_HOURS.to_string()),
+        default("log.roll.hours", "168"),
+        default("log.segment.bytes", SEGMENT_BYTES),
         own("node.id", &id.to_string()),
         own("process.roles", "broker"),
         Config::new(
@@ -140,6 +154,6 @@ fn broker_configs(cluster: &Cluster, id: i32) -> Vec<Config> {
             &backoff.to_string(),
             backoff_source,
         ),
-        Config::new("replica.lag.time.max.ms", "30000", Source::Default),
+        default("replica.lag.time.max.ms", "30000"),
     ]
 }

@@ -1,5 +1,7 @@
 //! Serves the requests about a broker's logs: offsets, sizes, producers and fetch sessions.
 
+use std::sync::atomic::Ordering;
+
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -18,22 +20,27 @@ use klamm_protocol::messages::list_offsets::{
 };
 
 use super::{Handler, error_code};
-use crate::scale::cluster::{SharedCluster, Topic};
+use crate::scale::cluster::{Cluster, FIRST_RETAINED, RETENTION_HOURS, SharedCluster, Topic};
 
 const DEBUGGING_REPLICA: i32 = -2;
 const LATEST_TIMESTAMP: i64 = -1;
+const NO_TIMESTAMP: i64 = -1;
 const NO_LEADER_EPOCH: i32 = -1;
+const HOUR_MS: i64 = 3_600_000;
 /// The fetch session epochs that open and close a session (KIP-227).
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 
 const REPLICA_BYTES: i64 = 100 << 20;
+const LATE_REPLICA_BYTES: i64 = 90 << 20;
 const DISK_BYTES: i64 = 10 << 40;
 const FREE_BYTES: i64 = 8 << 40;
 
 impl Handler for ListOffsetsRequest {
     fn handle(self, cluster: &SharedCluster, broker: i32) -> crate::Result<ListOffsetsResponse> {
         let cluster = cluster.read();
+        count_lookups(&self, &cluster)?;
+
         let lookup = OffsetLookup {
             broker,
             needs_leader: self.replica_id != DEBUGGING_REPLICA,
@@ -47,6 +54,7 @@ impl Handler for ListOffsetsRequest {
                 ListOffsetsPartitionResponse {
                     partition_index: requested.partition_index,
                     error_code: error_code(&found),
+                    timestamp: requested.timestamp.max(NO_TIMESTAMP),
                     offset,
                     leader_epoch,
                     ..Default::default()
@@ -65,6 +73,21 @@ impl Handler for ListOffsetsRequest {
     }
 }
 
+/// Counts the lookups by timestamp. klamm looks up an expired record only to measure a gap, or if it
+/// has misread the retention, so such a lookup fails the measurement.
+fn count_lookups(request: &ListOffsetsRequest, cluster: &Cluster) -> crate::Result<()> {
+    let oldest_retained_ms = cluster.unix_ms() - RETENTION_HOURS * HOUR_MS;
+    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+
+    for lookup in partitions.filter(|partition| partition.timestamp >= 0) {
+        if lookup.timestamp < oldest_retained_ms {
+            return Err("a lookup of an expired record is not modelled".into());
+        }
+        cluster.lookups.fetch_add(1, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
 struct OffsetLookup {
     broker: i32,
     needs_leader: bool,
@@ -73,7 +96,8 @@ struct OffsetLookup {
 }
 
 impl OffsetLookup {
-    /// Returns an offset and its leader epoch. Any timestamp but the latest finds the log's start.
+    /// Returns an offset and its leader epoch. A lookup by timestamp finds a record that every
+    /// replica has, so no replica has a gap.
     fn find(
         &self,
         topic: Option<&Topic>,
@@ -94,8 +118,10 @@ impl OffsetLookup {
         } else if requested.timestamp == LATEST_TIMESTAMP {
             partition.mark_read(self.broker);
             Ok((self.log_end, partition.leader_epoch))
+        } else if requested.timestamp >= 0 {
+            Ok((FIRST_RETAINED, 0))
         } else {
-            Ok((0, 0))
+            Ok((partition.log_start(self.broker), 0))
         }
     }
 }
@@ -114,13 +140,18 @@ impl Handler for DescribeLogDirsRequest {
         });
         let by_topic = named.as_ref().unwrap_or(hosted).chunk_by(|a, b| a.0 == b.0);
         let topics = by_topic.map(|replicas| {
+            let topic = &cluster.topics[replicas[0].0];
+            let size = |index: i32| match topic.partitions[index as usize].late_replica {
+                Some(late) if late == broker => LATE_REPLICA_BYTES,
+                _ => REPLICA_BYTES,
+            };
             let partitions = replicas.iter().map(|&(_, index)| DescribeLogDirsPartition {
                 partition_index: index,
-                partition_size: REPLICA_BYTES,
+                partition_size: size(index),
                 ..Default::default()
             });
             DescribeLogDirsTopic {
-                name: cluster.topics[replicas[0].0].name.clone(),
+                name: topic.name.clone(),
                 partitions: partitions.collect(),
                 ..Default::default()
             }
