@@ -1,9 +1,12 @@
-//! Released functions, as adapters over their successors.
+//! Released names, as aliases of their successors or adapters over them.
 
 use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
+pub use crate::replication::{
+    LagExplanation as DebtExcuse, LagTracker as Debts, ReplicaLag as Debt,
+};
 use crate::{
     Assessment, Cluster, Controllers, DrainReason, Finding, Plan, PlanError, Quorum, View,
 };
@@ -42,6 +45,18 @@ impl Plan {
         cluster: &Cluster,
     ) -> Result<Self, PlanError> {
         self.added_to(previous, DrainReason::FailedTrial, cluster)
+    }
+}
+
+impl Debts {
+    /// The released name of [`Self::explain`].
+    pub fn excuse(&mut self, find: impl Fn(&Debt) -> Option<DebtExcuse>) {
+        self.explain(find);
+    }
+
+    /// The released name of [`Self::ignore_pending_joins`].
+    pub fn forgive_joins(&mut self) {
+        self.ignore_pending_joins();
     }
 }
 

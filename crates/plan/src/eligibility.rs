@@ -1,32 +1,20 @@
-//! What the evidence in a [`View`] means for moves: which brokers may become leaders, when a run
-//! must stop, and whether a drain has reached its goal.
+//! Decides which brokers may become leaders, from the evidence in a [`View`]. `regression` decides
+//! when a run of moves must stop, and `leadership` whether a drain has reached its goal.
 //!
 //! A drained broker that has stopped fetching counts against a new leader only if it is the only
 //! follower. `drain` and `balance` choose a lagging broker, or one with a bad address, only as a
 //! last resort.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod leadership;
+mod regression;
+
+use std::collections::BTreeMap;
 
 use klamm_protocol::{BrokerId, SmallString};
 
-use crate::check::regression_except;
-use crate::verdict::faulty;
-use crate::{
-    BrokerState, BrokerStatus, Cluster, Finding, FindingKind, Obstacle, Partition, PartitionId,
-    StalledLink, View,
-};
-
-/// A partition that a broker leads, or may lead.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Leadership {
-    /// The partition.
-    pub partition: PartitionId,
-    /// The broker.
-    pub broker: BrokerId,
-    /// Whether the user may not describe the partition, so that its leader is unknown.
-    pub is_hidden: bool,
-}
+pub use self::leadership::Leadership;
+use crate::hang::Hang;
+use crate::{BrokerState, BrokerStatus, Cluster, Obstacle, Partition, StalledLink, View};
 
 impl View {
     /// Decides whether `broker` may become the leader of a partition of `topic`.
@@ -68,92 +56,21 @@ impl View {
         self
     }
 
-    /// Describes a broker's fault, if it is listed as live but is not usable.
-    pub fn fault(&self, broker: BrokerId) -> Option<Finding> {
-        faulty(broker, self.brokers.get(&broker)?).map(|(_, finding)| finding)
-    }
-
-    /// Describes a broker's failure since `before`, while the metadata still lists it as live.
-    fn new_fault(&self, before: &Self, id: BrokerId) -> Option<Finding> {
-        if before.is_usable(id)
-            && let Some(fault) = self.fault(id)
-        {
-            return Some(fault);
-        }
-        self.newly_unreachable(before, id)
-    }
-
-    /// Describes an unreachable broker that responded in `before`, which rules out a firewall.
-    pub(crate) fn newly_unreachable(&self, before: &Self, id: BrokerId) -> Option<Finding> {
-        let now = self.brokers.get(&id)?;
-        let change = (before.status(id)?, now.status);
-        (change == (BrokerStatus::Responding, BrokerStatus::Unreachable)).then(|| {
-            let detail = format!("broker {id} no longer responds: {}", now.reason);
-            Finding::general(FindingKind::BrokerSilent, detail)
-        })
-    }
-
-    /// Like [`regression`](crate::regression), but also returns a broker that has become faulty or
-    /// unreachable, or an in-sync follower that has stalled.
-    ///
-    /// The loss of a broker, or of its place in an ISR, does not count if the broker is in
-    /// `ignored` or was faulty before: that is often the reason for moving leadership away from it.
-    pub fn regression(&self, before: &Self, ignored: &BTreeSet<BrokerId>) -> Option<Finding> {
-        let mut watched = self.brokers.keys().filter(|id| !ignored.contains(id));
-        watched
-            .find_map(|&id| self.new_fault(before, id))
-            .or_else(|| {
-                let is_watched = |id| before.is_usable(id) && !ignored.contains(&id);
-                let mut links = self.new_stalled_links(before);
-                let link = links.find(|it| it.is_in_sync && it.ends().all(is_watched));
-                link.map(StalledLink::finding)
-            })
-            .or_else(|| {
-                let failed = before.faulty_brokers().chain(self.faulty_brokers());
-                let mut ignored = ignored.clone();
-                ignored.extend(failed.map(|(id, _)| id));
-                let leaving = before.stalled_links.iter().filter(|it| it.is_in_sync);
-                ignored.extend(leaving.filter_map(|it| it.follower));
-                regression_except(&before.cluster, &self.cluster, &ignored)
-            })
-    }
-
-    /// Lists the partitions that `brokers` lead, and the hidden ones that they may lead.
-    pub fn leaderships(&self, brokers: &BTreeSet<BrokerId>) -> Vec<Leadership> {
-        let mut found = Vec::new();
-        for (name, _, partition) in self.cluster.partitions() {
-            let mut leaders = self.cluster.possible_leaders(partition);
-            found.extend(
-                leaders
-                    .find(|id| brokers.contains(id))
-                    .map(|broker| Leadership {
-                        partition: (name.clone(), partition.index),
-                        broker,
-                        is_hidden: false,
-                    }),
-            );
-        }
-        for (&broker, state) in self.brokers.iter().filter(|(id, _)| brokers.contains(id)) {
-            // A broker that did not list its replicas may host any partition that is hidden.
-            let hidden: BTreeSet<_> = match state.log_dirs {
-                Some(_) => state.hidden.iter().collect(),
-                None => self.brokers.values().flat_map(|b| &b.hidden).collect(),
-            };
-            found.extend(hidden.into_iter().map(|partition| Leadership {
-                partition: partition.clone(),
-                broker,
-                is_hidden: true,
-            }));
-        }
-        found
-    }
-
     /// Whether every log directory of a broker is cordoned. Apache Kafka 4.4 then rejects each
     /// replica list that contains the broker, even if only the order changes.
     pub fn is_cordoned(&self, broker: BrokerId) -> bool {
-        let dirs = self.brokers.get(&broker).and_then(|b| b.log_dirs.as_ref());
-        let mut online = dirs.into_iter().flatten().filter(|dir| dir.error.is_none());
-        online.clone().next().is_some() && online.all(|dir| dir.is_cordoned)
+        let Some(state) = self.brokers.get(&broker) else {
+            return false;
+        };
+
+        let online_dirs = || {
+            state
+                .log_dirs
+                .iter()
+                .flatten()
+                .filter(|dir| dir.error.is_none())
+        };
+        online_dirs().next().is_some() && online_dirs().all(|dir| dir.is_cordoned)
     }
 }
 
@@ -163,18 +80,6 @@ impl Cluster {
             brokers: &self.evidence,
             links: [&self.stalled_links, &[]],
         }
-    }
-
-    /// Yields a partition's leader. If the leader is [unlisted](Partition::has_unlisted_leader),
-    /// yields every in-sync replica whose broker is unlisted, because one of them is the leader.
-    pub fn possible_leaders<'a>(
-        &'a self,
-        partition: &'a Partition,
-    ) -> impl Iterator<Item = BrokerId> + 'a {
-        let is_unlisted = partition.leader.is_none() && partition.has_unlisted_leader();
-        let isr = partition.reported_isr.iter().copied();
-        let unlisted = isr.filter(move |id| is_unlisted && !self.brokers.contains_key(id));
-        partition.leader.into_iter().chain(unlisted)
     }
 }
 
@@ -198,7 +103,6 @@ impl<'a> Evidence<'a> {
     }
 
     /// Like [`Self::may_lead`], but the links of the brokers that are being drained do not count.
-    /// The exception is the only follower of a partition, which its min ISR may need.
     pub(crate) fn may_succeed(
         self,
         topic: &SmallString,
@@ -206,49 +110,77 @@ impl<'a> Evidence<'a> {
         broker: BrokerId,
         is_drained: impl Fn(BrokerId) -> bool,
     ) -> Result<(), Obstacle> {
-        if let Some(status) = self.status(broker).filter(|it| !it.is_usable()) {
+        if let Some(status) = self.status(broker)
+            && !status.is_usable()
+        {
             return Err(Obstacle::Faulty(broker, status));
         }
         if !partition.isr.contains(&broker) {
             return Err(Obstacle::NotInSync(broker));
         }
+
+        // The remaining rules are about the harm that a change of leader would do.
         if partition.leader == Some(broker) {
             return Ok(());
         }
+
         // A client that reaches only a bootstrap address has no evidence against any broker.
-        let is_reached = partition
+        let is_leader_reached = partition
             .leader
             .is_some_and(|id| self.is_reached(id) && !partition.offline.contains(&id));
-        if self.has_bad_address(broker) && is_reached {
+        if self.has_bad_address(broker) && is_leader_reached {
             return Err(Obstacle::BadAddress(broker));
         }
-        let mut links = self.links().filter(|link| {
-            let is_only_link = link.leader == broker && partition.reported_isr.len() == 2;
-            is_only_link || !link.ends().any(&is_drained)
-        });
-        if let Some(link) = links.find(|it| self.would_stall(it, partition, broker)) {
-            return Err(link.obstacle());
+
+        for link in self.links() {
+            // The min ISR may need a partition's only follower, even if that one is being drained.
+            let may_be_only_follower = link.leader == broker && partition.reported_isr.len() == 2;
+            let is_relevant = may_be_only_follower || !link.ends().any(&is_drained);
+
+            if is_relevant && self.would_stall(link, partition, broker) {
+                return Err(link.obstacle());
+            }
         }
-        match self.lag(topic, partition, broker) {
-            Some(_) if self.has_working_leader(partition) => Err(Obstacle::Lagging(broker)),
-            _ => Ok(()),
+
+        // The election would lose the latest records that were written with `acks=1`.
+        let is_lagging = self.lag(topic, partition, broker).is_some();
+        if is_lagging && self.has_working_leader(partition) {
+            return Err(Obstacle::Lagging(broker));
         }
+
+        Ok(())
     }
 
-    /// Whether `link` would stall a replica that works under the present leader.
+    /// Whether electing `successor` would put a replica behind `link` that works under the present
+    /// leader.
     fn would_stall(self, link: &StalledLink, partition: &Partition, successor: BrokerId) -> bool {
+        // Without a known leader, no replica is known to work now.
         let Some(leader) = partition.leader else {
             return false;
         };
-        let is_hung = |id| self.status(id) == Some(BrokerStatus::Hung);
+
         if !self.has_working_leader(partition) {
-            // A broker that is hung only as a follower may still commit as a leader.
-            let may_commit = is_hung(leader) && !self.brokers[&leader].serves_no_follower;
-            return may_commit && link.leader == successor && link.follower == Some(leader);
+            return match self.hang(leader) {
+                // This broker may still commit as the leader, but could not follow the successor.
+                Some(Hang::Unresponsive | Hang::AsFollower) => {
+                    link.leader == successor && link.follower == Some(leader)
+                }
+                // The leader has failed, so a delay would only prolong the outage.
+                Some(Hang::AsLeader { .. }) | None => false,
+            };
         }
-        let works = |id| !is_hung(id) && !self.is_stalled(leader, id);
-        link.is_losing(successor) && !is_hung(link.leader)
-            || (partition.reported_isr.iter()).any(|&id| link.separates(successor, id) && works(id))
+
+        // The successor's disk may have hung, unless a hung leader explains its stall.
+        if link.is_dropping(successor) && self.hang(link.leader).is_none() {
+            return true;
+        }
+
+        // A replica that does not replicate now loses nothing by the election.
+        let replicates_now = |id| self.hang(id).is_none() && !self.is_stalled(leader, id);
+        partition
+            .reported_isr
+            .iter()
+            .any(|&id| link.separates(successor, id) && replicates_now(id))
     }
 
     pub(crate) fn links(self) -> impl Iterator<Item = &'a StalledLink> {
@@ -277,24 +209,32 @@ impl<'a> Evidence<'a> {
     }
 
     pub(crate) fn has_working_leader(self, partition: &Partition) -> bool {
-        let works = |id| {
-            !matches!(
-                self.status(id),
-                Some(BrokerStatus::Hung | BrokerStatus::Silent)
-            ) && !partition.offline.contains(&id)
+        if partition.has_unlisted_leader() {
+            return true;
+        }
+        let Some(leader) = partition.leader else {
+            return false;
         };
-        partition.leader.is_some_and(works) || partition.has_unlisted_leader()
+
+        let has_failed = matches!(
+            self.status(leader),
+            Some(BrokerStatus::Hung | BrokerStatus::Silent)
+        );
+        !has_failed && !partition.offline.contains(&leader)
     }
 
-    /// Whether a leader's address works. One unanswered request does not disprove that, because its
-    /// connection may have been lost.
+    /// Whether a leader's address works. One request that timed out does not disprove that, because
+    /// its connection may have been lost.
     fn is_reached(self, leader: BrokerId) -> bool {
-        let has_timed_out = |it: &BrokerState| it.status == BrokerStatus::Hung && it.is_unconfirmed;
         self.status(leader).is_some_and(BrokerStatus::responds)
-            || self.brokers.get(&leader).is_some_and(has_timed_out)
+            || self.hang(leader).is_some_and(Hang::is_unconfirmed)
     }
 
     fn status(self, broker: BrokerId) -> Option<BrokerStatus> {
-        self.brokers.get(&broker).map(|it| it.status)
+        self.brokers.get(&broker).map(|state| state.status)
+    }
+
+    fn hang(self, broker: BrokerId) -> Option<Hang> {
+        self.brokers.get(&broker)?.hang()
     }
 }

@@ -36,6 +36,7 @@ mod forecast;
 mod format;
 mod gap;
 mod glob;
+mod hang;
 mod maintenance;
 mod merge;
 mod placement;
@@ -58,6 +59,8 @@ pub use change::{
 };
 pub use check::{Finding, FindingKind, Quorum, regression};
 pub use cluster::{Cluster, Partition, Topic};
+#[doc(hidden)]
+pub use compat::{Debt, DebtExcuse, Debts};
 #[allow(deprecated, reason = "released functions")]
 pub use compat::{check_health, check_stop};
 pub use drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
@@ -93,7 +96,7 @@ pub use recovery::{
 pub use refusals::Refusals;
 pub use replication::StalledLink;
 #[doc(hidden)]
-pub use replication::{Debt, DebtExcuse, Debts, OffsetResult, OffsetSample};
+pub use replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};
 pub use roll::{ExternalRestart, RollNode, RollPhase, RollPlan, RollProgress, RollState};
 #[doc(hidden)]
 pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};

@@ -1,11 +1,25 @@
 //! The one diagnosis of replication: which followers do not fetch from which leaders.
 //!
-//! `debts` compares samples of the replicas' offsets, and `diagnosis` turns the result into the
-//! [`StalledLink`]s of a view. Checks, moves and rolls all read that set, through the rules in this
-//! module.
+//! A *link* is a leader and one of its followers. It is stalled if all of these hold for a replica:
+//!
+//! 1. The replica lags: it is outside the ISR, or its log end offset differs from the leader's, or
+//!    the high watermark of a full ISR is below the log end (`lag`).
+//! 2. Its offset does not change for the [stall window](View::stall_window). A link that has
+//!    already stalled needs less time for its other partitions (`tracker`).
+//! 3. If the replica is outside the ISR, no other such replica of the link advances or joins the
+//!    ISR meanwhile (`tracker`).
+//! 4. Its offset can be read, and no [harmless explanation](LagExplanation) applies (`lag`).
+//! 5. No other fault explains it: the follower was usable when it was sampled (`lag`), the
+//!    partition keeps its leader and both replicas stay online (`tracker`), and neither broker has
+//!    become silent (`diagnosis`).
+//!
+//! `diagnosis` records the [`StalledLink`]s in a view. Checks, moves and rolls all read that set,
+//! through the rules in this module.
 
-mod debts;
 mod diagnosis;
+mod lag;
+mod sample;
+mod tracker;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,14 +27,19 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, SmallString};
 
-pub use self::debts::{Debt, DebtExcuse, Debts, OffsetResult, OffsetSample};
-use crate::{BrokerStatus, Cause, Finding, FindingKind, Obstacle, Partition, PartitionId, View};
+pub use self::lag::{LagExplanation, ReplicaLag};
+pub use self::sample::{OffsetResult, OffsetSample};
+pub use self::tracker::LagTracker;
+use crate::{Cause, Finding, FindingKind, Obstacle, Partition, PartitionId, View};
 
-/// The shortest time for which a follower must stand still. On an overloaded host, a healthy one
-/// has taken over six seconds.
+/// The shortest time without progress that counts as a stall. On an overloaded host, a healthy
+/// follower has taken over six seconds.
 const MIN_STALL_WINDOW: Duration = Duration::from_secs(10);
 
-/// A follower that owes progress to a leader, and has made none for the
+/// Kafka's default for `replica.fetch.backoff.ms`.
+const DEFAULT_FETCH_BACKOFF: Duration = Duration::from_secs(1);
+
+/// A follower that lags behind a leader, and has made no progress for the
 /// [stall window](View::stall_window). The fault may be either broker's, or the network's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -29,7 +48,7 @@ pub struct StalledLink {
     pub leader: BrokerId,
     /// The follower, or `None` if only the leader's high watermark shows the stall.
     pub follower: Option<BrokerId>,
-    /// The partitions that stand still. Idle partitions of the same two brokers show nothing.
+    /// The stalled partitions. Idle partitions of the same two brokers show no lag.
     pub partitions: BTreeSet<PartitionId>,
     /// Whether the follower is still in the ISR of one of them, and so blocks its commits.
     pub is_in_sync: bool,
@@ -57,20 +76,50 @@ impl StalledLink {
         [self.leader].into_iter().chain(self.follower)
     }
 
-    /// Whether `follower` may be the broker that does not fetch from `leader`.
+    /// Whether `follower` may be the broker that does not fetch from `leader`. If the link's
+    /// follower is unknown, that may be any of them.
     pub(crate) fn separates(&self, leader: BrokerId, follower: BrokerId) -> bool {
-        self.leader == leader && follower != leader && self.follower.is_none_or(|id| id == follower)
+        let may_be_follower = follower != leader && self.follower.is_none_or(|id| id == follower);
+        self.leader == leader && may_be_follower
     }
 
     /// Whether `broker` is about to leave an ISR. Its disk may have hung, so its place in the other
     /// ISRs proves nothing either.
-    pub(crate) fn is_losing(&self, broker: BrokerId) -> bool {
+    pub(crate) fn is_dropping(&self, broker: BrokerId) -> bool {
         self.is_in_sync && self.follower == Some(broker)
     }
 
+    /// Whether this link keeps a partition of its leader from committing.
+    fn blocks(&self, topic: &SmallString, partition: &Partition, min_isr: usize) -> bool {
+        let is_seen_stalled = self.partitions.contains(&(topic.clone(), partition.index));
+
+        // Without a known follower, the only evidence is the partition's own high watermark.
+        let Some(follower) = self.follower else {
+            return is_seen_stalled;
+        };
+
+        // The high watermark waits for every member of the ISR.
+        let isr = &partition.reported_isr;
+        if is_seen_stalled && isr.contains(&follower) {
+            return true;
+        }
+
+        // An idle partition shows no lag, and neither does a hung broker's new one. A link that
+        // carries no records is therefore assumed to stall all of its partitions.
+        let is_assumed_stalled = !self.is_partial && partition.replicas.contains(&follower);
+        if !is_seen_stalled && !is_assumed_stalled {
+            return false;
+        }
+
+        let isr_without_follower = isr.iter().filter(|&&id| id != follower).count();
+        isr_without_follower < min_isr
+    }
+
     pub(crate) fn obstacle(&self) -> Obstacle {
-        let (leader, follower) = (self.leader, self.follower);
-        Obstacle::LinkStalled { leader, follower }
+        Obstacle::LinkStalled {
+            leader: self.leader,
+            follower: self.follower,
+        }
     }
 
     pub(crate) fn cause(&self) -> Cause {
@@ -93,15 +142,20 @@ impl fmt::Display for StalledLink {
 }
 
 impl View {
-    /// Returns how long a follower or a coordinator must stand still before that is a fault: the
-    /// longest of 10 s, two fetch backoffs and the client's `evidence_timeout`.
+    /// Returns how long a follower or a coordinator may make no progress before that is a fault:
+    /// the longest of 10 s, two fetch backoffs and the client's `evidence_timeout`.
     pub fn stall_window(&self, evidence_timeout: Duration) -> Duration {
-        (MIN_STALL_WINDOW.max(evidence_timeout)).max(2 * self.longest_backoff())
+        MIN_STALL_WINDOW
+            .max(evidence_timeout)
+            .max(2 * self.longest_backoff())
     }
 
     fn longest_backoff(&self) -> Duration {
-        let backoffs = self.brokers.values().filter_map(|it| it.fetch_backoff);
-        backoffs.max().unwrap_or(Duration::from_secs(1))
+        self.brokers
+            .values()
+            .filter_map(|broker| broker.fetch_backoff)
+            .max()
+            .unwrap_or(DEFAULT_FETCH_BACKOFF)
     }
 
     /// Returns the link behind which a partition cannot commit: the follower blocks it from within
@@ -113,59 +167,57 @@ impl View {
         partition: &Partition,
         min_isr: usize,
     ) -> Option<&StalledLink> {
-        let isr = &partition.reported_isr;
-        let mut links =
-            (self.stalled_links.iter()).filter(|it| Some(it.leader) == partition.leader);
-        links.find(|link| {
-            let is_listed = link.partitions.contains(&(topic.clone(), partition.index));
-            let Some(follower) = link.follower else {
-                return is_listed;
-            };
-            // An idle partition shows no debt, and neither does a hung broker's new one.
-            let is_cut_off =
-                is_listed || !link.is_partial && partition.replicas.contains(&follower);
-            is_listed && isr.contains(&follower)
-                || is_cut_off && isr.iter().filter(|&&id| id != follower).count() < min_isr
-        })
+        let leader = partition.leader?;
+        self.stalled_links
+            .iter()
+            .find(|link| link.leader == leader && link.blocks(topic, partition, min_isr))
     }
 
     /// Iterates over the stalled links that `before` lacks. This method is only for `klamm-client`.
     #[doc(hidden)]
     pub fn new_stalled_links(&self, before: &Self) -> impl Iterator<Item = &StalledLink> {
-        let is_known =
-            |new: &StalledLink| (before.stalled_links.iter()).any(|old| old.ends().eq(new.ends()));
-        self.stalled_links.iter().filter(move |it| !is_known(it))
+        self.stalled_links.iter().filter(move |new| {
+            let is_same_link = |old: &StalledLink| old.ends().eq(new.ends());
+            !before.stalled_links.iter().any(is_same_link)
+        })
     }
 
-    /// Iterates over the links that `partition` would depend on once `nodes` have stopped.
+    /// Iterates over the stalled links that `partition` would depend on once `nodes` have stopped:
+    /// those between its next leader and a remaining in-sync replica, and those that are about to
+    /// take such a replica's broker out of any ISR.
     pub(crate) fn links_after_stop(
         &self,
         partition: &Partition,
         nodes: &BTreeSet<BrokerId>,
     ) -> impl Iterator<Item = &StalledLink> {
-        let remaining = || partition.in_sync().filter(|id| !nodes.contains(id));
-        let leader = partition.leader.filter(|id| !nodes.contains(id));
-        let leader = leader.or(remaining().next());
+        let remaining_isr = || partition.in_sync().filter(|id| !nodes.contains(id));
+
+        // A failover elects the first remaining in-sync replica.
+        let remaining_leader = partition.leader.filter(|id| !nodes.contains(id));
+        let next_leader = remaining_leader.or(remaining_isr().next());
+
         self.stalled_links.iter().filter(move |link| {
-            let is_cut_off = |id| leader.is_some_and(|leader| link.separates(leader, id));
-            remaining().any(|id| is_cut_off(id) || link.is_losing(id))
+            let is_cut_off = |id| next_leader.is_some_and(|leader| link.separates(leader, id));
+            remaining_isr().any(|id| is_cut_off(id) || link.is_dropping(id))
         })
     }
 
     /// Describes the followers that keep up with their leaders, but stay outside the ISR.
     pub(crate) fn stuck_isrs(&self) -> impl Iterator<Item = (Cause, Finding)> {
-        (self.left_out.iter()).map(|(&(leader, follower), (name, index))| {
-            let detail = format!(
-                "broker {leader} does not add broker {follower} to the ISR of {name}-{index}, \
+        self.left_out
+            .iter()
+            .map(|(&(leader, follower), (name, index))| {
+                let detail = format!(
+                    "broker {leader} does not add broker {follower} to the ISR of {name}-{index}, \
                  although that replica keeps up with it"
-            );
-            let finding = Finding::general(FindingKind::IsrStuck, detail);
-            (Cause::IsrStuck(leader), finding)
-        })
+                );
+                let finding = Finding::general(FindingKind::IsrStuck, detail);
+                (Cause::IsrStuck(leader), finding)
+            })
     }
 
     /// Returns the hung broker that explains a link.
     pub(crate) fn hung_end(&self, link: &StalledLink) -> Option<BrokerId> {
-        (link.ends()).find(|&id| self.status(id) == Some(BrokerStatus::Hung))
+        link.ends().find(|&id| self.hang(id).is_some())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
-use crate::{Certificate, Cluster, Debt, Quorum, StalledLink};
+use crate::{Certificate, Cluster, Quorum, ReplicaLag, StalledLink};
 
 /// A topic name and a partition index.
 pub type PartitionId = (SmallString, i32);
@@ -25,7 +25,8 @@ pub struct View {
     /// The brokers that are fenced but fetch the metadata log, as during a log recovery. Only the
     /// views for a health check and for a recovery have them.
     pub starting: BTreeSet<BrokerId>,
-    /// The brokers that were [in sync but unlisted](Cluster::unlisted_brokers) when the view was read.
+    /// The brokers that were [in sync but unlisted](Cluster::unlisted_brokers) when the view was
+    /// read.
     pub unlisted: BTreeSet<BrokerId>,
     /// The state of the controllers.
     pub controllers: Controllers,
@@ -42,15 +43,15 @@ pub struct View {
     pub unverified: Vec<Unverified>,
     /// The followers that do not replicate from a leader.
     pub stalled_links: Vec<StalledLink>,
-    /// The partitions of `__consumer_offsets` whose leaders serve none of their groups. Only the view
-    /// of a health check has them.
+    /// The partitions of `__consumer_offsets` whose leaders serve none of their groups. Only the
+    /// view of a health check has them.
     pub dead_coordinators: BTreeSet<i32>,
-    /// The links that stand still for a reason that may be harmless. Moves avoid them too.
+    /// The links that make no progress, for a reason that may be harmless. Moves avoid them too.
     pub(crate) unverified_links: Vec<StalledLink>,
     /// By leader and follower, a partition whose replica keeps up but stays outside the ISR.
     pub(crate) left_out: BTreeMap<(BrokerId, BrokerId), PartitionId>,
-    /// The offsets behind these findings, with which the next view continues.
-    pub(crate) debts: Vec<Debt>,
+    /// The replicas behind these findings, with whose offsets the next view continues.
+    pub(crate) settled_lags: Vec<ReplicaLag>,
 }
 
 /// The evidence about a broker that the metadata lists as live.
@@ -100,13 +101,13 @@ pub struct BrokerState {
     /// The leaders of the partitions in which this broker keeps trailing the other in-sync
     /// followers. Empty unless a comparison of the followers has singled the broker out.
     pub trails_on: BTreeSet<BrokerId>,
-    /// The partitions for which the broker keeps returning NOT_LEADER_OR_FOLLOWER, although it is in
-    /// their ISRs. Only the view for a health check has them.
+    /// The partitions for which the broker keeps returning NOT_LEADER_OR_FOLLOWER, although it is
+    /// in their ISRs. Only the view for a health check has them.
     pub unserved: BTreeSet<PartitionId>,
     /// The broker's `offsets.topic.replication.factor`, if it was read.
     pub offsets_replication_factor: Option<usize>,
-    /// The certificate chain on the listener that this client uses. Only the view for a health check
-    /// has it.
+    /// The certificate chain on the listener that this client uses. Only the view for a health
+    /// check has it.
     pub certificates: Vec<Certificate>,
 }
 
@@ -210,7 +211,7 @@ impl View {
             dead_coordinators: BTreeSet::new(),
             unverified_links: Vec::new(),
             left_out: BTreeMap::new(),
-            debts: Vec::new(),
+            settled_lags: Vec::new(),
         }
     }
 
@@ -256,10 +257,12 @@ impl View {
             if dirs.iter().all(|dir| dir.error.is_none()) {
                 continue;
             }
+
             for (name, topic) in &mut self.cluster.topics {
                 for partition in &mut topic.partitions {
                     let key = (name.clone(), partition.index);
                     let is_listed = dirs.iter().any(|dir| dir.replicas.contains_key(&key));
+
                     if partition.isr.contains(&id) && !is_listed {
                         partition.isr.retain(|&replica| replica != id);
                         partition.offline.push(id);
@@ -287,10 +290,12 @@ impl View {
         self.cluster.topics.retain(|name, _| keep(name));
         self.cluster.topic_errors.retain(|name, _| keep(name));
         self.min_isr_errors.retain(|name, _| keep(name));
-        (self.stalled_links)
-            .retain(|it| !it.is_partial || it.partitions.iter().any(|(name, _)| keep(name)));
+
+        self.stalled_links
+            .retain(|link| !link.is_partial || link.partitions.iter().any(|(name, _)| keep(name)));
         self.left_out.retain(|_, (name, _)| keep(name));
         self.reassignments.retain(|(name, _), _| keep(name));
+
         for broker in self.brokers.values_mut() {
             broker.hidden.retain(|(name, _)| keep(name));
         }
@@ -304,21 +309,26 @@ impl Cluster {
         brokers: &BTreeMap<BrokerId, BrokerState>,
         links: Vec<StalledLink>,
     ) {
-        let evidence = |broker: &BrokerState| BrokerState {
-            lagging_replicas: broker.lagging_replicas.clone(),
-            is_misdirected: broker.is_misdirected,
-            is_refusing: broker.is_refusing,
-            is_unconfirmed: broker.is_unconfirmed,
-            serves_no_follower: broker.serves_no_follower,
-            ..BrokerState::new(broker.status, "")
-        };
-        self.evidence = brokers.iter().map(|(&id, it)| (id, evidence(it))).collect();
-        let lagging = brokers.iter().filter(|(_, broker)| broker.is_lagging);
-        self.lagging = lagging.map(|(&id, _)| id).collect();
+        self.evidence = brokers
+            .iter()
+            .map(|(&id, broker)| (id, broker.for_eligibility()))
+            .collect();
+        self.lagging = brokers
+            .iter()
+            .filter(|(_, broker)| broker.is_lagging)
+            .map(|(&id, _)| id)
+            .collect();
         self.stalled_links = links;
-        let is_usable = |id: &BrokerId| brokers.get(id).is_some_and(|it| it.status.is_usable());
-        for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
-            partition.isr.retain(is_usable);
+
+        let is_usable = |id: &BrokerId| {
+            brokers
+                .get(id)
+                .is_some_and(|broker| broker.status.is_usable())
+        };
+        for topic in self.topics.values_mut() {
+            for partition in &mut topic.partitions {
+                partition.isr.retain(is_usable);
+            }
         }
     }
 }
@@ -337,6 +347,18 @@ impl BrokerState {
     /// Unlike a timeout, neither is what a firewall in front of this client usually causes.
     pub fn has_bad_address(&self) -> bool {
         self.is_refusing || self.is_misdirected
+    }
+
+    /// Copies only the fields that [`View::may_lead`] reads.
+    fn for_eligibility(&self) -> Self {
+        Self {
+            lagging_replicas: self.lagging_replicas.clone(),
+            is_misdirected: self.is_misdirected,
+            is_refusing: self.is_refusing,
+            is_unconfirmed: self.is_unconfirmed,
+            serves_no_follower: self.serves_no_follower,
+            ..Self::new(self.status, "")
+        }
     }
 }
 

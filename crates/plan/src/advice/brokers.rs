@@ -8,6 +8,7 @@ use super::{
     Action, Condition, Procedure, Section, Shutdown, Situation, Step, Suspect, failed_broker,
     leaders, offline, partition_of, partitions, replacement, take,
 };
+use crate::hang::Hang;
 use crate::{BrokerStatus, Cause, Controllers, Finding, View};
 
 /// Takes the brokers that are down from `open`. They must have no replica of an offline partition.
@@ -49,10 +50,10 @@ pub(super) fn faulty(situation: Situation<'_>, id: BrokerId, status: BrokerStatu
         }
         // Stopping a slow broker would make an overload worse.
         BrokerStatus::Slow => return Procedure::new(Section::SlowBroker, [repair(Suspect::Load)]),
-        BrokerStatus::Hung if view.brokers[&id].serves_no_follower => {
-            return leaders::without_followers(situation, id);
-        }
-        BrokerStatus::Hung => hung(view, id),
+        BrokerStatus::Hung => match view.hang(id) {
+            Some(Hang::AsLeader { .. }) => return leaders::without_followers(situation, id),
+            Some(Hang::Unresponsive | Hang::AsFollower) | None => hung(view, id),
+        },
         // It does not learn of the drain, and acknowledges acks=1 writes until it stops.
         BrokerStatus::Stale => {
             let steps = removal(view, id, Shutdown::Stop, Suspect::Host);

@@ -1,165 +1,214 @@
-//! Decides what the debts that remain after the last sample show.
+//! Decides what the replicas that still lag after the last sample show.
 //!
-//! | Debt | Result |
+//! | Observation | Result |
 //! | --- | --- |
-//! | It has stood for the window | A stalled link |
-//! | The same, on several links that carry nothing else, and share one broker | That broker is hung |
-//! | The same, but a throttle or remote storage may explain it | Not verified |
+//! | A replica has not advanced for the stall window | A stalled link |
+//! | The same, on several links that share one broker and carry no records | That broker is hung |
+//! | The same, but remote storage or an unknown throttle may explain it | Not verified |
 //! | The same, but the leader is unreachable, and the replica may be new | Not verified |
 //! | An in-sync replica stays behind, but advances or is throttled | Its broker is slow |
 //! | A replica keeps up with its leader, but stays outside the ISR | The leader's ISR is stuck |
-//!
-//! The window is 10 s. It is longer if two fetch backoffs, or the time that a node has to respond,
-//! exceed that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use super::StalledLink;
-use super::debts::{Debt, DebtExcuse, Debts, State};
+use super::lag::Progress;
+use super::{LagExplanation, LagTracker, ReplicaLag, StalledLink};
 use crate::{BrokerStatus, Unverified, View};
 
-impl Debts {
+impl LagTracker {
     /// Records the diagnosis in `view`, whose metadata must be no older than the last sample.
     pub fn conclude(mut self, view: &mut View) {
         self.review(&view.cluster);
-        self.open.retain(|debt| debt.counts_in(view));
+        self.lags.retain(|lag| lag.counts_in(view));
         self.name_dropped_followers(view);
-        self.record_followers(view);
+
+        self.record_lagging_brokers(view);
+        self.record_slow_brokers(view);
         view.stalled_links = self.stalled_links(view);
         self.record_doubts(view);
+        self.record_stuck_isrs(view);
+
         let culprit = find_culprit(&view.stalled_links);
         record_suspects(view, culprit);
         if let Some(id) = culprit {
             mark_hung(view, id);
         }
-        for debt in self.iter().filter(|it| it.state == State::LeftOut) {
-            let link = debt.follower.map(|id| (debt.leader, id));
-            (view.left_out).extend(link.map(|it| (it, debt.partition.clone())));
-        }
-        self.open.retain(Debt::is_settled);
-        view.debts = self.open;
+
+        self.lags.retain(ReplicaLag::is_settled);
+        view.settled_lags = self.lags;
     }
 
     /// An ISR that has shrunk during the samples shows which followers held up the high watermark.
     fn name_dropped_followers(&mut self, view: &View) {
-        let named = self.iter().filter(|it| it.follower.is_some());
-        let named = BTreeSet::from_iter(named.map(|it| (&it.partition, it.follower)));
-        let mut dropped = Vec::new();
-        for debt in self
+        let tracked: BTreeSet<_> = self
             .iter()
-            .filter(|it| it.follower.is_none() && it.is_stalled())
-        {
-            let Some(partition) = debt.locate(&view.cluster) else {
+            .filter_map(|lag| Some((&lag.partition, lag.follower?)))
+            .collect();
+
+        let mut dropped = Vec::new();
+        for lag in self.iter() {
+            let is_stalled_high_watermark = lag.follower.is_none() && lag.is_stalled();
+            if !is_stalled_high_watermark {
+                continue;
+            }
+            let Some(partition) = lag.locate(&view.cluster) else {
                 continue;
             };
-            let missing = partition.replicas.iter().filter(|&&id| {
-                !partition.reported_isr.contains(&id)
-                    && !named.contains(&(&debt.partition, Some(id)))
-            });
-            dropped.extend(missing.map(|&id| debt.assigned_to(id)));
+
+            for &id in &partition.replicas {
+                let has_left_isr = !partition.reported_isr.contains(&id);
+                if has_left_isr && !tracked.contains(&(&lag.partition, id)) {
+                    dropped.push(lag.assigned_to(id));
+                }
+            }
         }
-        self.open.append(&mut dropped);
+
+        self.lags.append(&mut dropped);
     }
 
-    /// Records the brokers that are lagging, throttled or slow.
-    fn record_followers(&self, view: &mut View) {
+    /// Records the brokers that are throttled, and those with an in-sync replica that was late.
+    fn record_lagging_brokers(&self, view: &mut View) {
         for (id, broker) in &mut view.brokers {
             broker.is_throttled = self.throttled.contains(id);
         }
-        for ((id, partition), lag) in &self.lagging {
-            if let Some(broker) = view.brokers.get_mut(id) {
-                broker.is_lagging = true;
-                (broker.lagging_replicas).extend(lag.map(|lag| (partition.clone(), lag)));
+
+        for ((id, partition), &missing_offsets) in &self.late_replicas {
+            let Some(broker) = view.brokers.get_mut(id) else {
+                continue;
+            };
+
+            broker.is_lagging = true;
+            if let Some(count) = missing_offsets {
+                broker.lagging_replicas.insert(partition.clone(), count);
             }
         }
-        for debt in self.iter().filter(|it| it.is_behind()) {
-            if (debt.state == State::Advancing || debt.excuse == Some(DebtExcuse::Throttled))
-                && let Ok(end) = debt.offset
-                && let Some(broker) = debt.follower.and_then(|id| view.brokers.get_mut(&id))
+    }
+
+    /// Marks a broker as slow if an in-sync replica is still behind, although it has not stalled.
+    fn record_slow_brokers(&self, view: &mut View) {
+        for lag in self.iter().filter(|lag| lag.is_behind()) {
+            let is_throttled = lag.explanation == Some(LagExplanation::Throttled);
+            let is_fetching = lag.progress == Progress::Advancing || is_throttled;
+
+            // A broker that is faulty already keeps the evidence for that.
+            if is_fetching
+                && let Ok(end) = lag.offset
+                && let Some(broker) = lag.follower.and_then(|id| view.brokers.get_mut(&id))
                 && broker.status.is_usable()
             {
-                let ((name, index), seconds) = (&debt.partition, self.seconds_behind(debt));
+                let (name, index) = &lag.partition;
+                let seconds = self.seconds_behind(lag);
+
                 broker.status = BrokerStatus::Slow;
                 broker.reason = format!(
                     "its replica of {name}-{index} was at offset {end}, {seconds} s after the \
                      leader, broker {}, was at {}",
-                    debt.leader, debt.target
+                    lag.leader, lag.target
                 );
             }
         }
     }
 
-    fn seconds_behind(&self, debt: &Debt) -> u64 {
-        match debt.state {
-            State::Stalled(time) => time.as_secs(),
+    fn record_stuck_isrs(&self, view: &mut View) {
+        for lag in self.iter().filter(|lag| lag.progress == Progress::LeftOut) {
+            if let Some(follower) = lag.follower {
+                view.left_out
+                    .insert((lag.leader, follower), lag.partition.clone());
+            }
+        }
+    }
+
+    fn seconds_behind(&self, lag: &ReplicaLag) -> u64 {
+        match lag.progress {
+            Progress::Stalled(time) => time.as_secs(),
             _ => self.elapsed.as_secs(),
         }
     }
 
     fn stalled_links(&self, view: &View) -> Vec<StalledLink> {
-        let named = || self.iter().filter(|it| it.follower.is_some());
-        let explained = BTreeSet::from_iter(named().map(|it| &it.partition));
-        let known = BTreeSet::from_iter(named().filter(|it| it.is_stalled()).map(Debt::link));
-        let stalled = self.iter().filter(|debt| {
-            debt.is_stalled() && (debt.follower.is_some() || !explained.contains(&debt.partition))
+        let mut has_lagging_follower = BTreeSet::new();
+        let mut known_links = BTreeSet::new();
+        for lag in self.iter().filter(|lag| lag.follower.is_some()) {
+            has_lagging_follower.insert(&lag.partition);
+            if lag.is_stalled() {
+                known_links.insert(lag.link());
+            }
+        }
+
+        // A lagging follower explains its partition's high watermark, even if it has not stalled.
+        let stalled = self.iter().filter(|lag| {
+            let is_explained =
+                lag.follower.is_none() && has_lagging_follower.contains(&lag.partition);
+            lag.is_stalled() && !is_explained
         });
-        self.group(stalled, |debt| {
-            debt.follower.or_else(|| {
-                // The partition may have only one follower, or one that has stalled elsewhere.
-                let replicas = &debt.locate(&view.cluster)?.replicas;
-                let mut followers = replicas.iter().copied().filter(|&id| id != debt.leader);
-                followers
-                    .find(|&id| replicas.len() == 2 || known.contains(&(debt.leader, Some(id))))
-            })
-        })
+
+        // A stalled high watermark is attributed to the partition's only follower, or to one whose
+        // link to the same leader has stalled elsewhere.
+        let infer_follower = |lag: &ReplicaLag| {
+            let replicas = &lag.locate(&view.cluster)?.replicas;
+            replicas
+                .iter()
+                .copied()
+                .filter(|&id| id != lag.leader)
+                .find(|&id| replicas.len() == 2 || known_links.contains(&(lag.leader, Some(id))))
+        };
+
+        self.group_by_link(stalled, |lag| lag.follower.or_else(|| infer_follower(lag)))
     }
 
-    /// Records the replicas that cannot be read, or whose excuse may not hold.
+    /// Records the replicas that cannot be read, or whose explanation is not proven.
     fn record_doubts(&self, view: &mut View) {
-        let is_doubtful = |debt: &&Debt| {
-            let may_hold = debt.excuse.is_some_and(|it| it != DebtExcuse::Throttled);
-            may_hold && matches!(debt.state, State::Stalled(_))
-        };
-        view.unverified_links = self.group(self.iter().filter(is_doubtful), |it| it.follower);
-        let doubts = (self.iter()).filter(|it| it.is_unreadable() || is_doubtful(it));
-        for (id, debt) in BTreeMap::from_iter(doubts.filter_map(|it| Some((it.follower?, it)))) {
+        let doubtful = self.iter().filter(|lag| lag.may_be_stalled());
+        view.unverified_links = self.group_by_link(doubtful, |lag| lag.follower);
+
+        let example_by_follower: BTreeMap<_, _> = self
+            .iter()
+            .filter(|lag| lag.is_unreadable() || lag.may_be_stalled())
+            .filter_map(|lag| Some((lag.follower?, lag)))
+            .collect();
+
+        for (id, lag) in example_by_follower {
             let subject = format!("that broker {id} replicates");
-            (view.unverified).push(Unverified::new(Some(id), subject, self.describe(debt)));
+            let unverified = Unverified::new(Some(id), subject, self.describe(lag));
+            view.unverified.push(unverified);
         }
     }
 
-    fn group<'a>(
+    fn group_by_link<'a>(
         &self,
-        debts: impl Iterator<Item = &'a Debt>,
-        follower_of: impl Fn(&Debt) -> Option<BrokerId>,
+        lags: impl Iterator<Item = &'a ReplicaLag>,
+        follower_of: impl Fn(&ReplicaLag) -> Option<BrokerId>,
     ) -> Vec<StalledLink> {
         let mut links = BTreeMap::new();
-        for debt in debts {
-            let (leader, follower) = (debt.leader, follower_of(debt));
-            let link = (links.entry((leader, follower)))
-                .or_insert_with(|| StalledLink::new(leader, follower, self.describe(debt)));
-            link.partitions.insert(debt.partition.clone());
-            link.is_in_sync |= debt.is_in_sync;
-            link.is_partial |= debt.is_alone;
+        for lag in lags {
+            let follower = follower_of(lag);
+            let link = links
+                .entry((lag.leader, follower))
+                .or_insert_with(|| StalledLink::new(lag.leader, follower, self.describe(lag)));
+
+            link.partitions.insert(lag.partition.clone());
+            link.is_in_sync |= lag.is_in_sync;
+            link.is_partial |= lag.link_carries_others;
         }
+
         links.into_values().collect()
     }
 
-    fn describe(&self, debt: &Debt) -> String {
-        let (name, index) = &debt.partition;
-        let seconds = self.seconds_behind(debt);
+    fn describe(&self, lag: &ReplicaLag) -> String {
+        let (name, index) = &lag.partition;
+        let seconds = self.seconds_behind(lag);
 
-        let observation = match (debt.follower, debt.offset, debt.leader_end) {
+        let observation = match (lag.follower, lag.offset, lag.leader_end) {
             (None, ..) => {
                 format!("{name}-{index} committed none of its pending records for {seconds} s")
             }
             (_, Err(code), _) => format!("ListOffsets for {name}-{index} failed with {code}"),
             (_, Ok(end), None) => format!(
-                "its replica of {name}-{index} stayed outside the ISR at offset {end} for {seconds} \
-                 s, while klamm could not connect to broker {}",
-                debt.leader
+                "its replica of {name}-{index} stayed outside the ISR at offset {end} for \
+                 {seconds} s, while klamm could not connect to broker {}",
+                lag.leader
             ),
             (_, Ok(end), Some(leader_end)) if end == leader_end => format!(
                 "its replica of {name}-{index} is outside the ISR, and stayed at the leader's \
@@ -170,26 +219,38 @@ impl Debts {
                  leader was at {leader_end}"
             ),
         };
-        let doubt = match debt.excuse {
-            Some(DebtExcuse::MayBeThrottled) => ", and the throttles could not be read",
-            Some(DebtExcuse::Tiered) => ", but it may be rebuilding from remote storage",
-            Some(DebtExcuse::MayBeAdded) => ", but a reassignment may be adding that replica",
-            Some(DebtExcuse::Throttled) | None => "",
+        let doubt = match lag.explanation {
+            Some(LagExplanation::MayBeThrottled) => ", and the throttles could not be read",
+            Some(LagExplanation::Tiered) => ", but it may be rebuilding from remote storage",
+            Some(LagExplanation::MayBeAdded) => ", but a reassignment may be adding that replica",
+            Some(LagExplanation::Throttled) | None => "",
         };
 
         observation + doubt
     }
 }
 
-impl Debt {
-    /// A broker that has failed during the samples explains the debt.
+impl ReplicaLag {
+    /// Whether the lag is still evidence. A broker that has failed during the samples explains it.
     fn counts_in(&self, view: &View) -> bool {
-        let is_running = |id| view.status(id) != Some(BrokerStatus::Silent);
-        self.locate(&view.cluster).is_some_and(|partition| {
-            let mut followers = partition.replicas.iter().filter(|&&id| id != self.leader);
-            self.ends().all(is_running)
-                && (self.follower.is_some() || followers.all(|&id| view.is_usable(id)))
-        })
+        let Some(partition) = self.locate(&view.cluster) else {
+            return false;
+        };
+
+        let is_silent = |id| view.status(id) == Some(BrokerStatus::Silent);
+        if self.ends().any(is_silent) {
+            return false;
+        }
+        if self.follower.is_some() {
+            return true;
+        }
+
+        // Any faulty follower can hold up the high watermark.
+        partition
+            .replicas
+            .iter()
+            .filter(|&&id| id != self.leader)
+            .all(|&id| view.is_usable(id))
     }
 }
 
@@ -208,8 +269,8 @@ fn find_culprit(links: &[StalledLink]) -> Option<BrokerId> {
         return None;
     };
 
-    // A fault of the whole cluster, such as a wrong ACL, may show only in the high watermarks of the
-    // other leaders until their ISRs shrink.
+    // A fault of the whole cluster, such as a wrong ACL, may show only in the high watermarks of
+    // the other leaders until their ISRs shrink.
     let has_other_stalls = links
         .iter()
         .any(|link| link.follower.is_none() && link.leader != id);
@@ -238,8 +299,9 @@ fn mark_hung(view: &mut View, id: BrokerId) {
     let Some(broker) = view.brokers.get_mut(&id) else {
         return;
     };
+
     // A broker that was hung before keeps the evidence for that.
-    if broker.status == BrokerStatus::Hung {
+    if broker.hang().is_some() {
         return;
     }
 
