@@ -28,9 +28,8 @@ impl Quorum {
 
     /// Returns how many caught-up voters can fail without the quorum losing its majority.
     pub fn tolerated_failures(&self) -> usize {
-        self.caught_up
-            .len()
-            .saturating_sub(self.voters.len() / 2 + 1)
+        let majority = self.voters.len() / 2 + 1;
+        self.caught_up.len().saturating_sub(majority)
     }
 
     pub(crate) fn contains(&self, id: BrokerId) -> bool {
@@ -111,8 +110,8 @@ pub enum FindingKind {
     IdleThrottle,
     /// A replicated topic's min ISR is below the brokers' default.
     MinIsrBelowDefault,
-    /// Like [`Self::MinIsrBelowDefault`], but the default would leave no spare replica, so the lower
-    /// value is probably intended.
+    /// Like [`Self::MinIsrBelowDefault`], but the default would leave no spare replica, so the
+    /// lower value is probably intended.
     LowRedundancy,
     /// A partition is being reassigned, at no cost in redundancy.
     Reassignment,
@@ -159,19 +158,42 @@ pub(crate) fn regression_except(
     if let Some(&id) = before.brokers.keys().find(is_lost) {
         return Some(broker_down(id));
     }
-    let is_worse = |old: &Partition, new: &Partition| {
-        let dropped_out =
-            |id| new.replicas.contains(id) && !new.isr.contains(id) && !ignored.contains(id);
-        let is_excused = matches!(&new.replicas[..], [id] if ignored.contains(id));
-        (old.leader.is_some() && new.leader.is_none() && !is_excused)
-            || old.isr.iter().any(dropped_out)
-    };
-    after.topics.iter().find_map(|(name, topic)| {
-        let earlier = before.topics.get(name).filter(|it| it.id == topic.id)?;
-        let mut worse = (topic.partitions.iter())
-            .filter(|new| (earlier.partition(new.index)).is_some_and(|old| is_worse(old, new)));
-        worse.find_map(|new| check_partition(after, name, topic, new, &BTreeSet::new()))
-    })
+
+    for (name, topic) in &after.topics {
+        // A topic that was created again under the same name has no earlier state.
+        let Some(earlier) = before
+            .topics
+            .get(name)
+            .filter(|earlier| earlier.id == topic.id)
+        else {
+            continue;
+        };
+
+        for new in &topic.partitions {
+            if let Some(old) = earlier.partition(new.index)
+                && is_worse(old, new, ignored)
+                && let Some(finding) = check_partition(after, name, topic, new, &BTreeSet::new())
+            {
+                return Some(finding);
+            }
+        }
+    }
+
+    None
+}
+
+/// Whether a partition has lost its leader or an in-sync replica, apart from `ignored` brokers.
+fn is_worse(old: &Partition, new: &Partition, ignored: &BTreeSet<BrokerId>) -> bool {
+    let has_lost_leader = old.leader.is_some() && new.leader.is_none();
+    let is_only_replica_ignored = matches!(&new.replicas[..], [id] if ignored.contains(id));
+    if has_lost_leader && !is_only_replica_ignored {
+        return true;
+    }
+
+    // A replica that a reassignment has removed leaves the ISR too, which is no fault.
+    old.isr
+        .iter()
+        .any(|id| new.replicas.contains(id) && !new.isr.contains(id) && !ignored.contains(id))
 }
 
 /// Whether stopping `nodes` affects a partition. An out-of-sync replica matters only to an offline
@@ -184,6 +206,7 @@ pub(crate) fn is_exposed(partition: &Partition, nodes: &BTreeSet<BrokerId>) -> b
     }
 }
 
+/// Describes the most severe problem that a partition has, or would have, without `stopped`.
 pub(crate) fn check_partition(
     cluster: &Cluster,
     name: &SmallString,
@@ -195,10 +218,12 @@ pub(crate) fn check_partition(
         .in_sync()
         .filter(|id| !stopped.contains(id))
         .collect();
+
     // The leader enforces the min ISR. A failover elects the first remaining in-sync replica.
-    let leader = partition.leader.filter(|id| !stopped.contains(id));
-    let leader = leader.or(isr.first().copied());
-    let min_isr = cluster.min_isr(topic, partition, leader);
+    let remaining_leader = partition.leader.filter(|id| !stopped.contains(id));
+    let next_leader = remaining_leader.or(isr.first().copied());
+    let min_isr = cluster.min_isr(topic, partition, next_leader);
+
     let (kind, summary) = if partition.leader.is_none() || isr.is_empty() {
         (FindingKind::Offline, "offline".to_owned())
     } else if isr.len() < min_isr {
@@ -208,6 +233,7 @@ pub(crate) fn check_partition(
     } else {
         return None;
     };
+
     Some(Finding {
         kind,
         partition: Some((name.clone(), partition.index)),
@@ -220,19 +246,24 @@ pub(crate) fn check_partition(
     })
 }
 
+/// Describes the quorum, unless its caught-up voters are a majority without `stopped`.
 pub(crate) fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> Option<Finding> {
-    let remaining = quorum.caught_up.difference(stopped);
-    (remaining.clone().count() <= quorum.voters.len() / 2).then(|| {
-        let detail = match quorum.voters.len() == 1 && quorum.voters.is_subset(stopped) {
-            true => "no controller majority: the quorum has no other voter".to_owned(),
-            false => format!(
-                "no controller majority: voters [{}], caught up [{}]",
-                id_list(&quorum.voters),
-                id_list(remaining)
-            ),
-        };
-        Finding::general(FindingKind::NoQuorum, detail)
-    })
+    let remaining = &quorum.caught_up - stopped;
+    if remaining.len() > quorum.voters.len() / 2 {
+        return None;
+    }
+
+    let stops_only_voter = quorum.voters.len() == 1 && quorum.voters.is_subset(stopped);
+    let detail = if stops_only_voter {
+        "no controller majority: the quorum has no other voter".to_owned()
+    } else {
+        format!(
+            "no controller majority: voters [{}], caught up [{}]",
+            id_list(&quorum.voters),
+            id_list(&remaining)
+        )
+    };
+    Some(Finding::general(FindingKind::NoQuorum, detail))
 }
 
 pub(crate) fn voter_lagging(id: BrokerId) -> Finding {

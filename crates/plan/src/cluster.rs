@@ -120,11 +120,10 @@ impl Cluster {
     /// Counts the partitions that each live broker leads.
     pub fn leader_counts(&self) -> BTreeMap<BrokerId, usize> {
         let mut counts: BTreeMap<_, _> = self.brokers.keys().map(|&id| (id, 0)).collect();
-        for leader in self
-            .partitions()
-            .filter_map(|(_, _, partition)| partition.leader)
-        {
-            *counts.entry(leader).or_default() += 1;
+        for (_, _, partition) in self.partitions() {
+            if let Some(leader) = partition.leader {
+                *counts.entry(leader).or_default() += 1;
+            }
         }
         counts
     }
@@ -141,9 +140,10 @@ impl Cluster {
     /// Returns the brokers that are live although [`Self::brokers`] omits them, because they lack
     /// the listener to which the client is connected. Only the ISRs reveal them.
     pub fn unlisted_brokers(&self) -> BTreeSet<BrokerId> {
-        let led = self.partitions().filter(|(_, _, it)| !it.is_offline());
-        let in_sync = led.flat_map(|(_, _, it)| it.reported_isr.iter().copied());
-        in_sync
+        // The ISR of an offline partition can keep its last member after that broker has stopped.
+        self.partitions()
+            .filter(|(.., partition)| !partition.is_offline())
+            .flat_map(|(.., partition)| partition.reported_isr.iter().copied())
             .filter(|id| !self.brokers.contains_key(id))
             .collect()
     }
@@ -162,6 +162,7 @@ impl Cluster {
     pub fn min_isr(&self, topic: &Topic, partition: &Partition, leader: Option<BrokerId>) -> usize {
         let own = leader.and_then(|id| topic.min_isr_by_broker.get(&id));
         let min_isr = own.copied().unwrap_or(topic.min_isr);
+
         if leader.is_some_and(|id| self.uncapped_min_isr.contains(&id)) {
             min_isr
         } else {
@@ -176,8 +177,11 @@ impl Cluster {
     ) -> Result<(), PlanError> {
         let is_known = |id| {
             self.brokers.contains_key(id)
-                || self.partitions().any(|(_, _, p)| p.replicas.contains(id))
+                || self
+                    .partitions()
+                    .any(|(.., partition)| partition.replicas.contains(id))
         };
+
         match ids.into_iter().find(|&id| !is_known(id)) {
             Some(&id) => Err(PlanError::UnknownNode {
                 id,
@@ -263,7 +267,7 @@ impl Partition {
 
 impl PartialEq for Cluster {
     fn eq(&self, other: &Self) -> bool {
-        (&self.id, &self.brokers, &self.topics) == (&other.id, &other.brokers, &other.topics)
+        self.id == other.id && self.brokers == other.brokers && self.topics == other.topics
     }
 }
 
@@ -271,8 +275,12 @@ impl Eq for Cluster {}
 
 impl PartialEq for Partition {
     fn eq(&self, other: &Self) -> bool {
-        let scalars = |p: &Self| (p.index, p.leader, p.reassigning, p.weight);
-        scalars(self) == scalars(other) && self.replicas == other.replicas && self.isr == other.isr
+        self.index == other.index
+            && self.leader == other.leader
+            && self.reassigning == other.reassigning
+            && self.weight == other.weight
+            && self.replicas == other.replicas
+            && self.isr == other.isr
     }
 }
 

@@ -4,12 +4,12 @@ mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::assign::Problem;
 use crate::planners::{prefer, prefer_eligible, require_other_broker};
-use crate::{Cluster, Goal, Move, Operation, Plan, PlanError, State};
+use crate::{Cluster, Goal, Move, Operation, Partition, Plan, PlanError, State, Topic};
 
 /// A broker appears drained if it is last in at least this percentage of its replica lists. Even
 /// placement gives at most 50; the margin to 100 is for partitions created since the drain.
@@ -46,26 +46,19 @@ pub fn drain_selected(
 ) -> Result<Plan, PlanError> {
     cluster.require_brokers(avoided)?;
     require_other_broker(cluster, brokers)?;
-    let demoted = drained_brokers(cluster, previous);
-    let mut selected = cluster.clone();
-    selected
-        .topics
-        .retain(|name, topic| topic.partitions.iter().any(|p| is_selected(name, p.index)));
-    for partition in selected.topics.values_mut().flat_map(|t| &mut t.partitions) {
-        let drained = cluster
-            .possible_leaders(partition)
-            .find(|id| brokers.contains(id));
-        partition.leader = drained.or(partition.leader);
-    }
-    let cluster = selected;
+
+    let already_drained = drained_brokers(cluster, previous);
+    let cluster = selected_topics(cluster, brokers, &is_selected);
+
     let problem = Problem::new(&cluster, |name, partition, candidates| {
-        if partition.leader.is_some_and(|id| brokers.contains(&id))
-            && is_selected(name, partition.index)
-        {
+        let is_led = partition.leader.is_some_and(|id| brokers.contains(&id));
+        if is_led && is_selected(name, partition.index) {
             candidates.extend(partition.in_sync().filter(|id| !brokers.contains(id)));
+
+            // The strongest preference comes first.
             prefer(candidates, |id| !avoided.contains(id));
             prefer_eligible(candidates, &cluster, name, partition);
-            prefer(candidates, |id| !demoted.contains(id));
+            prefer(candidates, |id| !already_drained.contains(id));
         }
     });
     let leaders = problem.solve(Goal::BrokersThenTopics, None).leaders;
@@ -73,31 +66,71 @@ pub fn drain_selected(
     let mut moves = Vec::new();
     for ((name, topic, partition), leader) in cluster.partitions().zip(leaders) {
         let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
-        if !is_hosted || !is_selected(name, partition.index) {
-            continue;
-        }
-        let mut change = Move::new(name, topic, partition);
-        if partition.reassigning {
-            moves.push(change);
-            continue;
-        }
-        let is_leader = partition.leader.is_some_and(|id| brokers.contains(&id));
-        let is_preferred = brokers.contains(&partition.replicas[0]);
-        change.target.sort_by_key(|id| brokers.contains(id));
-        if let Some(leader) = leader.filter(|id| !brokers.contains(id))
-            && (is_leader || is_preferred)
-        {
-            change = change.led_by(leader);
-        }
-        if is_leader || change.reorders() {
-            moves.push(change);
+        if is_hosted && is_selected(name, partition.index) {
+            moves.extend(demote(name, topic, partition, brokers, leader));
         }
     }
-    Ok(Plan::new(
-        &cluster,
-        Operation::Drain(brokers.clone()),
-        moves,
-    ))
+
+    let operation = Operation::Drain(brokers.clone());
+    Ok(Plan::new(&cluster, operation, moves))
+}
+
+/// Returns `cluster` with only the topics that have a selected partition.
+fn selected_topics(
+    cluster: &Cluster,
+    drained: &BTreeSet<BrokerId>,
+    is_selected: impl Fn(&str, i32) -> bool,
+) -> Cluster {
+    let mut selected = cluster.clone();
+    selected.topics.retain(|name, topic| {
+        topic
+            .partitions
+            .iter()
+            .any(|partition| is_selected(name, partition.index))
+    });
+
+    // The metadata omits a leader that lacks the client's listener. If that may be a drained
+    // broker, the partition must move.
+    for topic in selected.topics.values_mut() {
+        for partition in &mut topic.partitions {
+            let drained_leader = cluster
+                .possible_leaders(partition)
+                .find(|id| drained.contains(id));
+            partition.leader = drained_leader.or(partition.leader);
+        }
+    }
+
+    selected
+}
+
+/// Returns the move that puts the `drained` brokers last, and makes `successor` the leader if one
+/// of them leads or is preferred. Returns `None` if the partition needs no change.
+fn demote(
+    name: &SmallString,
+    topic: &Topic,
+    partition: &Partition,
+    drained: &BTreeSet<BrokerId>,
+    successor: Option<BrokerId>,
+) -> Option<Move> {
+    let mut change = Move::new(name, topic, partition);
+
+    // A new order would replace the running reassignment. The plan only lists the partition.
+    if partition.reassigning {
+        return Some(change);
+    }
+
+    let is_leader = partition.leader.is_some_and(|id| drained.contains(&id));
+    let is_preferred = drained.contains(&partition.replicas[0]);
+
+    change.target.sort_by_key(|id| drained.contains(id));
+    if let Some(successor) = successor.filter(|id| !drained.contains(id))
+        && (is_leader || is_preferred)
+    {
+        change = change.led_by(successor);
+    }
+
+    let is_needed = is_leader || change.reorders();
+    is_needed.then_some(change)
 }
 
 /// Returns the live brokers that appear to be drained already. Kafka does not record drains, so
@@ -115,46 +148,64 @@ pub fn drained_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<B
         .filter(|change| !change.restored && change.locate(cluster).is_ok())
         .map(|change| ((&change.topic, change.partition), &change.original))
         .collect();
+
     let lists: Vec<_> = cluster
         .partitions()
-        .map(|(name, _, p)| originals.get(&(name, p.index)).map_or(&p.replicas, |o| *o))
+        .map(|(name, _, partition)| {
+            let original = originals.get(&(name, partition.index)).copied();
+            original.unwrap_or(&partition.replicas)
+        })
         .filter(|list| list.len() > 1)
         .collect();
-    let mut drained: BTreeSet<_> = cluster.brokers.keys().copied().collect();
+
+    let mut never_first: BTreeSet<_> = cluster.brokers.keys().copied().collect();
     for list in &lists {
-        drained.remove(&list[0]);
+        never_first.remove(&list[0]);
     }
+
     // Only the latest drain leaves its broker last, so each pass uncovers the drain before it.
-    let mut latest = usually_last(&lists, &BTreeSet::new());
     let mut demoted = BTreeSet::new();
+    let mut latest = usually_last(&lists, &demoted);
     while !latest.is_empty() {
         demoted.append(&mut latest);
         latest = usually_last(&lists, &demoted);
     }
-    drained.extend(demoted.iter().filter(|id| cluster.brokers.contains_key(id)));
-    drained
+    demoted.retain(|id| cluster.brokers.contains_key(id));
+
+    &never_first | &demoted
 }
 
 /// Returns the brokers that are last in most of their lists, once `ignored` are removed from them.
 fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
-    let mut counts = BTreeMap::<BrokerId, (usize, usize)>::new();
+    #[derive(Default)]
+    struct Count {
+        lists: usize,
+        last: usize,
+    }
+
+    let mut counts = BTreeMap::<BrokerId, Count>::new();
     for list in lists {
         let replicas = list.iter().filter(|id| !ignored.contains(id));
-        if replicas.clone().count() > 1 {
-            for (position, &id) in replicas.rev().enumerate() {
-                let (last, all) = counts.entry(id).or_default();
-                *last += usize::from(position == 0);
-                *all += 1;
-            }
+        if replicas.clone().count() < 2 {
+            continue;
+        }
+
+        for (distance_from_end, &id) in replicas.rev().enumerate() {
+            let count = counts.entry(id).or_default();
+            count.lists += 1;
+            count.last += usize::from(distance_from_end == 0);
         }
     }
-    counts.retain(|_, (last, all)| *all >= MIN_LISTS && *last * 100 >= *all * DRAINED_PERCENT);
+
+    counts.retain(|_, count| {
+        count.lists >= MIN_LISTS && count.last * 100 >= count.lists * DRAINED_PERCENT
+    });
     counts.into_keys().collect()
 }
 
 impl Cluster {
-    /// Whether `broker` is the preferred leader of a replicated partition, so that Kafka's automatic
-    /// rebalancer can elect it. This method is only for `klamm-cli`.
+    /// Whether `broker` is the preferred leader of a replicated partition, so that Kafka's
+    /// automatic rebalancer can elect it. This method is only for `klamm-cli`.
     #[doc(hidden)]
     pub fn prefers(&self, broker: BrokerId) -> bool {
         self.partitions()

@@ -3,7 +3,7 @@
 //! Kafka does not record why a broker was drained or a setting was changed, so any of these risks
 //! may be intended. A correction is a proposal for the operator, never an automatic action.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
@@ -69,19 +69,16 @@ impl View {
     pub fn maintenance_risks(&self, is_checked: impl Fn(&str) -> bool) -> Vec<MaintenanceRisk> {
         let mut risks = self.uneven_leadership();
         risks.extend(self.idle_throttles());
-        let defaults = self.brokers.values().filter_map(|it| it.default_min_isr);
-        if let Some(default) = defaults.min() {
-            for (name, topic) in &self.cluster.topics {
-                if is_checked(name) && !self.min_isr_errors.contains_key(name) {
-                    risks.extend(min_isr_below_default(name, topic, default));
-                }
-            }
-        }
+        risks.extend(self.low_min_isrs(&is_checked));
         risks.sort_by_key(|risk| risk.finding.kind == FindingKind::LowRedundancy);
+
         // A throttle may protect a recovery, and a change of the min ISR clears the ELR.
         if !risks.is_empty() && !self.is_settled() {
-            risks.iter_mut().for_each(|risk| risk.correction = None);
+            for risk in &mut risks {
+                risk.correction = None;
+            }
         }
+
         for (name, index) in self.healthy_reassignments() {
             if is_checked(name) {
                 let detail = format!("{name}-{index} is being reassigned");
@@ -89,6 +86,7 @@ impl View {
                 risks.push(risk(FindingKind::Reassignment, detail, correction));
             }
         }
+
         risks
     }
 
@@ -96,61 +94,22 @@ impl View {
         self.reassignments.is_empty() && self.check_health().verdict() == Verdict::Safe
     }
 
-    /// Lists the idle brokers, and the largest imbalance among the others. A broker is compared only
-    /// with the leaders that it could relieve, so uneven replica placement alone is no risk.
+    /// Lists the idle brokers, and the largest imbalance among the others. A broker is compared
+    /// only with the leaders that it could relieve, so uneven replica placement alone is no risk.
     fn uneven_leadership(&self) -> Vec<MaintenanceRisk> {
-        if self.brokers.values().any(|it| !it.hidden.is_empty()) {
+        // The leaders of hidden partitions cannot be counted.
+        if self
+            .brokers
+            .values()
+            .any(|broker| !broker.hidden.is_empty())
+        {
             return Vec::new();
         }
-        let counts = self.cluster.leader_counts();
-        let count = |id: BrokerId| counts.get(&id).copied().unwrap_or_default();
-        let mut leaders = BTreeSet::new();
-        let mut awaiting_election = BTreeSet::new();
-        // The pairs of a leader and a follower between which a transfer would even out the counts.
-        let mut transfers = BTreeSet::new();
-        for (_, _, partition) in self.cluster.partitions() {
-            // A drained broker still leads its unreplicated partitions.
-            if partition.replicas.len() < 2 {
-                continue;
-            }
-            let Some(leader) = partition.leader else {
-                continue;
-            };
-            leaders.insert(leader);
-            for follower in partition.in_sync().filter(|&id| id != leader) {
-                if partition.preferred_leader() == Some(follower) {
-                    awaiting_election.insert(follower);
-                }
-                if count(leader) > count(follower) + 1 && self.is_usable(follower) {
-                    transfers.insert((leader, follower));
-                }
-            }
-        }
-        let correction = |id| match awaiting_election.contains(&id) {
-            true => Correction::Elect,
-            false => Correction::Reorder,
-        };
 
-        let followers = BTreeSet::from_iter(transfers.iter().map(|&(_, follower)| follower));
-        let idle = followers.difference(&leaders).map(|&id| {
-            let detail = format!("broker {id} is in sync, but leads no replicated partition");
-            risk(FindingKind::IdleBroker, detail, correction(id))
-        });
-        let imbalances = transfers.into_iter().filter(|&(leader, follower)| {
-            leaders.contains(&follower)
-                && count(leader) >= count(follower) * IMBALANCE_FACTOR
-                && count(leader) >= count(follower) + MIN_IMBALANCE
-        });
-        let largest = imbalances.max_by_key(|&(leader, follower)| count(leader) - count(follower));
-        let imbalance = largest.map(|(leader, follower)| {
-            let detail = format!(
-                "broker {leader} leads {} partitions, and broker {follower} only {}",
-                count(leader),
-                count(follower)
-            );
-            risk(FindingKind::LeaderImbalance, detail, correction(follower))
-        });
-        idle.chain(imbalance).collect()
+        let leaders = LeaderDistribution::new(self);
+        let mut risks = leaders.idle_brokers();
+        risks.extend(leaders.largest_imbalance());
+        risks
     }
 
     fn idle_throttles(&self) -> Vec<MaintenanceRisk> {
@@ -158,20 +117,137 @@ impl View {
         if matches!(self.controllers, Controllers::Unavailable(_)) {
             return Vec::new();
         }
-        let throttled = self
+
+        let mut risks = Vec::new();
+        for (&id, broker) in &self.brokers {
+            if broker.has_throttle_rate && !self.is_copying(id) {
+                let detail = format!(
+                    "broker {id} has a replication throttle, but takes part in no reassignment"
+                );
+                let correction = Correction::RemoveThrottle(id);
+                risks.push(risk(FindingKind::IdleThrottle, detail, correction));
+            }
+        }
+
+        risks
+    }
+
+    /// Lists the checked topics whose min ISR is below every broker's default.
+    fn low_min_isrs(&self, is_checked: impl Fn(&str) -> bool) -> Vec<MaintenanceRisk> {
+        let defaults = self
             .brokers
+            .values()
+            .filter_map(|broker| broker.default_min_isr);
+        let Some(default) = defaults.min() else {
+            return Vec::new();
+        };
+
+        self.cluster
+            .topics
             .iter()
-            .filter(|&(&id, it)| it.has_throttle_rate && !self.is_copying(id));
-        Vec::from_iter(throttled.map(|(&id, _)| {
-            let detail = format!(
-                "broker {id} has a replication throttle, but takes part in no reassignment"
-            );
-            risk(
-                FindingKind::IdleThrottle,
-                detail,
-                Correction::RemoveThrottle(id),
-            )
-        }))
+            .filter(|&(name, _)| is_checked(name) && !self.min_isr_errors.contains_key(name))
+            .filter_map(|(name, topic)| min_isr_below_default(name, topic, default))
+            .collect()
+    }
+}
+
+/// How leadership is spread over the brokers, and which transfers would even it out.
+#[derive(Default)]
+struct LeaderDistribution {
+    counts: BTreeMap<BrokerId, usize>,
+    /// The brokers that lead a replicated partition.
+    leaders: BTreeSet<BrokerId>,
+    /// The brokers that are the preferred leader of a partition, and follow it in sync.
+    awaiting_election: BTreeSet<BrokerId>,
+    /// The pairs of a leader and a follower between which a transfer would even out the counts.
+    transfers: BTreeSet<(BrokerId, BrokerId)>,
+}
+
+impl LeaderDistribution {
+    fn new(view: &View) -> Self {
+        let mut distribution = Self {
+            counts: view.cluster.leader_counts(),
+            ..Self::default()
+        };
+
+        for (_, _, partition) in view.cluster.partitions() {
+            // A drained broker still leads its unreplicated partitions.
+            if partition.replicas.len() < 2 {
+                continue;
+            }
+            let Some(leader) = partition.leader else {
+                continue;
+            };
+
+            distribution.leaders.insert(leader);
+            for follower in partition.in_sync().filter(|&id| id != leader) {
+                if partition.preferred_leader() == Some(follower) {
+                    distribution.awaiting_election.insert(follower);
+                }
+
+                let evens_out = distribution.count(leader) > distribution.count(follower) + 1;
+                if evens_out && view.is_usable(follower) {
+                    distribution.transfers.insert((leader, follower));
+                }
+            }
+        }
+
+        distribution
+    }
+
+    fn idle_brokers(&self) -> Vec<MaintenanceRisk> {
+        let followers: BTreeSet<_> = self
+            .transfers
+            .iter()
+            .map(|&(_, follower)| follower)
+            .collect();
+
+        followers
+            .difference(&self.leaders)
+            .map(|&id| {
+                let detail = format!("broker {id} is in sync, but leads no replicated partition");
+                risk(FindingKind::IdleBroker, detail, self.correction(id))
+            })
+            .collect()
+    }
+
+    fn largest_imbalance(&self) -> Option<MaintenanceRisk> {
+        // An idle broker has its own risk.
+        let &(leader, follower) = self
+            .transfers
+            .iter()
+            .filter(|(_, follower)| self.leaders.contains(follower))
+            .filter(|&&(leader, follower)| self.is_imbalanced(leader, follower))
+            .max_by_key(|&&(leader, follower)| self.count(leader) - self.count(follower))?;
+
+        let detail = format!(
+            "broker {leader} leads {} partitions, and broker {follower} only {}",
+            self.count(leader),
+            self.count(follower)
+        );
+        Some(risk(
+            FindingKind::LeaderImbalance,
+            detail,
+            self.correction(follower),
+        ))
+    }
+
+    fn is_imbalanced(&self, leader: BrokerId, follower: BrokerId) -> bool {
+        self.count(leader) >= self.count(follower) * IMBALANCE_FACTOR
+            && self.count(leader) >= self.count(follower) + MIN_IMBALANCE
+    }
+
+    fn count(&self, broker: BrokerId) -> usize {
+        self.counts.get(&broker).copied().unwrap_or_default()
+    }
+
+    /// Returns the step that gives `broker` more partitions to lead.
+    fn correction(&self, broker: BrokerId) -> Correction {
+        if self.awaiting_election.contains(&broker) {
+            Correction::Elect
+        } else {
+            Correction::Reorder
+        }
     }
 }
 
@@ -180,25 +256,28 @@ fn min_isr_below_default(
     topic: &Topic,
     default: usize,
 ) -> Option<MaintenanceRisk> {
-    let replicas = topic.partitions.iter().map(|it| it.replicas.len()).min()?;
+    let replicas = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.replicas.len())
+        .min()?;
     if replicas < 2 || topic.min_isr >= default {
         return None;
     }
-    let (kind, correction) = match replicas > default {
-        true => (
-            FindingKind::MinIsrBelowDefault,
-            Correction::RaiseMinIsr(name.clone(), default),
-        ),
-        false => (
-            FindingKind::LowRedundancy,
-            Correction::AddReplicas(name.clone(), default.saturating_add(1)),
-        ),
-    };
+
     let detail = format!(
         "topic {name} has min.insync.replicas={}, below the brokers' default of {default}",
         topic.min_isr
     );
-    Some(risk(kind, detail, correction))
+
+    // Without a spare replica, the default would make every restart block writes.
+    if replicas <= default {
+        let correction = Correction::AddReplicas(name.clone(), default.saturating_add(1));
+        return Some(risk(FindingKind::LowRedundancy, detail, correction));
+    }
+
+    let correction = Correction::RaiseMinIsr(name.clone(), default);
+    Some(risk(FindingKind::MinIsrBelowDefault, detail, correction))
 }
 
 pub(crate) fn risk(kind: FindingKind, detail: String, correction: Correction) -> MaintenanceRisk {

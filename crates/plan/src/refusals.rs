@@ -1,8 +1,8 @@
 //! The record of the brokers that a run has refused because they delete records too early.
 //!
-//! Such a broker also deletes them as a follower, so correcting its settings is not enough. Its logs
-//! usually show that, but a narrow [`Gap`](crate::Gap) is evidence only together with this record,
-//! and no offset shows a compaction.
+//! Such a broker also deletes them as a follower, so correcting its settings is not enough. Its
+//! logs usually show that, but a narrow [`Gap`](crate::Gap) is evidence only together with this
+//! record, and no offset shows a compaction.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,9 @@ impl Refusals {
 
     /// Whether `broker` has compacted topics by default, which no offset shows.
     pub fn may_be_compacted(&self, broker: BrokerId) -> bool {
-        self.0.get(&broker.0).is_some_and(|it| it.may_be_compacted)
+        self.0
+            .get(&broker.0)
+            .is_some_and(|refusal| refusal.may_be_compacted)
     }
 }
 
@@ -62,7 +64,9 @@ impl Refusals {
 
     /// Accepts that `broker` may have been compacted, which no check could rule out.
     pub fn accept_compaction(&mut self, broker: BrokerId) {
-        (self.0.entry(broker.0)).and_modify(|it| it.may_be_compacted = false);
+        if let Some(refusal) = self.0.get_mut(&broker.0) {
+            refusal.may_be_compacted = false;
+        }
     }
 
     /// Ends the record of `broker`.

@@ -21,9 +21,18 @@ impl View {
     /// Lists the standing risks by kind, with at most one of each kind for a topic. They do not
     /// affect any verdict.
     pub fn risks(&self) -> Vec<Finding> {
+        let mut risks = self.topic_risks();
+        risks.extend(self.broker_risks());
+        risks.extend(self.uncreatable_offsets_topic());
+
+        risks.sort_by_key(|risk| risk.kind);
+        risks
+    }
+
+    fn topic_risks(&self) -> Vec<Finding> {
         let racks: BTreeSet<_> = self.cluster.brokers.values().flatten().collect();
-        let has_partitions = self.cluster.partitions().next().is_some();
         let has_several_brokers = self.cluster.broker_ids().len() > 1;
+
         let mut risks = Vec::new();
         for (name, topic) in &self.cluster.topics {
             if has_several_brokers {
@@ -34,38 +43,52 @@ impl View {
             }
             risks.extend(self.min_isr_too_high(name, topic));
         }
-        risks.extend(self.uneven_topics().map(|(name, counts)| {
-            let (lowest, highest) = counts.into_inner();
+
+        for (name, replica_counts) in self.uneven_topics() {
+            let (lowest, highest) = replica_counts.into_inner();
             let detail =
                 format!("topic {name} has partitions with {lowest} and with {highest} replicas");
-            Finding::general(FindingKind::UnevenReplication, detail)
-        }));
+            risks.push(Finding::general(FindingKind::UnevenReplication, detail));
+        }
+
+        risks
+    }
+
+    fn broker_risks(&self) -> Vec<Finding> {
+        let has_partitions = self.cluster.partitions().next().is_some();
+
+        let mut risks = Vec::new();
         for (&id, broker) in &self.brokers {
             if has_partitions {
                 risks.extend(empty_broker(id, broker));
             }
-            let dirs = broker.log_dirs.iter().flatten();
-            risks.extend(dirs.filter_map(|dir| nearly_full_disk(id, dir)));
+            for dir in broker.log_dirs.iter().flatten() {
+                risks.extend(nearly_full_disk(id, dir));
+            }
             risks.extend(expiring_certificate(id, broker));
             risks.extend(slow_follower(id, broker));
         }
-        risks.extend(self.uncreatable_offsets_topic());
-        risks.sort_by_key(|risk| risk.kind);
+
         risks
     }
 
     /// Returns the topics that would block a roll of `nodes` even with all replicas in sync, each
     /// with the replication factor that it needs. The view must have the min ISRs.
     pub fn roll_blockers(&self, nodes: &BTreeSet<BrokerId>) -> BTreeMap<SmallString, usize> {
-        let blockers = self.cluster.topics.iter().filter(|(_, topic)| {
-            let mut partitions = topic.partitions.iter();
-            partitions.any(|it| {
-                self.essential_replicas(topic, it)
-                    .any(|id| nodes.contains(&id))
-            })
-        });
-        let factors = blockers.map(|(name, topic)| (name.clone(), topic.min_isr.saturating_add(1)));
-        factors.collect()
+        let needs_rolled_node = |topic: &Topic| {
+            topic
+                .partitions
+                .iter()
+                .flat_map(|partition| self.essential_replicas(topic, partition))
+                .any(|id| nodes.contains(&id))
+        };
+
+        self.cluster
+            .topics
+            .iter()
+            .filter(|(_, topic)| needs_rolled_node(topic))
+            .map(|(name, topic)| (name.clone(), topic.min_isr.saturating_add(1)))
+            .collect()
     }
 
     /// Iterates over the replicas without which a partition would be offline or under its min ISR.
@@ -104,7 +127,8 @@ impl View {
         ))
     }
 
-    /// Whether a topic is known not to exist. Only the log directories show a hidden or excluded one.
+    /// Whether a topic is known not to exist. Only the log directories show a hidden or excluded
+    /// one.
     fn lacks_topic(&self, name: &str) -> bool {
         let lacks_log = |dir: &LogDir| {
             dir.error.is_none() && dir.replicas.keys().all(|(topic, _)| topic.as_str() != name)
@@ -123,22 +147,29 @@ impl View {
         let mut confined = topic.partitions.iter().filter_map(|partition| {
             let (first, others) = partition.replicas.split_first()?;
             let rack = rack_of(first)?;
-            (!others.is_empty() && others.iter().all(|id| rack_of(id) == Some(rack)))
-                .then_some((partition.index, rack))
+
+            let is_confined =
+                !others.is_empty() && others.iter().all(|id| rack_of(id) == Some(rack));
+            is_confined.then_some((partition.index, rack))
         });
+
         let (index, rack) = confined.next()?;
         let mut detail = format!("all replicas of {name}-{index} are in rack {rack}");
-        if let more @ 1.. = confined.count() {
+
+        let more = confined.count();
+        if more > 0 {
             detail += &format!(", and those of {more} more of its topic's partitions in one rack");
         }
         Some(Finding::general(FindingKind::SingleRack, detail))
     }
 
     fn min_isr_too_high(&self, name: &SmallString, topic: &Topic) -> Option<Finding> {
-        let needs_all = |it: &&Partition| {
-            it.replicas.len() > 1 && self.essential_replicas(topic, it).next().is_some()
+        let needs_all = |partition: &&Partition| {
+            partition.replicas.len() > 1
+                && self.essential_replicas(topic, partition).next().is_some()
         };
         let replicas = topic.partitions.iter().find(needs_all)?.replicas.len();
+
         let detail = format!(
             "topic {name} needs all {replicas} replicas for its min ISR, so every restart blocks \
              writes with acks=all"
@@ -148,7 +179,11 @@ impl View {
 }
 
 fn unreplicated_topic(name: &SmallString, topic: &Topic) -> Option<Finding> {
-    topic.partitions.iter().find(|it| it.replicas.len() == 1)?;
+    let is_replicated = |partition: &Partition| partition.replicas.len() != 1;
+    if topic.partitions.iter().all(is_replicated) {
+        return None;
+    }
+
     Some(if INTERNAL_TOPICS.contains(&name.as_str()) {
         let detail = format!("internal topic {name} has only one replica");
         Finding::general(FindingKind::UnreplicatedInternalTopic, detail)
@@ -159,13 +194,15 @@ fn unreplicated_topic(name: &SmallString, topic: &Topic) -> Option<Finding> {
 }
 
 fn slow_follower(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
-    (!broker.trails_on.is_empty()).then(|| {
-        let detail = format!(
-            "broker {id} slows down replication: it trails the other in-sync followers of leaders {}",
-            id_list(&broker.trails_on)
-        );
-        Finding::general(FindingKind::SlowFollower, detail)
-    })
+    if broker.trails_on.is_empty() {
+        return None;
+    }
+
+    let detail = format!(
+        "broker {id} slows down replication: it trails the other in-sync followers of leaders {}",
+        id_list(&broker.trails_on)
+    );
+    Some(Finding::general(FindingKind::SlowFollower, detail))
 }
 
 impl BrokerState {
@@ -173,15 +210,19 @@ impl BrokerState {
     /// metadata, they also list hidden and excluded partitions.
     pub fn hosts_no_replica(&self) -> bool {
         let is_empty = |dir: &LogDir| dir.error.is_none() && dir.replicas.is_empty();
-        (self.log_dirs.as_ref()).is_some_and(|dirs| dirs.iter().all(is_empty))
+        self.log_dirs
+            .as_ref()
+            .is_some_and(|dirs| dirs.iter().all(is_empty))
     }
 }
 
 fn empty_broker(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
-    let detail = || format!("broker {id} hosts no replica");
-    broker
-        .hosts_no_replica()
-        .then(|| Finding::general(FindingKind::EmptyBroker, detail()))
+    if !broker.hosts_no_replica() {
+        return None;
+    }
+
+    let detail = format!("broker {id} hosts no replica");
+    Some(Finding::general(FindingKind::EmptyBroker, detail))
 }
 
 fn nearly_full_disk(id: BrokerId, dir: &LogDir) -> Option<Finding> {

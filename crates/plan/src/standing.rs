@@ -14,15 +14,23 @@ impl View {
         &self,
         counts: impl Fn(&SmallString, &Partition) -> bool,
     ) -> BTreeSet<BrokerId> {
-        let (mut proven, evidence) = (BTreeSet::new(), self.evidence());
+        let evidence = self.evidence();
+
+        let mut proven = BTreeSet::new();
         for (name, _, partition) in self.cluster.partitions() {
-            if let Some(leader) = partition.leader.filter(|id| !proven.contains(id)) {
-                let follows = |&id: &BrokerId| id != leader && !evidence.is_stalled(leader, id);
-                if partition.reported_isr.iter().any(follows) && counts(name, partition) {
-                    proven.insert(leader);
-                }
+            let Some(leader) = partition.leader.filter(|id| !proven.contains(id)) else {
+                continue;
+            };
+
+            let has_working_follower = partition
+                .reported_isr
+                .iter()
+                .any(|&id| id != leader && !evidence.is_stalled(leader, id));
+            if has_working_follower && counts(name, partition) {
+                proven.insert(leader);
             }
         }
+
         proven
     }
 
@@ -32,8 +40,12 @@ impl View {
         leader: BrokerId,
         ignored: &BTreeSet<BrokerId>,
     ) -> Option<String> {
-        let mut links = self.evidence().links().filter(|it| it.leader == leader);
-        let link = links.find(|it| it.follower.is_none_or(|id| !ignored.contains(&id)))?;
+        let link = self
+            .evidence()
+            .links()
+            .filter(|link| link.leader == leader)
+            .find(|link| link.follower.is_none_or(|id| !ignored.contains(&id)))?;
+
         Some(format!(
             "{link}; check that it can connect to the inter-broker listener of broker {leader}"
         ))

@@ -61,8 +61,12 @@ impl Plan {
 
     /// Returns why `broker` is [drained](Self::drained), if it is.
     pub fn drain_reason(&self, broker: BrokerId) -> Option<DrainReason> {
-        let reason = self.reasons.get(&broker).copied();
-        (self.drained().contains(&broker)).then(|| reason.unwrap_or(DrainReason::Maintenance))
+        if !self.drained().contains(&broker) {
+            return None;
+        }
+
+        let recorded = self.reasons.get(&broker).copied();
+        Some(recorded.unwrap_or(DrainReason::Maintenance))
     }
 
     /// Returns the brokers that were drained because they failed. A paced restore returns their
@@ -76,8 +80,8 @@ impl Plan {
         failed
     }
 
-    /// Plans a drain of the selected partitions. Returns that drain, and the `record` with the drain
-    /// added, which the caller must store first. This function is only for `klamm-client`.
+    /// Plans a drain of the selected partitions. Returns that drain, and the `record` with the
+    /// drain added, which the caller must store first. This function is only for `klamm-client`.
     #[doc(hidden)]
     pub fn record_drain(
         record: Option<&Self>,
@@ -86,13 +90,15 @@ impl Plan {
         reason: DrainReason,
         is_selected: impl Fn(&str, i32) -> bool,
     ) -> Result<(Self, Self), PlanError> {
+        // A broker that was drained or refused before takes over only as a last resort.
         let drained = record.map(Self::drained).unwrap_or_default();
-        let mut others = &cluster.broker_ids() - brokers;
-        others.retain(|id| {
-            drained.contains(id) || record.is_some_and(|it| it.refusals.contains(*id))
-        });
-        let mut drain = drain_selected(cluster, brokers, &others, record, is_selected)?;
+        let is_refused = |id| record.is_some_and(|record| record.refusals.contains(id));
+        let mut avoided = &cluster.broker_ids() - brokers;
+        avoided.retain(|&id| drained.contains(&id) || is_refused(id));
+
+        let mut drain = drain_selected(cluster, brokers, &avoided, record, is_selected)?;
         drain.begin_apply(cluster)?;
+
         let record = drain.added_to(record, reason, cluster)?;
         Ok((drain, record))
     }
@@ -108,24 +114,31 @@ impl Plan {
         for id in self.drained() {
             merged.raise_reason(id, reason);
         }
+
         let Some(mut previous) = record.cloned() else {
             return Ok(merged);
         };
+
+        // The brokers of the earlier drain stay drained, unless they have left the cluster.
         let mut reordered = Vec::new();
         if !previous.drained().is_empty() {
             let earlier = &previous.drained() & &cluster.broker_ids();
             merged.operation = Operation::Drain(&self.drained() | &earlier);
             previous.operation = merged.operation.clone();
-            let is_reordered = |it: &mut Move| it.locate(cluster) == Err(Obstacle::Reordered);
+
+            let is_reordered =
+                |change: &mut Move| change.locate(cluster) == Err(Obstacle::Reordered);
             reordered.extend(previous.moves.extract_if(.., is_reordered));
         }
         merged.supersede(&previous, cluster)?;
+
         // Another plan may restore the order from which these moves can be undone. If this drain
         // changes the partition too, the other plan's order is now the one to restore.
-        let key = |it: &Move| (it.topic.clone(), it.partition);
+        let partition_of = |change: &Move| (change.topic.clone(), change.partition);
         merged.moves.extend(reordered);
-        merged.moves.sort_by_key(key);
-        merged.moves.dedup_by_key(|it| key(it));
+        merged.moves.sort_by_key(partition_of);
+        merged.moves.dedup_by_key(|change| partition_of(change));
+
         Ok(merged)
     }
 
