@@ -12,6 +12,7 @@
 mod brokers;
 mod certificates;
 pub(crate) mod compat;
+mod evidence;
 mod identity;
 mod liveness;
 mod log_dirs;
@@ -32,9 +33,7 @@ mod unserved;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{
-    BrokerState, BrokerStatus, Controllers, Debts, Quorum, Reassignment, Unverified, View,
-};
+use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 use tokio::time::Instant;
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder, pinned};
@@ -84,9 +83,9 @@ pub struct ViewOptions {
     /// Turn this off for scheduled reads in ZooKeeper mode. While ZooKeeper is down, each request
     /// for a topic's configuration blocks one of a broker's request handlers.
     pub topic_configs: bool,
-    /// Whether the caller may change the cluster. The read then fails with a [`PlatformError`] if the
-    /// brokers lack an API for that, or if a topic has Confluent's observers. Otherwise, a view for
-    /// a health check also tolerates a denied list of reassignments. The default is true.
+    /// Whether the caller may change the cluster. The read then fails with a [`PlatformError`] if
+    /// the brokers lack an API for that, or if a topic has Confluent's observers. Otherwise, a view
+    /// for a health check also tolerates a denied list of reassignments. The default is true.
     pub for_changes: bool,
     /// Whether [`Self::topic_configs`] also applies in ZooKeeper mode.
     pub(crate) zookeeper_topic_configs: bool,
@@ -197,8 +196,8 @@ pub(crate) async fn reread_view(
     .await
 }
 
-/// Tests the brokers again, and reads the metadata in `scope`. The faulty brokers of `previous` keep
-/// their status.
+/// Tests the brokers again, and reads the metadata in `scope`. The faulty brokers of `previous`
+/// keep their status.
 pub(crate) async fn reread_brokers(
     admin: &Admin,
     scope: &Scope,
@@ -216,184 +215,149 @@ async fn read_scope(
     previous: Option<&View>,
     retested: &BTreeSet<BrokerId>,
 ) -> Result<View, LeadershipError> {
-    if let (view, false) = read_once(admin, query, scope, previous, retested).await? {
+    let read = ViewRead {
+        admin,
+        query,
+        scope,
+        previous,
+        retested,
+    };
+
+    if let Attempt::Current(view) = read.attempt().await? {
         return Ok(view);
     }
-    Ok(read_once(admin, query, scope, previous, retested).await?.0)
+
+    let (Attempt::Current(view) | Attempt::SpansFailover(view)) = read.attempt().await?;
+    Ok(view)
 }
 
-/// Also returns whether the last requests have waited for a new active controller. The view then
-/// lacks the failure of the old one, which may be a broker too.
-async fn read_once(
-    admin: &Admin,
-    query: Query<'_>,
-    scope: &Scope,
-    previous: Option<&View>,
-    retested: &BTreeSet<BrokerId>,
-) -> Result<(View, bool), LeadershipError> {
-    let options = query.options;
-    let known = previous.into_iter().flat_map(|view| &view.brokers);
-    let known = Vec::from_iter(known.filter(|(id, _)| !retested.contains(id)));
-    // Boxing keeps this large future out of those of all callers.
-    let (view, mut reader) = boxed(read_metadata(admin, scope, &known)).await?;
-    if previous.is_none() {
-        platform::require_supported(admin, &view, query).await?;
-    }
-    let evidence = add_evidence(admin, view, &mut reader, options, scope, previous, &known);
-    let mut view = boxed(evidence).await?;
-    if options.is_unprivileged {
-        require_current(&mut view, &reader)?;
-        return Ok((view, false));
-    }
-    let epoch = reader.description().map(|it| it.leader_epoch);
-    let started = Instant::now();
-    if view.cluster.id.is_empty() || !options.health {
-        require_complete(&view.cluster)?;
-    }
-    if !options.health {
-        require_current(&mut view, &reader)?;
-    }
-    if options.health && matches!(reader.quorum, Some(Ok(_))) {
-        find_starting(admin, &mut view).await;
-    }
-    if options.log_dirs {
-        let previous = if options.only_failed_log_dirs {
-            previous
+/// The arguments of [`read_scope`].
+#[derive(Clone, Copy)]
+struct ViewRead<'a> {
+    admin: &'a Admin,
+    query: Query<'a>,
+    scope: &'a Scope,
+    previous: Option<&'a View>,
+    retested: &'a BTreeSet<BrokerId>,
+}
+
+enum Attempt {
+    Current(View),
+    /// The last requests have waited for a new active controller. The view lacks the failure of the
+    /// old one, which may be a broker too.
+    SpansFailover(View),
+}
+
+impl<'a> ViewRead<'a> {
+    async fn attempt(self) -> Result<Attempt, LeadershipError> {
+        let admin = self.admin;
+        let options = self.query.options;
+
+        // Boxing keeps these large futures out of those of all callers.
+        let (view, mut reader) = boxed(self.read_metadata()).await?;
+        if self.previous.is_none() {
+            platform::require_supported(admin, &view, self.query).await?;
+        }
+        let mut view = boxed(self.add_evidence(view, &mut reader)).await?;
+
+        if options.is_unprivileged {
+            require_current(&mut view, &reader)?;
+            return Ok(Attempt::Current(view));
+        }
+
+        let quorum_epoch = reader.description().map(|quorum| quorum.leader_epoch);
+        let started = Instant::now();
+
+        // A health check reports unreadable topics and stale metadata as findings.
+        if view.cluster.id.is_empty() || !options.health {
+            require_complete(&view.cluster)?;
+        }
+        if !options.health {
+            require_current(&mut view, &reader)?;
+        }
+
+        if options.health && reader.description().is_some() {
+            find_starting(admin, &mut view).await;
+        }
+        if options.log_dirs {
+            let previous = self.previous.filter(|_| options.only_failed_log_dirs);
+            log_dirs::read(&Brokers::responding(admin, &view), &mut view, previous).await;
+        }
+        if options.health {
+            self.add_health_evidence(&mut view, reader).await?;
         } else {
-            None
-        };
-        log_dirs::read(&Brokers::responding(admin, &view), &mut view, previous).await;
+            read_reassignments(admin, &mut view).await?;
+        }
+
+        let may_span_failover = quorum_epoch.is_some()
+            && started.elapsed() > MIN_FAILOVER_TIME
+            && !matches!(view.controllers, Controllers::Unavailable(_));
+        if may_span_failover
+            && let Ok(latest) = forwarder(admin).describe_quorum().await
+            && Some(latest.leader_epoch) > quorum_epoch
+        {
+            return Ok(Attempt::SpansFailover(view));
+        }
+
+        Ok(Attempt::Current(view))
     }
-    if options.health {
-        let brokers = Brokers::including_stale(admin, &view);
-        certificates::record(&brokers, &mut view);
-        min_isr::read(&brokers, &mut view, query).await?;
-        match read_controllers(&brokers, reader, &mut view).await {
+
+    /// Iterates over the brokers whose earlier evidence is kept.
+    fn known_brokers(self) -> impl Iterator<Item = (BrokerId, &'a BrokerState)> {
+        self.previous
+            .into_iter()
+            .flat_map(|view| &view.brokers)
+            .map(|(&id, broker)| (id, broker))
+            .filter(move |(id, _)| !self.retested.contains(id))
+    }
+
+    /// Reads the metadata, and finds the brokers that are stale or do not respond.
+    async fn read_metadata(self) -> Result<(View, MetadataReader<'a>), ClientError> {
+        let mut reader = MetadataReader::new(self.admin, self.scope.topics());
+
+        for (id, broker) in self.known_brokers() {
+            // A proxy may have refused the connection, and another attempt costs no timeout.
+            let is_retried = broker.is_refusing && broker.is_unconfirmed;
+            if !broker.status.is_usable() && !is_retried {
+                let mut fault = BrokerState::new(broker.status, &broker.reason);
+                fault.is_unconfirmed = broker.is_unconfirmed;
+                fault.serves_no_follower = broker.serves_no_follower;
+                reader.faults.insert(id, fault);
+            }
+
+            if broker.status == BrokerStatus::Unreachable {
+                reader.unreachable.insert(id);
+            }
+        }
+
+        let view = reader.read().await?;
+        Ok((view, reader))
+    }
+
+    /// Adds the certificates, the min ISRs, the quorum and the reassignments.
+    async fn add_health_evidence(
+        self,
+        view: &mut View,
+        reader: MetadataReader<'_>,
+    ) -> Result<(), ClientError> {
+        let brokers = Brokers::including_stale(self.admin, view);
+        certificates::record(&brokers, view);
+        min_isr::read(&brokers, view, self.query).await?;
+
+        match read_controllers(&brokers, reader, view).await {
             Ok(()) => {}
             Err(error @ (ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. })) => {
-                if options.for_changes {
-                    return Err(error.into());
+                // A reorder could otherwise replace a running reassignment.
+                if self.query.options.for_changes {
+                    return Err(error);
                 }
+
                 let subject = "that no reassignment is running";
                 view.unverified.push(Unverified::new(None, subject, error));
             }
             Err(error) => view.controllers = Controllers::Unavailable(error.to_string()),
         }
-    } else {
-        read_reassignments(admin, &mut view).await?;
-    }
-    let has_failed_over = epoch.is_some()
-        && started.elapsed() > MIN_FAILOVER_TIME
-        && !matches!(view.controllers, Controllers::Unavailable(_))
-        && (forwarder(admin).describe_quorum().await).is_ok_and(|it| Some(it.leader_epoch) > epoch);
-    Ok((view, has_failed_over))
-}
-
-/// Reads the metadata, and finds the brokers that are stale or do not respond.
-async fn read_metadata<'a>(
-    admin: &'a Admin,
-    scope: &Scope,
-    known: &[(&BrokerId, &BrokerState)],
-) -> Result<(View, MetadataReader<'a>), ClientError> {
-    let mut reader = MetadataReader::new(admin, scope.topics());
-    for &(&id, broker) in known {
-        // A proxy may have refused the connection, and another attempt costs no timeout.
-        let is_retried = broker.is_refusing && broker.is_unconfirmed;
-        if !broker.status.is_usable() && !is_retried {
-            let mut fault = BrokerState::new(broker.status, &broker.reason);
-            fault.is_unconfirmed = broker.is_unconfirmed;
-            fault.serves_no_follower = broker.serves_no_follower;
-            reader.faults.insert(id, fault);
-        }
-        (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
-    }
-    Ok((reader.read().await?, reader))
-}
-
-/// Adds each broker's identity, settings and replication to the `view` that `reader` has returned.
-async fn add_evidence(
-    admin: &Admin,
-    mut view: View,
-    reader: &mut MetadataReader<'_>,
-    options: ViewOptions,
-    scope: &Scope,
-    previous: Option<&View>,
-    known: &[(&BrokerId, &BrokerState)],
-) -> Result<View, ClientError> {
-    let started = Instant::now();
-    let mut identities = identity::verify(admin, &view).await;
-    // A broker that has failed since its metadata was read would otherwise count as responding.
-    let has_timed_out = started.elapsed() >= evidence_timeout(admin);
-    if has_timed_out || identities.has_failed_request || !identities.faults.is_empty() {
-        reader.faults.extend(identities.faults);
-        view = reader.read().await?;
-    }
-    let apply_settings = |view: &mut View| {
-        for (id, broker) in &mut view.brokers {
-            if let Some(settings) = identities.settings.get(id) {
-                settings.apply_to(broker);
-            }
-        }
-    };
-    apply_settings(&mut view);
-    if options.replication {
-        // Without the topics' lists, a leftover throttle rate would excuse every stalled follower.
-        let reads_lists = options.reads_topic_configs(&view);
-        let mut found = replication::measure(admin, &view, previous, scope, reads_lists).await;
-
-        // If an address now leads to another broker, that broker's offsets may have ended a debt.
-        if identities.connections.is_any_replaced(admin) {
-            let repeated = identity::verify(admin, &view).await;
-            found.faults.extend(repeated.faults);
-            identities.unverified = repeated.unverified;
-        }
-
-        (found.unapplied).retain(|id, _| options.health && !found.faults.contains_key(id));
-        let rejected = unserved::confirm(admin, &view, &found.unapplied).await;
-        // An ISR may have shrunk during the wait, and a reorder from older metadata would revert a
-        // reassignment that has completed since.
-        let mut before = None;
-        if found.is_outdated || !found.faults.is_empty() || !rejected.is_empty() {
-            reader.faults.extend(found.faults);
-            let before = before.insert(std::mem::replace(&mut view, reader.read().await?));
-            unserved::record(rejected, before, &mut view);
-            apply_settings(&mut view);
-        }
-        view.unverified.extend(found.unverified);
-        for (id, broker) in &mut view.brokers {
-            broker.lag = found.lags.get(id).copied();
-        }
-        // No leader can expand an ISR without an active controller.
-        if let Some(Err(error)) = &reader.quorum
-            && !matches!(error, ClientError::NotAuthorized { .. })
-        {
-            found.debts.forgive_joins();
-        }
-        found.debts.conclude(&mut view);
-        if let Some(before) = before.filter(|_| options.is_polled) {
-            poller::keep_out_of_sync(&before.cluster, &mut view.cluster);
-        }
-    } else if let Some(previous) = previous {
-        Debts::carried(previous, &view).conclude(&mut view);
-    }
-    for &(id, earlier) in known {
-        if let Some(broker) = view.brokers.get_mut(id) {
-            keep_evidence(broker, earlier);
-        }
-    }
-    view.unverified.extend(identities.unverified);
-    Ok(view)
-}
-
-/// Keeps the `earlier` evidence about a broker that one read can miss.
-fn keep_evidence(broker: &mut BrokerState, earlier: &BrokerState) {
-    broker.fetch_backoff = broker.fetch_backoff.or(earlier.fetch_backoff);
-    // A replica shows no lag during a gap in its writes, so it counts as lagging until its whole
-    // broker has caught up.
-    if !broker.lagging_replicas.is_empty() {
-        for (id, &lag) in &earlier.lagging_replicas {
-            broker.lagging_replicas.entry(id.clone()).or_insert(lag);
-        }
+        Ok(())
     }
 }
 
@@ -403,6 +367,7 @@ fn require_current(view: &mut View, reader: &MetadataReader<'_>) -> Result<(), L
         let cause = "every broker that responded has stale metadata";
         return Err(LeadershipError::unreadable("the current metadata", cause));
     }
+
     if let Some(Err(error)) = &reader.quorum {
         let subject = "that the brokers keep up with the metadata log";
         view.unverified.push(Unverified::new(None, subject, error));
@@ -418,33 +383,47 @@ async fn read_controllers(
     view: &mut View,
 ) -> Result<(), ClientError> {
     let admin = brokers.forwarder();
-    if let Some(Err(error @ ClientError::NotAuthorized { .. })) = &reader.quorum {
-        view.unverified
-            .push(Unverified::new(None, "the controller quorum", error));
-        view.controllers = Controllers::Denied(identity::dedicated_brokers(brokers).await);
-    } else if let Some(earlier) = reader.quorum.transpose()? {
-        let is_usable = |replica: &QuorumReplica| view.is_usable(replica.id);
-        let latest = quorum::confirm(&admin, earlier, brokers.timeout, is_usable).await?;
-        for (&id, broker) in &mut view.brokers {
-            if broker.status.is_usable() && quorum::is_lagging(&latest, id, None) {
-                broker.status = BrokerStatus::Stale;
-                broker.reason = "it has stopped following the metadata log".to_owned();
-            }
+
+    match reader.quorum {
+        None => {}
+        Some(Err(error @ ClientError::NotAuthorized { .. })) => {
+            let subject = "the controller quorum";
+            view.unverified.push(Unverified::new(None, subject, error));
+            view.controllers = Controllers::Denied(identity::dedicated_brokers(brokers).await);
         }
-        view.controllers = Controllers::Quorum(Quorum::from(&latest));
+        Some(Err(error)) => return Err(error),
+        Some(Ok(earlier)) => {
+            let is_usable = |replica: &QuorumReplica| view.is_usable(replica.id);
+            let latest = quorum::confirm(&admin, earlier, brokers.timeout, is_usable).await?;
+
+            for (&id, broker) in &mut view.brokers {
+                if broker.status.is_usable() && quorum::is_lagging(&latest, id, None) {
+                    broker.status = BrokerStatus::Stale;
+                    broker.reason = "it has stopped following the metadata log".to_owned();
+                }
+            }
+            view.controllers = Controllers::Quorum(Quorum::from(&latest));
+        }
     }
+
     read_reassignments(&admin, view).await
 }
 
-/// Must follow the metadata, so that a reassignment that starts in between is not missed.
+/// Records the running reassignments in `view`. This must follow the read of the metadata, so that
+/// a reassignment that starts in between is not missed.
 pub(crate) async fn read_reassignments(admin: &Admin, view: &mut View) -> Result<(), ClientError> {
-    let running = admin.list_partition_reassignments(None, Default::default());
-    for (id, running) in running.await? {
+    let listed = admin
+        .list_partition_reassignments(None, Default::default())
+        .await?;
+
+    for (id, running) in listed {
         if let Some(partition) = view.cluster.partition_mut(&id.topic, id.partition.0) {
             partition.reassigning = true;
         }
+
         let mut reassignment = Reassignment::default();
-        (reassignment.adding, reassignment.removing) = (running.adding, running.removing);
+        reassignment.adding = running.adding;
+        reassignment.removing = running.removing;
         view.reassignments
             .insert((id.topic, id.partition.0), reassignment);
     }

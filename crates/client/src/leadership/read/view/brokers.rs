@@ -49,7 +49,9 @@ impl<'a> Brokers<'a> {
     /// [block a request handler](crate::blocked).
     pub(crate) fn responding(admin: &'a Admin, view: &View) -> Self {
         let mut brokers = Self::including_stale(admin, view);
-        (brokers.addresses).retain(|&id, _| view.status(id) != Some(BrokerStatus::Stale));
+        brokers
+            .addresses
+            .retain(|&id, _| view.status(id) != Some(BrokerStatus::Stale));
         brokers
     }
 

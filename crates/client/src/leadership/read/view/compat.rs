@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{BrokerState, BrokerStatus, Cluster, Quorum};
 
-use super::{Scope, ViewOptions, add_evidence, confirm_voters, read_metadata, read_view};
+use super::{Scope, ViewOptions, ViewRead, confirm_voters, read_view};
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId};
 
@@ -33,22 +33,19 @@ pub async fn probe_brokers(
     cluster: &Cluster,
     brokers: &BTreeSet<BrokerId>,
 ) -> BTreeMap<BrokerId, BrokerState> {
-    let read = async {
-        let scope = &Scope::Everything;
-        let (view, mut reader) = read_metadata(admin, scope, &[]).await?;
-        add_evidence(
-            admin,
-            view,
-            &mut reader,
-            ViewOptions::METADATA,
-            scope,
-            None,
-            &[],
-        )
-        .await
+    let read = ViewRead {
+        admin,
+        query: ViewOptions::METADATA.into(),
+        scope: &Scope::Everything,
+        previous: None,
+        retested: &BTreeSet::new(),
     };
-    let read = read.await;
-    let state = |id| match &read {
+    let result = match read.read_metadata().await {
+        Ok((view, mut reader)) => read.add_evidence(view, &mut reader).await,
+        Err(error) => Err(error),
+    };
+
+    let state = |id| match &result {
         Ok(view) => match view.brokers.get(id) {
             Some(state) if cluster.brokers.contains_key(id) => state.clone(),
             _ => BrokerState::new(BrokerStatus::Silent, "it is not a live broker"),

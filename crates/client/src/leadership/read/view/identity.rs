@@ -27,6 +27,17 @@ pub(super) struct Identities {
     pub(super) connections: VerifiedConnections,
 }
 
+impl Identities {
+    /// Records each verified broker's settings in `view`.
+    pub(super) fn apply_settings(&self, view: &mut View) {
+        for (id, broker) in &mut view.brokers {
+            if let Some(settings) = self.settings.get(id) {
+                settings.apply_to(broker);
+            }
+        }
+    }
+}
+
 /// The connections on which the brokers have proven their identities.
 #[derive(Default)]
 pub(super) struct VerifiedConnections(Vec<(ServerAddress, Weak<Peer>)>);
@@ -55,60 +66,81 @@ pub(crate) enum Identity {
     Unknown(String),
 }
 
+/// Asks every broker that responds to prove its identity.
 pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
-    let mut led = BTreeMap::new();
-    for (name, _, partition) in view.cluster.partitions() {
-        if let Some(leader) = partition.leader {
-            let partition = || TopicPartition::new(name.clone(), partition.index);
-            led.entry(leader).or_insert_with(partition);
-        }
-    }
-    let responding = Brokers::responding(admin, view).addresses;
-    led.retain(|id, _| responding.contains_key(id));
+    let led = led_partitions(admin, view);
     let brokers = Brokers::including_stale(admin, view);
-    let responses = brokers.spawn(|id, broker| identify(broker, id, led.get(&id).cloned()));
-    let (mut identities, mut failures) = (Identities::default(), BTreeMap::new());
+    let requests = brokers.spawn(|id, broker| identify(broker, id, led.get(&id).cloned()));
+    let responses: BTreeMap<_, _> = requests.join_all().await.into_iter().collect();
+
     let addresses = &view.cluster.addresses;
-    for (id, identity) in BTreeMap::from_iter(responses.join_all().await) {
+    let mut identities = Identities::default();
+    let mut failures = BTreeMap::new();
+
+    for (id, identity) in responses {
         let address = &addresses[&id];
-        let is_shared = addresses.values().filter(|it| *it == address).count() > 1;
+        let is_shared = addresses.values().filter(|&other| other == address).count() > 1;
         identities.has_failed_request |= matches!(identity, Identity::NoResponse(_));
-        let reason = match identity {
+
+        match identity {
             Identity::Verified { settings } => {
                 identities.settings.insert(id, settings);
                 identities.connections.add(admin, &brokers.addresses[&id]);
-                continue;
             }
-            Identity::OtherBroker => format!("its address, {address}, leads to another broker"),
+            Identity::OtherBroker => {
+                let reason = format!("its address, {address}, leads to another broker");
+                failures.insert(id, Failure::misdirected(reason));
+            }
+            // One connection reaches only one of these brokers, so none counts without a proof.
             Identity::NoResponse(_) | Identity::Unknown(_) if is_shared => {
-                format!("several brokers advertise its address, {address}")
+                let reason = format!("several brokers advertise its address, {address}");
+                failures.insert(id, Failure::misdirected(reason));
             }
             Identity::NoResponse(reason) | Identity::Unknown(reason) => {
                 let subject = format!("that {address} is broker {id}");
-                (identities.unverified).push(Unverified::new(Some(id), subject, reason));
-                continue;
+                identities
+                    .unverified
+                    .push(Unverified::new(Some(id), subject, reason));
             }
-        };
-        failures.insert(id, Failure::misdirected(reason));
+        }
     }
+
     // The address may lead to the right broker later, but an open connection never will.
     let is_misdirected = |id| failures.contains_key(&id) || view.brokers[&id].is_misdirected;
-    for address in Brokers::of(admin, &view.cluster, is_misdirected)
-        .addresses
-        .values()
-    {
+    let misdirected = Brokers::of(admin, &view.cluster, is_misdirected);
+    for address in misdirected.addresses.values() {
         admin.client.pool().disconnect(address);
     }
+
     identities.faults = diagnose(&brokers, failures).await;
     identities
+}
+
+/// Returns one partition of each leader that [may receive ListOffsets](Brokers::responding).
+fn led_partitions(admin: &Admin, view: &View) -> BTreeMap<BrokerId, TopicPartition> {
+    let mut led = BTreeMap::new();
+    for (name, _, partition) in view.cluster.partitions() {
+        if let Some(leader) = partition.leader {
+            led.entry(leader)
+                .or_insert_with(|| TopicPartition::new(name.clone(), partition.index));
+        }
+    }
+
+    let responding = Brokers::responding(admin, view).addresses;
+    led.retain(|id, _| responding.contains_key(id));
+    led
 }
 
 /// Returns the brokers whose `process.roles` shows that they are not controllers.
 pub(super) async fn dedicated_brokers(brokers: &Brokers<'_>) -> BTreeSet<BrokerId> {
     let roles = brokers.spawn(|id, broker| read_setting(broker, id, "process.roles"));
-    let roles = roles.join_all().await.into_iter();
+
     roles
-        .filter_map(|(id, roles)| (roles?.trim() == "broker").then_some(id))
+        .join_all()
+        .await
+        .into_iter()
+        .filter(|(_, roles)| roles.as_deref().map(str::trim) == Some("broker"))
+        .map(|(id, _)| id)
         .collect()
 }
 
@@ -119,45 +151,54 @@ pub(crate) async fn read_setting(broker: Admin, id: BrokerId, key: &str) -> Opti
         ..Default::default()
     };
     let own = [ConfigResource::broker(id)];
+
     let results = broker.describe_configs(&own, &options).await.ok()?;
     let configs = results.into_values().next()?.ok()?;
     Some(configs.get(key)?.value.as_ref()?.to_string())
 }
 
-/// A broker describes no other broker's configuration. For a user without that permission, a
-/// request that only the leader of `led` serves is proof too.
+/// Tests whether `broker` is connected to broker `id`, which alone describes its own configuration.
+/// For a user without that permission, a request that only the leader of `led` serves is proof too.
 pub(crate) async fn identify(broker: Admin, id: BrokerId, led: Option<TopicPartition>) -> Identity {
     let options = DescribeConfigsOptions {
         keys: Some(Settings::KEYS.map(Into::into).to_vec()),
         ..Default::default()
     };
     let own = [ConfigResource::broker(id)];
-    let reason = match broker.describe_configs(&own, &options).await {
-        Ok(results) => match results.into_values().next().transpose() {
-            Ok(configs) => {
-                let settings = Settings(configs.unwrap_or_default());
-                return Identity::Verified { settings };
-            }
-            Err(error) => match error.code {
-                ErrorCode::INVALID_REQUEST => return Identity::OtherBroker,
-                ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-                    "this user lacks DESCRIBE_CONFIGS on the cluster".to_owned()
-                }
-                _ => error.to_string(),
-            },
-        },
+    let results = match broker.describe_configs(&own, &options).await {
+        Ok(results) => results,
         Err(error) => return Identity::NoResponse(Failure::new(&error).reason),
     };
-    if let Some(led) = led
-        && let timeout = broker.deadline(None).total()
-        && let Ok(offsets) = broker
-            .replica_offsets(id, &[led], ReplicaOffsetKind::HighWatermark, timeout)
-            .await
-        && offsets.values().all(Result::is_ok)
+
+    let error = match results.into_values().next().transpose() {
+        Ok(configs) => {
+            let settings = Settings(configs.unwrap_or_default());
+            return Identity::Verified { settings };
+        }
+        Err(error) => error,
+    };
+    let reason = match error.code {
+        ErrorCode::INVALID_REQUEST => return Identity::OtherBroker,
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            "this user lacks DESCRIBE_CONFIGS on the cluster".to_owned()
+        }
+        _ => error.to_string(),
+    };
+
+    if let Some(partition) = led
+        && serves_as_leader(&broker, id, partition).await
     {
-        return Identity::Verified {
-            settings: Settings::default(),
-        };
+        let settings = Settings::default();
+        return Identity::Verified { settings };
     }
     Identity::Unknown(reason)
+}
+
+/// Whether `broker` returns the high watermark of `partition`, as only its leader does.
+async fn serves_as_leader(broker: &Admin, id: BrokerId, partition: TopicPartition) -> bool {
+    let timeout = broker.deadline(None).total();
+    broker
+        .replica_offsets(id, &[partition], ReplicaOffsetKind::HighWatermark, timeout)
+        .await
+        .is_ok_and(|offsets| offsets.values().all(Result::is_ok))
 }

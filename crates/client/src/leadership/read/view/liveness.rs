@@ -10,7 +10,7 @@ use klamm_security::SecurityError;
 use tokio::time::Instant;
 
 use super::brokers::Brokers;
-use super::quorum::{describe, fetch_age, find_replica};
+use super::quorum::{QuorumWatch, describe, fetch_age, find_replica};
 use crate::leadership::{Poller, observe};
 use crate::{Admin, ClientError, QuorumDescription, TopicSelection};
 
@@ -43,6 +43,17 @@ enum Symptom {
     Tls,
 }
 
+/// What the quorum shows about a broker that did not respond.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Liveness {
+    /// The broker still fetches the metadata log.
+    Alive,
+    /// The broker is fenced, or has stopped fetching the metadata log.
+    Dead,
+    /// The times of the broker's fetches could not be read, as in ZooKeeper mode.
+    Unknown,
+}
+
 impl Failure {
     pub(super) fn misdirected(reason: String) -> Self {
         let symptom = Symptom::Misdirected;
@@ -57,8 +68,8 @@ impl Failure {
     /// Returns the broker's fault if its TLS handshake was rejected. The caller must have reached
     /// another broker, which rules out this client's own settings.
     pub(super) fn tls_fault(&self) -> Option<BrokerState> {
-        (self.symptom == Symptom::Tls)
-            .then(|| BrokerState::new(BrokerStatus::TlsFailed, &self.reason))
+        let is_rejected = self.symptom == Symptom::Tls;
+        is_rejected.then(|| BrokerState::new(BrokerStatus::TlsFailed, &self.reason))
     }
 
     pub(super) fn new(error: &ClientError) -> Self {
@@ -75,25 +86,30 @@ impl Failure {
             },
             _ => Symptom::NoAccess,
         };
+
         // The advice after the semicolon is for a mistyped bootstrap address.
         let text = error.to_string();
         let reason = text.split("; ").next().unwrap_or_default().to_owned();
         Self { symptom, reason }
     }
 
-    /// `is_alive` is whether the broker fetches the metadata log, or `None` if that is unknown.
-    fn into_state(self, is_alive: Option<bool>) -> BrokerState {
-        let status = match (is_alive, self.symptom) {
-            (Some(true), Symptom::NoResponse) => BrokerStatus::Hung,
-            (Some(true), _) | (None, Symptom::NoAccess | Symptom::Misdirected | Symptom::Tls) => {
-                BrokerStatus::Unreachable
-            }
-            (Some(false) | None, _) => BrokerStatus::Silent,
+    /// Combines the symptom with what the quorum shows.
+    fn into_state(self, liveness: Liveness) -> BrokerState {
+        use Symptom::{Misdirected, NoAccess, NoResponse, Refused, Tls};
+
+        let status = match (liveness, self.symptom) {
+            (Liveness::Alive, NoResponse) => BrokerStatus::Hung,
+            (Liveness::Alive, Refused | NoAccess | Misdirected | Tls) => BrokerStatus::Unreachable,
+            (Liveness::Dead, _) => BrokerStatus::Silent,
+            // This client's own network or settings can cause these symptoms.
+            (Liveness::Unknown, NoAccess | Misdirected | Tls) => BrokerStatus::Unreachable,
+            (Liveness::Unknown, NoResponse | Refused) => BrokerStatus::Silent,
         };
+
         let mut state = BrokerState::new(status, self.reason);
-        state.is_misdirected = self.symptom == Symptom::Misdirected;
-        state.is_refusing = self.symptom == Symptom::Refused;
-        state.is_unconfirmed = is_alive != Some(false);
+        state.is_misdirected = self.symptom == Misdirected;
+        state.is_refusing = self.symptom == Refused;
+        state.is_unconfirmed = liveness != Liveness::Dead;
         state
     }
 }
@@ -106,6 +122,7 @@ pub(super) async fn diagnose(
     if failures.is_empty() {
         return BTreeMap::new();
     }
+
     let forwarder = brokers.forwarder();
     let quorum = describe(&forwarder).await.and_then(Result::ok);
     classify(
@@ -119,7 +136,8 @@ pub(super) async fn diagnose(
 }
 
 /// Watches the quorum until each failed broker has fetched the metadata log again, which shows it
-/// to be alive, has not done so for `timeout`, or is fenced. `earlier` is a recent state of the quorum.
+/// to be alive, has not done so for `timeout`, or is fenced. `earlier` is a recent state of the
+/// quorum.
 ///
 /// A broker that has crashed and restarted also fetches, but refuses connections and stays in its
 /// ISRs until its previous session expires. If a broker `may_be_restarting`, a refusal is therefore
@@ -131,48 +149,57 @@ pub(super) async fn classify(
     mut failures: BTreeMap<BrokerId, Failure>,
     may_be_restarting: impl Fn(BrokerId) -> bool,
 ) -> BTreeMap<BrokerId, BrokerState> {
-    let mut states = BTreeMap::new();
     // Before Kafka 3.3, DescribeQuorum has no timestamps.
-    let mut can_tell = earlier.is_some_and(|quorum| quorum.time_ms().is_some());
-    let (started, mut poller) = (Instant::now(), Poller::new(2 * timeout));
-    // The leader's epoch and time when the watch began. Another leader has another clock.
-    let mut start = None;
-    let mut fetching = BTreeSet::new();
-    while can_tell && !failures.is_empty() && poller.tick().await {
+    let mut has_timestamps = earlier.is_some_and(|quorum| quorum.time_ms().is_some());
+
+    let started = Instant::now();
+    let mut poller = Poller::new(2 * timeout);
+    let mut watch = QuorumWatch::default();
+    let mut has_fetched = BTreeSet::new();
+    let mut states = BTreeMap::new();
+
+    while has_timestamps && !failures.is_empty() && poller.tick().await {
         let Some(Ok(quorum)) = describe(forwarder).await else {
-            can_tell = false;
+            has_timestamps = false;
             break;
         };
-        let since = match start {
-            Some((epoch, since)) if epoch == quorum.leader_epoch => since,
-            _ => start.insert((quorum.leader_epoch, quorum.time_ms())).1,
-        };
+        let since = watch.start_ms(&quorum);
         let listed = list_brokers(forwarder).await;
+
         for (id, failure) in std::mem::take(&mut failures) {
             let replica = find_replica(&quorum, id);
+            if replica.is_some_and(|replica| replica.last_fetch_ms > since) {
+                has_fetched.insert(id);
+            }
+
             let is_fenced = listed
                 .as_ref()
-                .is_ok_and(|it| !it.brokers.contains_key(&id));
-            if replica.is_some_and(|it| it.last_fetch_ms > since) {
-                fetching.insert(id);
-            }
-            let age = replica.and_then(|it| fetch_age(&quorum, it));
-            let is_watched = failure.symptom == Symptom::Refused && may_be_restarting(id);
-            if is_fenced || age.unwrap_or_else(|| started.elapsed()) >= timeout {
-                states.insert(id, failure.into_state(Some(false)));
-            } else if fetching.contains(&id) && !is_watched {
-                states.insert(id, failure.into_state(Some(true)));
+                .is_ok_and(|cluster| !cluster.brokers.contains_key(&id));
+            let silence = replica
+                .and_then(|replica| fetch_age(&quorum, replica))
+                .unwrap_or_else(|| started.elapsed());
+            let may_have_restarted = failure.symptom == Symptom::Refused && may_be_restarting(id);
+
+            if is_fenced || silence >= timeout {
+                states.insert(id, failure.into_state(Liveness::Dead));
+            } else if has_fetched.contains(&id) && !may_have_restarted {
+                states.insert(id, failure.into_state(Liveness::Alive));
             } else {
                 failures.insert(id, failure);
             }
         }
     }
+
     for (id, failure) in failures {
-        let is_alive = fetching.contains(&id);
-        states.insert(
-            id,
-            failure.into_state((can_tell || is_alive).then_some(is_alive)),
-        );
+        let liveness = if has_fetched.contains(&id) {
+            Liveness::Alive
+        } else if has_timestamps {
+            Liveness::Dead
+        } else {
+            Liveness::Unknown
+        };
+        states.insert(id, failure.into_state(liveness));
     }
+
     states
 }

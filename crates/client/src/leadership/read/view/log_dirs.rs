@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_plan::{BrokerStatus, LogDir, PartitionId, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, LogDir, PartitionId, Unverified, View};
 use klamm_protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
 };
@@ -18,7 +18,8 @@ use crate::client::Route;
 use crate::leadership::observe;
 use crate::{Admin, ClientError, TopicSelection};
 
-/// Before this version of DescribeLogDirs, a denied request gets an empty response without an error.
+/// Before this version of DescribeLogDirs, a denied request gets an empty response without an
+/// error.
 const WITH_ERROR_CODE: i16 = 3;
 
 /// Records each broker's log directories and hidden partitions in `view`, and marks the replicas
@@ -27,42 +28,73 @@ const WITH_ERROR_CODE: i16 = 3;
 /// Finding a failed or hung disk needs no list of replicas. With a `previous` view, a broker whose
 /// directories all work therefore lists none, and keeps its hidden partitions.
 pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Option<&View>) {
-    let (only_if_failed, permits) = (previous.is_some(), large_read_permits());
-    let responses =
+    let only_if_failed = previous.is_some();
+    let permits = large_read_permits();
+    let requests =
         brokers.spawn(|_, broker| list_replicas(broker, only_if_failed, permits.clone()));
-    let mut responses: BTreeMap<_, _> = responses.join_all().await.into_iter().collect();
+    let mut responses: BTreeMap<_, _> = requests.join_all().await.into_iter().collect();
+
     for (&id, broker) in &mut view.brokers {
-        let reason = match responses.remove(&id) {
-            Some(Ok(Some(dirs))) if dirs.is_empty() => "it reports no log directory".to_owned(),
-            Some(Ok(Some(dirs))) => {
-                broker.log_dirs = Some(dirs);
-                continue;
-            }
-            Some(Ok(None)) => {
-                let known = previous.and_then(|previous| previous.brokers.get(&id));
-                broker.hidden = known.map(|it| it.hidden.clone()).unwrap_or_default();
-                continue;
-            }
-            Some(Err(error)) => {
-                let failure = Failure::new(&error);
-                // The broker has just served the requests that need no disk.
-                if failure.is_timeout() && broker.status.is_usable() {
-                    broker.status = BrokerStatus::Slow;
-                    broker.reason = format!("a disk may hang: {}", failure.reason);
-                }
-                failure.reason
-            }
-            // Nothing about this broker was verified, and the view already says so.
-            None if broker.status == BrokerStatus::Unreachable => continue,
-            None if broker.status == BrokerStatus::TlsFailed => broker.reason.clone(),
-            None => format!("the broker is {}", broker.status.name()),
-        };
-        let subject = format!("that broker {id} has no hidden partition or failed log directory");
-        view.unverified
-            .push(Unverified::new(Some(id), subject, reason));
+        let earlier = previous.and_then(|previous| previous.brokers.get(&id));
+
+        if let Err(reason) = record(broker, responses.remove(&id), earlier) {
+            let subject =
+                format!("that broker {id} has no hidden partition or failed log directory");
+            view.unverified
+                .push(Unverified::new(Some(id), subject, reason));
+        }
     }
+
     view.mark_failed_replicas();
     find_hidden(&brokers.forwarder(), view).await;
+}
+
+enum Listing {
+    Complete(Vec<LogDir>),
+    /// All directories work, so their replicas were not requested.
+    Skipped,
+}
+
+/// Records a broker's `response`, if it received a request. Fails with the reason why its log
+/// directories must be reported as not verified.
+fn record(
+    broker: &mut BrokerState,
+    response: Option<Result<Listing, ClientError>>,
+    earlier: Option<&BrokerState>,
+) -> Result<(), String> {
+    let Some(response) = response else {
+        return match broker.status {
+            // Nothing about this broker was verified, and the view already says so.
+            BrokerStatus::Unreachable => Ok(()),
+            BrokerStatus::TlsFailed => Err(broker.reason.clone()),
+            status => Err(format!("the broker is {}", status.name())),
+        };
+    };
+
+    match response {
+        Ok(Listing::Complete(dirs)) if dirs.is_empty() => {
+            Err("it reports no log directory".to_owned())
+        }
+        Ok(Listing::Complete(dirs)) => {
+            broker.log_dirs = Some(dirs);
+            Ok(())
+        }
+        Ok(Listing::Skipped) => {
+            broker.hidden = earlier
+                .map(|earlier| earlier.hidden.clone())
+                .unwrap_or_default();
+            Ok(())
+        }
+        Err(error) => {
+            // The broker has just served the requests that need no disk.
+            let failure = Failure::new(&error);
+            if failure.is_timeout() && broker.status.is_usable() {
+                broker.status = BrokerStatus::Slow;
+                broker.reason = format!("a disk may hang: {}", failure.reason);
+            }
+            Err(failure.reason)
+        }
+    }
 }
 
 /// A log that the metadata lacks may also belong to a topic that was just created or deleted. A
@@ -76,6 +108,7 @@ async fn find_hidden(admin: &Admin, view: &mut View) {
     if unlisted.is_empty() {
         return;
     }
+
     let topics = TopicSelection::named(unlisted.into_iter().cloned());
     let errors = match observe(admin, &topics).await {
         Ok(described) => described.topic_errors,
@@ -85,6 +118,7 @@ async fn find_hidden(admin: &Admin, view: &mut View) {
             return;
         }
     };
+
     let is_hidden =
         |(name, _): &&PartitionId| errors.get(name) == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     for broker in view.brokers.values_mut() {
@@ -101,13 +135,17 @@ async fn list_replicas(
     broker: Admin,
     only_if_failed: bool,
     permits: Arc<Semaphore>,
-) -> Result<Option<Vec<LogDir>>, ClientError> {
+) -> Result<Listing, ClientError> {
     let dirs = describe_log_dirs(&broker, Some(Vec::new())).await?;
-    if only_if_failed && !dirs.is_empty() && dirs.iter().all(|dir| dir.error.is_none()) {
-        return Ok(None);
+    let are_all_online = !dirs.is_empty() && dirs.iter().all(|dir| dir.error.is_none());
+    if only_if_failed && are_all_online {
+        return Ok(Listing::Skipped);
     }
+
     let _permit = permits.acquire().await;
-    describe_log_dirs(&broker, None).await.map(Some)
+    describe_log_dirs(&broker, None)
+        .await
+        .map(Listing::Complete)
 }
 
 pub(super) async fn describe_log_dirs(
@@ -120,18 +158,20 @@ pub(super) async fn describe_log_dirs(
     };
     let mut call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
     call.is_polled = true;
+
     let reply = call.make(&broker.client, request, |_, response| {
         Verdict::of(response.error_code)
     });
     let reply = reply.await?;
     ClientError::check::<DescribeLogDirsRequest>(&reply.server, reply.response.error_code, None)?;
-    if reply.version < WITH_ERROR_CODE && reply.response.results.is_empty() {
-        let (api, code) = (
-            ApiKey::DESCRIBE_LOG_DIRS,
-            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-        );
+
+    let is_denied = reply.version < WITH_ERROR_CODE && reply.response.results.is_empty();
+    if is_denied {
+        let api = ApiKey::DESCRIBE_LOG_DIRS;
+        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Err(ClientError::from_response(api, &reply.server, code, None));
     }
+
     Ok(reply.response.results.iter().map(log_dir).collect())
 }
 
@@ -142,6 +182,7 @@ fn log_dir(result: &DescribeLogDirsResult) -> LogDir {
     dir.is_cordoned = result.is_cordoned;
     dir.total_bytes = result.total_bytes.try_into().ok();
     dir.usable_bytes = result.usable_bytes.try_into().ok();
+
     let replicas = result.topics.iter().flat_map(|topic| {
         let logs = topic.partitions.iter().filter(|log| !log.is_future_key);
         logs.map(|log| {

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_plan::{Cluster, Unverified, View};
-use klamm_protocol::{ApiKey, ErrorCode, SmallString};
+use klamm_plan::{Cluster, Topic, Unverified, View};
+use klamm_protocol::{ApiKey, BrokerId, ErrorCode, SmallString};
 
 use super::Query;
 use super::brokers::Brokers;
@@ -21,8 +21,11 @@ use crate::{
 /// factor. No API reports that rule or the release itself.
 const CAPPING_PRODUCE_VERSION: i16 = 10;
 
-/// The min ISR of each existing topic, or the reason why it is unknown.
-type Values = BTreeMap<SmallString, Result<MinIsr, String>>;
+/// A topic's min ISR, or the reason why it is unknown.
+type Value = Result<MinIsr, String>;
+
+/// The value of each existing topic.
+type Values = BTreeMap<SmallString, Value>;
 
 #[derive(Clone, Copy)]
 enum MinIsr {
@@ -46,16 +49,18 @@ pub async fn read_min_isr(admin: &Admin, cluster: &mut Cluster) -> Result<(), Le
     let mut view = View::new(cluster.clone());
     let names = cluster.topics.keys().cloned().collect();
     read_topics(&Brokers::responding(admin, &view), &mut view, names).await?;
+
     if let Some((name, error)) = view.min_isr_errors.pop_first() {
         let subject = format!("{MIN_ISR} of topic {name}");
         return Err(LeadershipError::unreadable(subject, error));
     }
+
     *cluster = view.cluster;
     Ok(())
 }
 
-/// Records the checked topics' min ISRs in `view`. A broker that could not be asked is assumed to have
-/// the highest value that any other broker reported.
+/// Records the checked topics' min ISRs in `view`. A broker that could not be asked is assumed to
+/// have the highest value that any other broker reported.
 pub(super) async fn read(
     brokers: &Brokers<'_>,
     view: &mut View,
@@ -65,8 +70,14 @@ pub(super) async fn read(
         assume_defaults(view);
         return Ok(());
     }
-    let mut names = Vec::from_iter(view.cluster.topics.keys().cloned());
-    names.retain(|name| (query.is_checked)(name));
+
+    let names = view
+        .cluster
+        .topics
+        .keys()
+        .filter(|name| (query.is_checked)(name))
+        .cloned()
+        .collect();
     read_topics(brokers, view, names).await
 }
 
@@ -80,9 +91,11 @@ fn assume_defaults(view: &mut View) {
         } else if broker.status.responds() {
             let subject = format!("{MIN_ISR} on broker {id}");
             let reason = "the broker did not report it; this needs DESCRIBE_CONFIGS on the cluster";
-            (view.unverified).push(Unverified::new(Some(id), subject, reason));
+            view.unverified
+                .push(Unverified::new(Some(id), subject, reason));
         }
     }
+
     let highest = defaults.values().copied().max();
     defaults.retain(|_, value| Some(*value) < highest);
     for topic in view.cluster.topics.values_mut() {
@@ -99,60 +112,108 @@ async fn read_topics(
 ) -> Result<(), ClientError> {
     let first = describe(&brokers.forwarder(), &names).await?;
     let open = Arc::new(OpenTopics::new(names, &first));
-    let responses = brokers.spawn(|_, broker| {
+    let by_broker = describe_on_each_broker(brokers, &open, view).await;
+
+    for (name, topic) in &mut view.cluster.topics {
+        let first_value = first.get(name);
+        let group = match first_value {
+            Some(Ok(MinIsr::Inherited(value))) => &open.inheriting[value][..],
+            _ => &[],
+        };
+
+        let mut results = values_on_hosts(name, topic, group, &by_broker);
+        if results.is_empty() {
+            results.extend(first_value.map(|value| (None, value)));
+        }
+
+        let mut values = Vec::new();
+        for (source, result) in results {
+            match result {
+                Ok(MinIsr::Own(value) | MinIsr::Inherited(value)) => values.push((source, *value)),
+                Err(error) => {
+                    view.min_isr_errors.insert(name.clone(), error.clone());
+                }
+            }
+        }
+        set_min_isr(topic, &values);
+    }
+
+    Ok(())
+}
+
+/// Returns each broker's values for the `open` topics. Records in `view` which brokers failed, and
+/// which do not cap the min ISR.
+async fn describe_on_each_broker(
+    brokers: &Brokers<'_>,
+    open: &Arc<OpenTopics>,
+    view: &mut View,
+) -> BTreeMap<BrokerId, Values> {
+    let requests = brokers.spawn(|_, broker| {
         let open = open.clone();
         async move {
             let values = open.describe(&broker).await?;
             Ok::<_, ClientError>((values, caps_min_isr(&broker).await?))
         }
     });
-    let mut reported = BTreeMap::new();
-    for (id, response) in BTreeMap::from_iter(responses.join_all().await) {
+    let responses: BTreeMap<_, _> = requests.join_all().await.into_iter().collect();
+
+    let mut by_broker = BTreeMap::new();
+    for (id, response) in responses {
         match response {
             Ok((values, is_capped)) => {
-                (view.cluster.uncapped_min_isr).extend((!is_capped).then_some(id));
-                reported.insert(id, values);
+                if !is_capped {
+                    view.cluster.uncapped_min_isr.insert(id);
+                }
+                by_broker.insert(id, values);
             }
             Err(error) => {
-                let (subject, failure) =
-                    (format!("{MIN_ISR} on broker {id}"), Failure::new(&error));
-                (view.unverified).push(Unverified::new(Some(id), subject, failure.reason));
+                let subject = format!("{MIN_ISR} on broker {id}");
+                let reason = Failure::new(&error).reason;
+                view.unverified
+                    .push(Unverified::new(Some(id), subject, reason));
             }
         }
     }
 
-    for (name, topic) in &mut view.cluster.topics {
-        let peers = match first.get(name) {
-            Some(Ok(MinIsr::Inherited(value))) => examples(&open.inheriting[value]).collect(),
-            _ => Vec::new(),
-        };
-        let hosts = BTreeSet::from_iter(topic.partitions.iter().flat_map(|it| &it.replicas));
-        let results = hosts.into_iter().filter_map(|id| {
-            let values = reported.get(id)?;
-            let mut inherited = peers
-                .iter()
-                .filter_map(|&it| values.get(it))
-                .filter(is_inherited);
-            Some((Some(*id), values.get(name).or_else(|| inherited.next())?))
-        });
-        let mut results = Vec::from_iter(results);
-        if results.is_empty() {
-            results.extend(first.get(name).map(|result| (None, result)));
-        }
-        let mut values = Vec::new();
-        for (source, result) in results {
-            match result {
-                Ok(MinIsr::Own(value) | MinIsr::Inherited(value)) => values.push((source, *value)),
-                Err(error) => drop(view.min_isr_errors.insert(name.clone(), error.clone())),
-            }
-        }
-        topic.min_isr = values.iter().map(|it| it.1).max().unwrap_or(topic.min_isr);
-        let lower = values
-            .into_iter()
-            .filter(|&(_, value)| value < topic.min_isr);
-        topic.min_isr_by_broker = lower.filter_map(|(id, value)| Some((id?, value))).collect();
-    }
-    Ok(())
+    by_broker
+}
+
+/// Returns a topic's value on each broker that hosts it. If a broker did not describe the topic
+/// itself, an example of the topic's `group` shows what it inherits there.
+fn values_on_hosts<'a>(
+    name: &SmallString,
+    topic: &Topic,
+    group: &[SmallString],
+    by_broker: &'a BTreeMap<BrokerId, Values>,
+) -> Vec<(Option<BrokerId>, &'a Value)> {
+    let hosts: BTreeSet<_> = topic
+        .partitions
+        .iter()
+        .flat_map(|partition| &partition.replicas)
+        .collect();
+
+    hosts
+        .into_iter()
+        .filter_map(|id| {
+            let values = by_broker.get(id)?;
+            let value = values
+                .get(name)
+                .or_else(|| inherited_value(group, values))?;
+            Some((Some(*id), value))
+        })
+        .collect()
+}
+
+/// Gives `topic` the highest of `values`, and records the brokers that have a lower one.
+fn set_min_isr(topic: &mut Topic, values: &[(Option<BrokerId>, usize)]) {
+    let highest = values.iter().map(|&(_, value)| value).max();
+    topic.min_isr = highest.unwrap_or(topic.min_isr);
+
+    topic.min_isr_by_broker = values
+        .iter()
+        .filter(|&&(_, value)| value < topic.min_isr)
+        .filter_map(|&(broker, value)| Some((broker?, value)))
+        .collect();
 }
 
 /// Whether `broker` caps the min ISR at the replication factor.
@@ -179,14 +240,17 @@ impl OpenTopics {
     /// Asks a broker about the examples of each group. If they have just been changed or deleted,
     /// asks it about the whole group.
     async fn describe(&self, broker: &Admin) -> Result<Values, ClientError> {
-        let names = self.inheriting.values().flat_map(|group| examples(group));
-        let names = Vec::from_iter(names.chain(&self.unknown).cloned());
+        let names: Vec<_> = self
+            .inheriting
+            .values()
+            .flat_map(|group| examples(group))
+            .chain(&self.unknown)
+            .cloned()
+            .collect();
         let mut values = describe(broker, &names).await?;
+
         for group in self.inheriting.values() {
-            if !examples(group)
-                .filter_map(|it| values.get(it))
-                .any(|it| is_inherited(&it))
-            {
+            if inherited_value(group, &values).is_none() {
                 values.extend(describe(broker, group).await?);
             }
         }
@@ -196,11 +260,14 @@ impl OpenTopics {
 
 /// Chooses up to three topics that stand for their group.
 fn examples(group: &[SmallString]) -> impl Iterator<Item = &SmallString> {
-    group.iter().step_by(group.len().div_ceil(3))
+    group.iter().step_by(group.len().div_ceil(3).max(1))
 }
 
-fn is_inherited(result: &&Result<MinIsr, String>) -> bool {
-    matches!(result, Ok(MinIsr::Inherited(_)))
+/// Returns the value of the first example of `group` that still inherits it.
+fn inherited_value<'a>(group: &[SmallString], values: &'a Values) -> Option<&'a Value> {
+    examples(group)
+        .filter_map(|name| values.get(name))
+        .find(|value| matches!(value, Ok(MinIsr::Inherited(_))))
 }
 
 async fn describe(admin: &Admin, topics: &[SmallString]) -> Result<Values, ClientError> {
@@ -208,12 +275,16 @@ async fn describe(admin: &Admin, topics: &[SmallString]) -> Result<Values, Clien
         keys: Some(vec![MIN_ISR.into()]),
         ..Default::default()
     };
+
     let mut values = Values::new();
     for topics in topics.chunks(admin.max_polled_topics()) {
-        let resources = Vec::from_iter(topics.iter().cloned().map(ConfigResource::topic));
+        let resources: Vec<_> = topics.iter().cloned().map(ConfigResource::topic).collect();
+
         for (resource, configs) in admin.poll_topic_configs(&resources, &options).await? {
             let value = match configs {
-                Ok(configs) => (configs.get(MIN_ISR).and_then(parse))
+                Ok(configs) => configs
+                    .get(MIN_ISR)
+                    .and_then(parse)
                     .ok_or_else(|| "the response has no valid value".to_owned()),
                 Err(error) => match error.code {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => continue,

@@ -1,5 +1,5 @@
-//! Identifies the platforms that speak Kafka's protocol, but differ from Apache Kafka where a verdict
-//! or a change depends on it. Every view passes through here, so a refusal precedes both.
+//! Identifies the platforms that speak Kafka's protocol, but differ from Apache Kafka where a
+//! verdict or a change depends on it. Every view passes through here, so a refusal precedes both.
 
 use std::collections::BTreeSet;
 
@@ -53,8 +53,8 @@ pub enum PlatformError {
     },
 }
 
-/// Whether a finalized feature is the version of the metadata log. Only a KRaft broker finalizes it,
-/// and Confluent Server calls it `confluent.metadata.version`.
+/// Whether a finalized feature is the version of the metadata log. Only a KRaft broker finalizes
+/// it, and Confluent Server calls it `confluent.metadata.version`.
 pub(super) fn is_metadata_feature(name: &str) -> bool {
     name.ends_with("metadata.version")
 }
@@ -72,9 +72,10 @@ pub(super) async fn require_supported(
     if options.for_changes {
         require_change_apis(admin)?;
     }
+
     // While ZooKeeper is down, each scheduled election would block another request handler. A view
     // for a health check describes the topics anyway.
-    let needs_placements = options.health || options.for_changes && !view.uses_zookeeper;
+    let needs_placements = options.health || (options.for_changes && !view.uses_zookeeper);
     if needs_placements && options.reads_topic_configs(view) {
         require_no_observers(admin, &view.cluster, query).await?;
     }
@@ -84,7 +85,9 @@ pub(super) async fn require_supported(
 /// Reading the metadata has opened a connection to every broker that responds.
 fn require_change_apis(admin: &Admin) -> Result<(), PlatformError> {
     let pool = admin.client.pool();
-    for server in BTreeSet::from_iter(pool.connected()) {
+    let servers: BTreeSet<_> = pool.connected().into_iter().collect();
+
+    for server in servers {
         if let Some(peer) = pool.working(&server)
             && let Some(api) = CHANGE_APIS.into_iter().find(|&api| !peer.supports(api))
         {
@@ -107,20 +110,25 @@ async fn require_no_observers(
         let mut replicas = partition.replicas.iter();
         replicas.any(|id| !partition.isr.contains(id) && cluster.is_online(partition, *id))
     };
+
     let mut topics = Vec::new();
     for (name, topic) in &cluster.topics {
         if (query.is_checked)(name) && topic.partitions.iter().any(may_have_observer) {
             topics.push(ConfigResource::topic(name.clone()));
         }
     }
+
     let options = DescribeConfigsOptions {
         keys: Some(vec![PLACEMENT.into()]),
         ..Default::default()
     };
     let described = forwarder(admin).poll_topic_configs(&topics, &options).await;
+
     for (resource, configs) in described.unwrap_or_default() {
         let configs = configs.unwrap_or_default();
-        let placement = configs.get(PLACEMENT).and_then(|it| it.value.as_deref());
+        let placement = configs
+            .get(PLACEMENT)
+            .and_then(|entry| entry.value.as_deref());
         if placement.is_some_and(lists_observers) {
             let topic = resource.name;
             return Err(PlatformError::Observers { topic });

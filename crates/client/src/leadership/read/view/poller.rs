@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Cluster, View};
+use klamm_plan::{Cluster, PartitionId, View};
 use klamm_protocol::BrokerId;
 
 use super::refresh::{Coverage, Focus, Refresher};
@@ -49,16 +49,19 @@ impl ViewPoller {
         self.poll_query(admin, self.options.into(), watched).await
     }
 
-    /// Makes the last poll fit for a verdict about the `watched` brokers, and must directly follow it.
+    /// Makes the last poll fit for a verdict about the `watched` brokers, and must directly follow
+    /// it.
     ///
-    /// If that poll was partial, this reads everything. If it read all of a large cluster, its first
-    /// evidence is old, so this reads the watched partitions again. Otherwise, it sends no request.
+    /// If that poll was partial, this reads everything. If it read all of a large cluster, its
+    /// first evidence is old, so this reads the watched partitions again. Otherwise, it sends no
+    /// request.
     pub async fn confirm(
         &mut self,
         admin: &Admin,
         watched: &BTreeSet<BrokerId>,
     ) -> Result<&View, LeadershipError> {
-        (self.confirm_query(admin, self.options.into(), watched)).await
+        self.confirm_query(admin, self.options.into(), watched)
+            .await
     }
 
     pub(crate) async fn confirm_query(
@@ -71,9 +74,11 @@ impl ViewPoller {
             self.reset();
             return self.poll_query(admin, query, watched).await;
         }
+
         if self.is_large() && !watched.is_empty() {
             return self.poll_query(admin, query, watched).await;
         }
+
         Ok(self.view.as_ref().expect("a read has succeeded"))
     }
 
@@ -85,9 +90,12 @@ impl ViewPoller {
     ) -> Result<&View, LeadershipError> {
         let coverage = self.read(admin, query, watched).await?;
         self.is_partial = coverage == Coverage::Partial;
+
+        // The evidence from the start of a lengthy read is old by now.
         if coverage == Coverage::Lengthy && !watched.is_empty() {
             self.read(admin, query, watched).await?;
         }
+
         Ok(self.view.as_ref().expect("a read has succeeded"))
     }
 
@@ -98,18 +106,20 @@ impl ViewPoller {
         watched: &BTreeSet<BrokerId>,
     ) -> Result<Coverage, LeadershipError> {
         query.options.is_polled = true;
+
         let previous = self.view.as_ref().or(self.stalled.as_ref());
-        let focus = previous.map_or(Scope::Everything.into(), |view| Focus {
-            scope: Scope::Partitions(partitions_where(&view.cluster, |name, it| {
-                it.isr.len() < it.replicas.len()
-                    || it.leader.is_none()
-                    || view.min_isr_errors.contains_key(name)
-            })),
-            watched: watched.clone(),
-            retested: view.brokers.keys().copied().collect(),
-        });
+        let focus = match previous {
+            Some(view) => Focus {
+                scope: Scope::Partitions(unhealthy_partitions(view)),
+                watched: watched.clone(),
+                retested: view.brokers.keys().copied().collect(),
+            },
+            None => Scope::Everything.into(),
+        };
+
         let reading = self.refresher.read(admin, query, previous, &focus).await?;
         let coverage = reading.coverage;
+
         let view = self.view.get_or_insert_with(|| View::new(Cluster::new("")));
         reading.apply_to(view);
         Ok(coverage)
@@ -131,7 +141,10 @@ impl ViewPoller {
 
     /// Makes the next poll read everything.
     pub fn reset(&mut self) {
-        let stalled = self.view.take().filter(|it| !it.stalled_links.is_empty());
+        let stalled = self
+            .view
+            .take()
+            .filter(|view| !view.stalled_links.is_empty());
         *self = Self {
             stalled,
             ..Self::new(self.options)
@@ -144,13 +157,27 @@ impl ViewPoller {
     }
 }
 
+/// Returns the partitions that are under-replicated or offline, or whose min ISR is unknown.
+fn unhealthy_partitions(view: &View) -> BTreeSet<PartitionId> {
+    partitions_where(&view.cluster, |name, partition| {
+        partition.isr.len() < partition.replicas.len()
+            || partition.leader.is_none()
+            || view.min_isr_errors.contains_key(name)
+    })
+}
+
 /// Removes the followers that have joined since `before` from the ISRs of `after`. A read waits for
 /// such a replica, so a caller that needs a stable cluster would otherwise never see an ISR flap.
+///
+/// The followers stay in the reported ISRs, where [`View::check_stop`] finds them.
 pub(super) fn keep_out_of_sync(before: &Cluster, after: &mut Cluster) {
-    let shrunk = (before.partitions()).filter(|(.., it)| it.reported_isr.len() < it.replicas.len());
-    for (name, _, old) in shrunk {
-        if let Some(new) = after.partition_mut(name, old.index)
-            && (new.leader, &new.replicas) == (old.leader, &old.replicas)
+    for (name, _, old) in before.partitions() {
+        let was_under_replicated = old.reported_isr.len() < old.replicas.len();
+
+        if was_under_replicated
+            && let Some(new) = after.partition_mut(name, old.index)
+            && new.leader == old.leader
+            && new.replicas == old.replicas
         {
             new.isr.retain(|id| old.reported_isr.contains(id));
         }

@@ -50,24 +50,63 @@ pub(super) async fn confirm(
     let started = tokio::time::Instant::now();
     let timeout = timeout.max(CONFIRM_TIMEOUT);
     let mut poller = Poller::new(timeout);
-    let (mut epoch, mut since) = (quorum.leader_epoch, quorum.time_ms());
+    let mut watch = QuorumWatch::default();
+
     loop {
-        let is_open = |replica: &QuorumReplica| match fetch_age(&quorum, replica) {
-            _ if quorum.is_caught_up(replica) => replica.last_caught_up_ms < since,
+        let since = watch.start_ms(&quorum);
+        let is_undecided = |replica: &QuorumReplica| {
+            if quorum.is_caught_up(replica) {
+                return replica.last_caught_up_ms < since;
+            }
+
             // A busy replica that fetched recently may only be late.
-            Some(age) => age < timeout,
-            None => started.elapsed() < FIRST_FETCH_TIMEOUT,
+            match fetch_age(&quorum, replica) {
+                Some(age) => age < timeout,
+                None => started.elapsed() < FIRST_FETCH_TIMEOUT,
+            }
         };
-        let observers = quorum.observers.iter().filter(|it| is_watched(it));
-        let is_confirmed = !quorum.voters.iter().chain(observers).any(is_open);
+
+        let observers = quorum
+            .observers
+            .iter()
+            .filter(|replica| is_watched(replica));
+        let is_confirmed = !quorum.voters.iter().chain(observers).any(is_undecided);
         if is_confirmed || !poller.tick().await {
             return Ok(quorum);
         }
+
         quorum = admin.describe_quorum().await?;
-        if quorum.leader_epoch != epoch {
-            // The new leader has its own clock.
-            (epoch, since) = (quorum.leader_epoch, quorum.time_ms());
+    }
+}
+
+/// The time at which a watch of the quorum began, on the quorum leader's clock.
+#[derive(Default)]
+pub(super) struct QuorumWatch {
+    first: Option<QuorumTime>,
+}
+
+#[derive(Clone, Copy)]
+struct QuorumTime {
+    leader_epoch: i32,
+    time_ms: Option<i64>,
+}
+
+impl QuorumWatch {
+    /// Returns the start of the watch, given the latest state of the quorum. The watch begins again
+    /// with each new leader, because that has another clock.
+    pub(super) fn start_ms(&mut self, latest: &QuorumDescription) -> Option<i64> {
+        if let Some(first) = self.first
+            && first.leader_epoch == latest.leader_epoch
+        {
+            return first.time_ms;
         }
+
+        let time_ms = latest.time_ms();
+        self.first = Some(QuorumTime {
+            leader_epoch: latest.leader_epoch,
+            time_ms,
+        });
+        time_ms
     }
 }
 
@@ -84,8 +123,11 @@ pub(super) async fn describe(admin: &Admin) -> Option<Result<QuorumDescription, 
 pub(super) fn is_lagging(quorum: &QuorumDescription, id: BrokerId, committed: Option<i64>) -> bool {
     // A broker that is missing has not fetched from this leader yet, or runs in ZooKeeper mode
     // during a migration.
-    find_replica(quorum, id)
-        .is_some_and(|it| it.log_end_offset < committed || !quorum.is_caught_up(it))
+    let Some(replica) = find_replica(quorum, id) else {
+        return false;
+    };
+
+    replica.log_end_offset < committed || !quorum.is_caught_up(replica)
 }
 
 /// Returns a node's latest replica. It has two after its metadata directory was replaced.

@@ -1,4 +1,5 @@
-//! Keeps the view of a large cluster current, at a cost that follows the work instead of the cluster.
+//! Keeps the view of a large cluster current, at a cost that follows the work instead of the
+//! cluster.
 //!
 //! A *partial* read asks every broker for its state, but reads only the partitions that the next
 //! step depends on. Two rules bound what it can miss:
@@ -11,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Debts, View};
+use klamm_plan::{PartitionId, View};
 use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
@@ -82,14 +83,17 @@ impl Reading {
         if self.coverage != Coverage::Partial {
             return;
         }
+
         let new = &mut view.cluster;
         for name in new.topics.keys().chain(new.topic_errors.keys()) {
             old.cluster.topics.remove(name);
             old.cluster.topic_errors.remove(name);
             old.min_isr_errors.remove(name);
         }
-        let read = std::mem::replace(&mut new.topics, old.cluster.topics);
-        new.topics.extend(read);
+
+        // The few topics that were read are inserted among the many others, not the reverse.
+        let read_topics = std::mem::replace(&mut new.topics, old.cluster.topics);
+        new.topics.extend(read_topics);
         new.topic_errors.extend(old.cluster.topic_errors);
         view.min_isr_errors.extend(old.min_isr_errors);
     }
@@ -126,7 +130,9 @@ impl Refresher {
         focus: &Focus,
     ) -> Result<Reading, LeadershipError> {
         let query = query.into();
-        if self.partial_until > Some(Instant::now())
+
+        let may_be_partial = self.partial_until > Some(Instant::now());
+        if may_be_partial
             && let Some(previous) = previous
             && let Some(view) = self.read_partial(admin, query, previous, focus).await?
         {
@@ -135,8 +141,10 @@ impl Refresher {
                 coverage: Coverage::Partial,
             });
         }
+
         let view = read_scope(admin, query, &Scope::Everything, previous, &focus.retested).await?;
         *self = Self::after(admin, &view, Instant::now());
+
         let coverage = if self.is_large() {
             Coverage::Lengthy
         } else {
@@ -153,33 +161,22 @@ impl Refresher {
         previous: &View,
         focus: &Focus,
     ) -> Result<Option<View>, LeadershipError> {
-        let Scope::Partitions(mut partitions) = focus.scope.clone() else {
+        let Scope::Partitions(focused) = &focus.scope else {
             return Ok(None);
         };
-        let faulty = previous.faulty_brokers().map(|(id, _)| id);
-        let watched = &(&faulty.collect() & &focus.retested) | &focus.watched;
-        // A partition that a broker leads can prove its identity.
-        let mut leaders = BTreeSet::new();
-        partitions.extend(partitions_where(&previous.cluster, |_, it| {
-            leaders.insert(it.leader) || it.replicas.iter().any(|id| watched.contains(id))
-        }));
-        for broker in previous.brokers.values() {
-            partitions.extend(broker.lagging_replicas.keys().cloned());
-            partitions.extend(broker.unserved.iter().cloned());
-        }
-        partitions.extend(
-            Debts::carried(previous, previous)
-                .iter()
-                .map(|it| it.partition.clone()),
-        );
-        // A request by name would fail for a topic that is hidden from this user.
-        partitions.retain(|(name, _)| previous.cluster.topics.contains_key(name));
 
+        // A faulty broker that is tested again may change its status.
+        let mut watched = focus.watched.clone();
+        for (id, _) in previous.faulty_brokers() {
+            if focus.retested.contains(&id) {
+                watched.insert(id);
+            }
+        }
+
+        let scope = Scope::Partitions(partitions_to_read(previous, focused, &watched));
         query.options.only_failed_log_dirs = true;
-        let (scope, before) = (
-            Scope::Partitions(partitions),
-            admin.client.pool().received_bytes(),
-        );
+        let received_before = admin.client.pool().received_bytes();
+
         // Kafka denies access to a topic that was deleted together with its ACLs. A listing of all
         // topics omits it instead.
         let is_deleted = |&code: &ErrorCode| code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -188,27 +185,73 @@ impl Refresher {
             Ok(_) | Err(LeadershipError::Unreadable { .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
-        let bytes = admin.client.pool().received_bytes().saturating_sub(before);
-        self.pause = Duration::from_secs_f64(bytes as f64 / WAITING_BYTES_PER_SECOND);
-        let is_expected = changed_brokers(previous, &view).is_subset(&watched)
-            && (view.new_stalled_links(previous))
-                .all(|it| it.ends().any(|id| watched.contains(&id)));
-        Ok(is_expected.then_some(view))
+
+        let received = admin
+            .client
+            .pool()
+            .received_bytes()
+            .saturating_sub(received_before);
+        self.pause = Duration::from_secs_f64(received as f64 / WAITING_BYTES_PER_SECOND);
+
+        // A few partitions can put the blame on the wrong broker. Only a watched broker had all of
+        // its replicas read.
+        let has_unwatched_change = !changed_brokers(previous, &view).is_subset(&watched);
+        let has_unwatched_stall = view
+            .new_stalled_links(previous)
+            .any(|link| !link.ends().any(|id| watched.contains(&id)));
+        if has_unwatched_change || has_unwatched_stall {
+            return Ok(None);
+        }
+
+        Ok(Some(view))
     }
+}
+
+/// Returns the `focused` partitions, those of the `watched` brokers, and those that can confirm or
+/// end the findings of the `previous` view.
+fn partitions_to_read(
+    previous: &View,
+    focused: &BTreeSet<PartitionId>,
+    watched: &BTreeSet<BrokerId>,
+) -> BTreeSet<PartitionId> {
+    let mut partitions = focused.clone();
+
+    // One partition that a broker leads can prove its identity.
+    let mut leaders = BTreeSet::new();
+    partitions.extend(partitions_where(&previous.cluster, |_, partition| {
+        let is_first_of_leader = leaders.insert(partition.leader);
+        is_first_of_leader || partition.replicas.iter().any(|id| watched.contains(id))
+    }));
+
+    for broker in previous.brokers.values() {
+        partitions.extend(broker.lagging_replicas.keys().cloned());
+        partitions.extend(broker.unserved.iter().cloned());
+    }
+    partitions.extend(previous.partitions_to_resample());
+
+    // A request by name would fail for a topic that is hidden from this user.
+    partitions.retain(|(name, _)| previous.cluster.topics.contains_key(name));
+    partitions
 }
 
 /// Returns the brokers that have another status, or less evidence, than `before`.
 fn changed_brokers(before: &View, after: &View) -> BTreeSet<BrokerId> {
-    let ids = before.brokers.keys().chain(after.brokers.keys()).copied();
-    let changed = ids.filter(|&id| before.status(id) != after.status(id));
-    let known = BTreeSet::from_iter(before.unverified.iter().map(|it| &it.subject));
-    let unverified = after
-        .unverified
-        .iter()
-        .filter(|it| !known.contains(&it.subject));
+    let mut changed: BTreeSet<_> = before
+        .brokers
+        .keys()
+        .chain(after.brokers.keys())
+        .copied()
+        .filter(|&id| before.status(id) != after.status(id))
+        .collect();
+
+    let known: BTreeSet<_> = before.unverified.iter().map(|item| &item.subject).collect();
+    for item in &after.unverified {
+        if !known.contains(&item.subject) {
+            changed.extend(item.broker);
+        }
+    }
+
     changed
-        .chain(unverified.filter_map(|it| it.broker))
-        .collect()
 }
 
 impl Admin {

@@ -1,21 +1,22 @@
-//! Samples the replicas' offsets for the diagnosis of replication, which [`Debts`] makes. A broker
-//! whose disk hangs, or that another cannot reach, still answers requests and stays in the ISR for a
-//! while. It also keeps its leaderships afterwards.
+//! Samples the replicas' offsets for the diagnosis of replication, which [`LagTracker`] makes.
+//!
+//! The metadata is not enough. A broker whose disk hangs, or that another cannot reach, still
+//! responds to requests and stays in the ISR for a while. It also keeps its leaderships afterwards.
 
-mod excuses;
+mod explanations;
 mod followers;
 mod sampler;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, BrokerStatus, Debts, Partition, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, LagTracker, Partition, Unverified, View};
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::time::{Instant, sleep_until};
 
 pub use self::followers::compare_followers;
 
-use self::sampler::{Sample, Sampler};
+use self::sampler::{PartitionSample, Sample, Sampler};
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::scope::Scope;
@@ -23,18 +24,19 @@ use super::unserved::{Replicas, is_rejection};
 use crate::leadership::{Poller, observe};
 use crate::{Admin, ClientError, ReplicaOffset, TopicPartition, TopicSelection};
 
-/// The time after which a debt may be one that only newer metadata ends.
+/// The time after which each sample begins with a read of the metadata. A replica that still lags
+/// then may have joined the ISR or been removed.
 const METADATA_DELAY: Duration = Duration::from_millis(100);
 /// Keeps the download of a long measurement near 400 kB/s.
-const PAUSE_PER_DEBT: Duration = Duration::from_micros(250);
+const PAUSE_PER_REPLICA: Duration = Duration::from_micros(250);
 
 /// The result of [`measure`].
 pub(super) struct Measurement {
-    pub(super) debts: Debts,
+    pub(super) tracker: LagTracker,
     /// The brokers that have stopped responding.
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
     /// The total lag of each broker that reported its offsets.
-    pub(super) lags: BTreeMap<BrokerId, u64>,
+    pub(super) total_lags: BTreeMap<BrokerId, u64>,
     /// The in-sync replicas that did not exist, or that lead but had an earlier leader epoch.
     pub(super) unapplied: Replicas,
     pub(super) unverified: Vec<Unverified>,
@@ -42,8 +44,8 @@ pub(super) struct Measurement {
     pub(super) is_outdated: bool,
 }
 
-/// Reads the offsets of the partitions in `scope`, and then again those with a debt, until every
-/// debt has moved or stalled. The stalls of the `previous` view need no second wait.
+/// Reads the offsets of the partitions in `scope`, and then again those with a lagging replica,
+/// until each has advanced or stalled. The stalls of the `previous` view need no second wait.
 pub(super) async fn measure(
     admin: &Admin,
     view: &View,
@@ -52,151 +54,203 @@ pub(super) async fn measure(
     topic_configs: bool,
 ) -> Measurement {
     let mut sampler = Sampler::new(Brokers::responding(admin, view));
-    let mut partitions = scope.select(&view.cluster);
+    let partitions = scope.select(&view.cluster);
     let first = sampler.read_partitions(&partitions).await;
     let started = Instant::now();
-    let mut debts = Debts::new(view, &partitions, &first, sampler.brokers.timeout);
+
+    let mut tracker = LagTracker::new(view, &partitions, &first, sampler.brokers.timeout);
     if let Some(previous) = previous {
-        debts.resume(previous, view, &first);
+        tracker.resume(previous, view, &first);
     }
-    let lags = total_lags(&partitions, &first.log_ends);
+    let total_lags = total_lags(&partitions, &first.log_ends);
     let unapplied = find_unapplied(&partitions, &first.log_ends);
-    // In-sync replicas are often behind for a moment, so their throttles are read only in the end.
-    excuses::apply(&sampler.brokers, &mut debts, topic_configs, |it| {
-        !it.is_in_sync
-    })
-    .await;
-    let window = view.stall_window(sampler.brokers.timeout);
-    let has_changed = follow(&mut sampler, view, &mut debts, window).await;
-    let leaders = debts.stalled_leaders();
-    if !leaders.is_empty() {
-        partitions.retain(|(_, it)| it.leader.is_some_and(|id| leaders.contains(&id)));
-        debts.compare_siblings(
-            &partitions,
-            &first,
-            &sampler.read_partitions(&partitions).await,
-        );
-    }
-    excuses::apply(&sampler.brokers, &mut debts, topic_configs, |it| {
-        it.is_in_sync
+
+    // A throttled replica outside the ISR then needs no wait.
+    explanations::apply(&sampler.brokers, &mut tracker, topic_configs, |lag| {
+        !lag.is_in_sync
     })
     .await;
 
-    let stale = (view.faulty_brokers()).filter(|(_, it)| it.status == BrokerStatus::Stale);
-    let reason = "it has stale metadata, so it would not follow a new leader";
-    let mut unverified = Vec::from_iter(stale.map(|(id, _)| not_verified(id, reason)));
+    let window = view.stall_window(sampler.brokers.timeout);
+    let has_metadata_changed = sample_until_decided(&mut sampler, view, &mut tracker, window).await;
+    compare_siblings(&mut sampler, &mut tracker, partitions, &first).await;
+
+    // In-sync replicas are often behind for a moment, so their throttles are read only in the end.
+    explanations::apply(&sampler.brokers, &mut tracker, topic_configs, |lag| {
+        lag.is_in_sync
+    })
+    .await;
+
+    let mut unverified = unsampled_brokers(view);
     let mut failures = BTreeMap::new();
     for (id, error) in sampler.failures {
-        match error {
-            ClientError::Net(_) | ClientError::Blocked { .. } => {
-                drop(failures.insert(id, Failure::new(&error)))
-            }
-            error => unverified.push(not_verified(id, error)),
+        // Any other error came in a response, so it is no evidence that the broker has failed.
+        if matches!(error, ClientError::Net(_) | ClientError::Blocked { .. }) {
+            failures.insert(id, Failure::new(&error));
+        } else {
+            unverified.push(not_verified(id, error));
         }
     }
+    let faults = diagnose(&sampler.brokers, failures).await;
+
     Measurement {
-        debts,
-        faults: diagnose(&sampler.brokers, failures).await,
-        lags,
+        tracker,
+        faults,
+        total_lags,
         unapplied,
         unverified,
-        is_outdated: has_changed || started.elapsed() > Debts::MAX_DELAY,
+        is_outdated: has_metadata_changed || started.elapsed() > LagTracker::MAX_DELAY,
     }
 }
 
 /// Waits until the in-sync followers of `partitions` have the records that their leaders have now,
 /// or for the evidence timeout. The next view finds any fault.
 pub(crate) async fn wait_for_followers(admin: &Admin, view: &View, partitions: &[TopicPartition]) {
-    let works = |id| view.status(id) == Some(BrokerStatus::Responding);
-    let mut sampler = Sampler::new(Brokers::of(admin, &view.cluster, works));
-    let ids = (partitions.iter()).map(|id| (id.topic.clone(), id.partition.0));
-    let scope = Scope::Partitions(ids.collect());
-    let (partitions, timeout) = (scope.select(&view.cluster), sampler.brokers.timeout);
+    let is_responding = |id| view.status(id) == Some(BrokerStatus::Responding);
+    let mut sampler = Sampler::new(Brokers::of(admin, &view.cluster, is_responding));
+    let timeout = sampler.brokers.timeout;
+
+    let ids = partitions
+        .iter()
+        .map(|id| (id.topic.clone(), id.partition.0))
+        .collect();
+    let scope = Scope::Partitions(ids);
+    let partitions = scope.select(&view.cluster);
     let first = sampler.read_partitions(&partitions).await;
-    let mut debts = Debts::new(view, &partitions, &first, timeout);
-    debts.retain_behind();
-    follow(&mut sampler, view, &mut debts, timeout).await;
+
+    let mut tracker = LagTracker::new(view, &partitions, &first, timeout);
+    tracker.retain_behind();
+    sample_until_decided(&mut sampler, view, &mut tracker, timeout).await;
 }
 
-/// Samples the partitions of `debts` until they are decided, or for `limit`. Returns whether newer
-/// metadata has ended a debt.
-async fn follow(
+/// Samples the tracked partitions until all replicas are decided, or for `limit`. Returns whether
+/// newer metadata has made a tracked replica obsolete.
+async fn sample_until_decided(
     sampler: &mut Sampler<'_>,
     view: &View,
-    debts: &mut Debts,
+    tracker: &mut LagTracker,
     limit: Duration,
 ) -> bool {
-    let (started, mut poller) = (Instant::now(), Poller::new(limit));
-    let (mut elapsed, mut has_changed) = (Duration::ZERO, false);
+    let started = Instant::now();
+    let mut poller = Poller::new(limit);
+    let mut elapsed = Duration::ZERO;
+    let mut has_metadata_changed = false;
+
     // The last sample must begin after the limit, even if the one before it ended there.
-    while debts.undecided().next().is_some() && elapsed < limit {
+    while tracker.undecided().next().is_some() && elapsed < limit {
         // A longer pause could skip the only sample that shows a follower to be lagging.
-        let late_at = started + Debts::MAX_DELAY + Duration::from_millis(1);
+        let late_at = started + LagTracker::MAX_DELAY + Duration::from_millis(1);
         tokio::select! {
             biased;
-            () = sleep_until(late_at), if elapsed <= Debts::MAX_DELAY => {}
+            () = sleep_until(late_at), if elapsed <= LagTracker::MAX_DELAY => {}
             _ = poller.tick() => {}
         }
         elapsed = started.elapsed();
+
         if elapsed > METADATA_DELAY {
-            let open = debts.iter().count();
-            review(&sampler.brokers, debts).await;
-            has_changed |= debts.iter().count() < open;
+            let tracked_before = tracker.iter().count();
+            review_metadata(&sampler.brokers, tracker).await;
+            has_metadata_changed |= tracker.iter().count() < tracked_before;
         }
-        let scope = Scope::Partitions(debts.iter().map(|it| it.partition.clone()).collect());
+
+        let scope = Scope::Partitions(tracker.partitions());
         let sample = sampler.read_partitions(&scope.select(&view.cluster)).await;
-        debts.update(view, &sample, elapsed);
-        if elapsed > Debts::MAX_DELAY {
-            poller.postpone(PAUSE_PER_DEBT.mul_f64(debts.iter().count() as f64));
+        tracker.update(view, &sample, elapsed);
+
+        if elapsed > LagTracker::MAX_DELAY {
+            poller.postpone(PAUSE_PER_REPLICA.mul_f64(tracker.iter().count() as f64));
         }
     }
-    has_changed
+
+    has_metadata_changed
 }
 
 /// Reads the metadata of one topic of each link, because a replica can join the ISR or be removed
 /// without a change of its offset. This only shortens the wait: a complete read follows a long one.
-async fn review(brokers: &Brokers<'_>, debts: &mut Debts) {
-    let topics = (debts.undecided()).map(|it| ((it.link(), it.is_in_sync), &it.partition.0));
-    let topics = BTreeSet::from_iter(BTreeMap::from_iter(topics).into_values().cloned());
+async fn review_metadata(brokers: &Brokers<'_>, tracker: &mut LagTracker) {
+    let topic_by_link: BTreeMap<_, _> = tracker
+        .undecided()
+        .map(|lag| ((lag.link(), lag.is_in_sync), &lag.partition.0))
+        .collect();
+    let topics: BTreeSet<_> = topic_by_link.into_values().cloned().collect();
+
     if let Ok(cluster) = observe(&brokers.forwarder(), &TopicSelection::named(topics)).await {
-        debts.review(&cluster);
+        tracker.review(&cluster);
     }
 }
 
+/// Samples all `partitions` of the stalled leaders again, to find the links that still carry the
+/// records of other partitions.
+async fn compare_siblings(
+    sampler: &mut Sampler<'_>,
+    tracker: &mut LagTracker,
+    mut partitions: Vec<(&SmallString, &Partition)>,
+    first: &PartitionSample,
+) {
+    let leaders = tracker.stalled_leaders();
+    if leaders.is_empty() {
+        return;
+    }
+
+    partitions.retain(|(_, partition)| partition.leader.is_some_and(|id| leaders.contains(&id)));
+    let last = sampler.read_partitions(&partitions).await;
+    tracker.compare_siblings(&partitions, first, &last);
+}
+
+/// Returns by how many offsets each broker's replicas are behind their leaders in total.
 fn total_lags(partitions: &[(&SmallString, &Partition)], ends: &Sample) -> BTreeMap<BrokerId, u64> {
-    let mut lags = BTreeMap::from_iter(ends.responded.iter().map(|&id| (id, 0_u64)));
+    let mut totals: BTreeMap<_, u64> = ends.responded.iter().map(|&id| (id, 0)).collect();
+
     for &(name, partition) in partitions {
         let end_of = |id| ends.offset(name, partition.index, id);
-        let Some(target) = partition.leader.and_then(end_of) else {
+        let Some(leader_end) = partition.leader.and_then(end_of) else {
             continue;
         };
+
         for &id in &partition.replicas {
-            if let Some(end) = end_of(id).filter(|&end| end < target) {
-                let total = lags.entry(id).or_default();
-                *total = total.saturating_add(target.abs_diff(end));
+            if let Some(end) = end_of(id).filter(|&end| end < leader_end) {
+                let total = totals.entry(id).or_default();
+                *total = total.saturating_add(leader_end.abs_diff(end));
             }
         }
     }
-    lags
+
+    totals
 }
 
+/// Returns the in-sync replicas whose brokers may not have applied the latest metadata change.
 fn find_unapplied(partitions: &[(&SmallString, &Partition)], ends: &Sample) -> Replicas {
     let mut unapplied = Replicas::new();
+
     for &(name, partition) in partitions {
         for &id in &partition.isr {
-            let is_outdated = |it: &ReplicaOffset| {
-                partition.leader == Some(id)
-                    && it.leader_epoch.is_some()
-                    && it.leader_epoch < partition.leader_epoch
+            let has_old_epoch = |end: &ReplicaOffset| {
+                end.leader_epoch.is_some() && end.leader_epoch < partition.leader_epoch
             };
-            let end = ends.get(name, partition.index, id);
-            if end.is_some_and(|it| it.as_ref().map_or_else(is_rejection, is_outdated)) {
+            let is_unapplied = match ends.get(name, partition.index, id) {
+                Some(Ok(end)) => partition.leader == Some(id) && has_old_epoch(end),
+                Some(Err(error)) => is_rejection(error),
+                None => false,
+            };
+
+            if is_unapplied {
                 let replica = TopicPartition::new(name.clone(), partition.index);
                 unapplied.entry(id).or_default().push(replica);
             }
         }
     }
+
     unapplied
+}
+
+/// Describes the stale brokers, which [receive no ListOffsets](Brokers::responding).
+fn unsampled_brokers(view: &View) -> Vec<Unverified> {
+    let reason = "it has stale metadata, so it would not follow a new leader";
+
+    view.faulty_brokers()
+        .filter(|(_, broker)| broker.status == BrokerStatus::Stale)
+        .map(|(id, _)| not_verified(id, reason))
+        .collect()
 }
 
 fn not_verified(id: BrokerId, reason: impl ToString) -> Unverified {

@@ -6,10 +6,12 @@
 //! it reads the topics from every broker, so that they can be compared.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_plan::{Cluster, Difference, Snapshots};
 use klamm_protocol::BrokerId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::brokers::{Brokers, addresses, large_read_permits};
 use super::liveness::{Failure, list_brokers};
@@ -25,6 +27,7 @@ use crate::{Admin, ClientError, ServerAddress, TopicSelection, admin};
 pub(super) enum Method {
     /// By their offsets, if they all report one.
     Offsets,
+    /// By comparing the topics that they report.
     Comparison,
 }
 
@@ -40,7 +43,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Asks every broker that any response lists, and for which `is_asked` returns true.
+    /// Sends requests to every broker that any response lists, and for which `is_asked` is true.
     pub(super) async fn read(
         admin: &Admin,
         topics: &TopicSelection,
@@ -59,6 +62,7 @@ impl Round {
                 admin.client.discover(&deadline).await?
             }
         };
+
         let mut round = Self {
             origin: origin.server.clone(),
             cluster_id: origin.id.as_deref().unwrap_or_default().to_owned(),
@@ -69,28 +73,34 @@ impl Round {
         };
         let mut brokers = Brokers::new(admin, origin.nodes.clone());
         brokers.timeout = timeout;
-        let mut compares = method == Method::Comparison;
-        // In ZooKeeper mode, the handshake shows already that there are no offsets.
-        if let Some(peer) = admin.client.pool().working(&origin.server) {
-            let mut features = peer.versions.finalized_features.keys();
-            compares |= !features.any(|name| is_metadata_feature(name));
-        }
-        if !compares {
+
+        let mut method = if reports_no_offset(admin, &origin.server) {
+            Method::Comparison
+        } else {
+            method
+        };
+
+        if method == Method::Offsets {
             round.ask(&mut brokers, None, &is_asked).await?;
+
+            // A broker without an offset can be judged only by its topics.
             if round.offsets.len() < round.responded.len() {
                 brokers.addresses = std::mem::take(&mut round.responded);
-                (round.snapshots, round.offsets) = Default::default();
-                compares = true;
+                round.snapshots = Snapshots::default();
+                round.offsets.clear();
+                method = Method::Comparison;
             }
         }
-        if compares {
+        if method == Method::Comparison {
             round.ask(&mut brokers, Some(topics), &is_asked).await?;
         }
+
+        // The bootstrap address may be the only one that this client can reach.
         if round.responded.is_empty() {
-            // The bootstrap address may be the only one that this client can reach.
             admin.client.prefer(vec![round.origin.clone()]);
             round.snapshots.add(None, observe(admin, topics).await?);
         }
+
         Ok(round)
     }
 
@@ -109,41 +119,39 @@ impl Round {
             if brokers.addresses.is_empty() {
                 return Ok(());
             }
-            let mut responses = brokers.spawn(|_, broker| {
-                let (topics, permits) = (topics.cloned(), permits.clone());
-                async move {
-                    let listing = list_brokers(&broker).await?;
-                    let Some(topics) = topics else {
-                        return Ok((listing, read_offset(&broker).await?, None));
-                    };
-                    // The permit is held until the snapshot has been merged.
-                    let permit = permits.acquire_owned().await.ok();
-                    Ok((observe(&broker, &topics).await?, None, permit))
-                }
-            });
+
+            let mut responses =
+                brokers.spawn(|_, broker| read_snapshot(broker, topics.cloned(), permits.clone()));
             let mut asked = std::mem::take(&mut brokers.addresses);
+
             while let Some(joined) = responses.join_next().await {
                 let (id, response) = joined.map_err(|_| ClientError::Stopped)?;
-                let failure = match response {
-                    Ok((cluster, offset, _permit)) if cluster.id == self.cluster_id => {
-                        brokers.addresses.extend(addresses(&cluster));
-                        self.responded.extend(asked.remove_entry(&id));
-                        self.offsets.extend(offset.map(|it| (id, it)));
-                        self.snapshots.add(Some(id), cluster);
+                let snapshot = match response {
+                    Ok(snapshot) => snapshot,
+                    Err(error) => {
+                        self.failures.insert(id, Failure::new(&error));
                         continue;
                     }
-                    // An advertised address such as `localhost` can lead anywhere.
-                    Ok((other, ..)) => {
-                        // Otherwise, a request for any broker could go there.
-                        brokers.admin.client.pool().disconnect(&asked[&id]);
-                        Failure::misdirected(format!(
-                            "its address leads to another cluster, {}",
-                            other.id
-                        ))
-                    }
-                    Err(error) => Failure::new(&error),
                 };
-                self.failures.insert(id, failure);
+
+                // An advertised address such as `localhost` can lead anywhere. Its connection is
+                // closed, because a request for any broker could otherwise go there.
+                if snapshot.cluster.id != self.cluster_id {
+                    brokers.admin.client.pool().disconnect(&asked[&id]);
+                    let reason = format!(
+                        "its address leads to another cluster, {}",
+                        snapshot.cluster.id
+                    );
+                    self.failures.insert(id, Failure::misdirected(reason));
+                    continue;
+                }
+
+                brokers.addresses.extend(addresses(&snapshot.cluster));
+                self.responded.extend(asked.remove_entry(&id));
+                if let Some(offset) = snapshot.offset {
+                    self.offsets.insert(id, offset);
+                }
+                self.snapshots.add(Some(id), snapshot.cluster);
             }
         }
     }
@@ -156,17 +164,23 @@ impl Round {
     ) -> (Cluster, BTreeSet<Difference>) {
         let merged = self.snapshots.merge(lagging);
         let (cluster, differences) = merged.expect("a round has at least one snapshot");
-        let mut current = &BTreeSet::from_iter(self.responded.keys().copied()) - lagging;
+
+        let mut current: BTreeSet<_> = self.responded.keys().copied().collect();
+        current.retain(|id| !lagging.contains(id));
         for difference in &differences {
             current.remove(&difference.broker());
         }
-        let preferred = addresses(&cluster).filter(|(id, _)| current.contains(id));
-        let mut preferred: Vec<_> = preferred.map(|(_, address)| address).collect();
+
+        let mut preferred: Vec<_> = addresses(&cluster)
+            .filter(|(id, _)| current.contains(id))
+            .map(|(_, address)| address)
+            .collect();
         if preferred.is_empty() {
             // Another open connection may lead to the wrong cluster.
             preferred.push(self.origin.clone());
         }
         admin.client.prefer(preferred);
+
         (cluster, differences)
     }
 
@@ -176,22 +190,27 @@ impl Round {
 
     /// Returns the brokers that reported an offset below `target`.
     pub(super) fn below(&self, target: Option<i64>) -> BTreeSet<BrokerId> {
-        let below = self.offsets.iter().filter(|&(_, &it)| Some(it) < target);
-        below.map(|(&id, _)| id).collect()
+        self.offsets
+            .iter()
+            .filter(|&(_, &offset)| Some(offset) < target)
+            .map(|(&id, _)| id)
+            .collect()
     }
 
     /// Returns the brokers that still report their `earlier` offsets, if another has advanced.
     pub(super) fn left_behind(&self, earlier: &BTreeMap<BrokerId, i64>) -> BTreeSet<BrokerId> {
         let has_advanced = earlier
             .iter()
-            .any(|(id, it)| self.offsets.get(id) > Some(it));
+            .any(|(id, offset)| self.offsets.get(id) > Some(offset));
         if !has_advanced {
             return BTreeSet::new();
         }
-        let unchanged = earlier
+
+        earlier
             .iter()
-            .filter(|&(id, it)| self.offsets.get(id) == Some(it));
-        unchanged.map(|(&id, _)| id).collect()
+            .filter(|&(id, offset)| self.offsets.get(id) == Some(offset))
+            .map(|(&id, _)| id)
+            .collect()
     }
 
     /// Chooses one of the most advanced brokers, unless the round has read the topics already. The
@@ -203,6 +222,48 @@ impl Round {
     }
 }
 
+/// One broker's part of a round.
+struct Snapshot {
+    cluster: Cluster,
+    offset: Option<i64>,
+    /// The permit for a large response, which is held until the snapshot has been merged.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// Reads a broker's `topics`, or else its list of brokers and its offset.
+async fn read_snapshot(
+    broker: Admin,
+    topics: Option<TopicSelection>,
+    permits: Arc<Semaphore>,
+) -> Result<Snapshot, ClientError> {
+    let listing = list_brokers(&broker).await?;
+    let Some(topics) = topics else {
+        return Ok(Snapshot {
+            cluster: listing,
+            offset: read_offset(&broker).await?,
+            _permit: None,
+        });
+    };
+
+    let permit = permits.acquire_owned().await.ok();
+    Ok(Snapshot {
+        cluster: observe(&broker, &topics).await?,
+        offset: None,
+        _permit: permit,
+    })
+}
+
+/// Whether the handshake with `server` shows already that it has no offset, as in ZooKeeper mode.
+fn reports_no_offset(admin: &Admin, server: &ServerAddress) -> bool {
+    let Some(peer) = admin.client.pool().working(server) else {
+        return false;
+    };
+
+    let mut features = peer.versions.finalized_features.keys();
+    !features.any(|name| is_metadata_feature(name))
+}
+
+/// Returns the offset of the last metadata record that `broker` has published, if it reports one.
 /// Only a timeout is an error, because a proxy may reject a second ApiVersions request.
 pub(super) async fn read_offset(broker: &Admin) -> Result<Option<i64>, ClientError> {
     let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
@@ -216,8 +277,12 @@ pub(super) async fn read_offset(broker: &Admin) -> Result<Option<i64>, ClientErr
         Err(error) if Failure::new(&error).is_timeout() => return Err(error),
         Err(_) => return Ok(None),
     };
+
     // In ZooKeeper mode, the epoch is a znode's version.
-    let is_kraft = (response.finalized_features.iter()).any(|it| is_metadata_feature(&it.name));
+    let is_kraft = response
+        .finalized_features
+        .iter()
+        .any(|feature| is_metadata_feature(&feature.name));
     let offset = response.finalized_features_epoch;
     Ok((is_kraft && offset >= 0).then_some(offset))
 }

@@ -19,7 +19,8 @@ impl Scope {
         let Self::Partitions(ids) = self else {
             return TopicSelection::All;
         };
-        let mut names = Vec::from_iter(ids.iter().map(|(name, _)| name.clone()));
+
+        let mut names: Vec<_> = ids.iter().map(|(name, _)| name.clone()).collect();
         names.dedup();
         TopicSelection::Named(names)
     }
@@ -32,9 +33,10 @@ impl Scope {
         match self {
             Self::Everything => cluster
                 .partitions()
-                .map(|(name, _, it)| (name, it))
+                .map(|(name, _, partition)| (name, partition))
                 .collect(),
-            Self::Partitions(ids) => (ids.iter())
+            Self::Partitions(ids) => ids
+                .iter()
                 .filter_map(|(name, index)| Some((name, cluster.partition(name, *index)?)))
                 .collect(),
         }
@@ -46,6 +48,9 @@ pub(crate) fn partitions_where(
     cluster: &Cluster,
     mut keep: impl FnMut(&SmallString, &Partition) -> bool,
 ) -> BTreeSet<PartitionId> {
-    let kept = cluster.partitions().filter(|(name, _, it)| keep(name, it));
-    kept.map(|(name, _, it)| (name.clone(), it.index)).collect()
+    cluster
+        .partitions()
+        .filter(|(name, _, partition)| keep(name, partition))
+        .map(|(name, _, partition)| (name.clone(), partition.index))
+        .collect()
 }

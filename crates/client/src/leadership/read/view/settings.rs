@@ -32,7 +32,7 @@ impl Settings {
 
     pub(super) fn apply_to(&self, broker: &mut BrokerState) {
         let millis = self.parse::<u32>(FETCH_BACKOFF);
-        broker.fetch_backoff = millis.map(|it| Duration::from_millis(it.into()));
+        broker.fetch_backoff = millis.map(|millis| Duration::from_millis(millis.into()));
         broker.default_min_isr = self.parse(MIN_ISR);
         broker.offsets_replication_factor = self.parse(OFFSETS_FACTOR);
         broker.has_throttle_rate = [LEADER_RATE, FOLLOWER_RATE]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use klamm_plan::{Unverified, View};
 
 use super::brokers::forwarder;
-use super::quorum::{describe, fetch_age, find_replica};
-use crate::Admin;
+use super::quorum::{QuorumWatch, describe, fetch_age, find_replica};
 use crate::leadership::Poller;
+use crate::{Admin, QuorumDescription};
 
 /// A broker that has not fetched the metadata log for this long is down.
 const MAX_FETCH_AGE: Duration = Duration::from_secs(2);
@@ -18,38 +18,45 @@ const FETCH_WAIT_MS: i64 = 600;
 
 /// Records in `view` the fenced brokers that fetch the metadata log during this call.
 pub(crate) async fn find_starting(admin: &Admin, view: &mut View) {
-    let mut fenced = &view.cluster.broker_ids() - &view.cluster.unlisted_brokers();
-    fenced.retain(|id| !view.brokers.contains_key(id));
+    let mut undecided = &view.cluster.broker_ids() - &view.cluster.unlisted_brokers();
+    undecided.retain(|id| !view.brokers.contains_key(id));
+
     let forwarder = forwarder(admin);
     let mut poller = Poller::new(2 * MAX_FETCH_AGE);
-    // The leader's epoch and time when the watch began. Another leader has another clock.
-    let mut start = None;
-    while !fenced.is_empty() && poller.tick().await {
-        let described = match describe(&forwarder).await {
-            Some(Ok(quorum)) if quorum.time_ms().is_some() => Ok(quorum),
-            Some(Err(error)) => Err(error.to_string()),
-            _ => Err("this needs KRaft mode, and Kafka 3.3 or later".to_owned()),
-        };
-        let quorum = match described {
+    let mut watch = QuorumWatch::default();
+
+    while !undecided.is_empty() && poller.tick().await {
+        let quorum = match describe_with_timestamps(&forwarder).await {
             Ok(quorum) => quorum,
             Err(reason) => {
                 let subject = "that no fenced broker is starting";
-                return view.unverified.push(Unverified::new(None, subject, reason));
+                view.unverified.push(Unverified::new(None, subject, reason));
+                return;
             }
         };
-        let since = match start {
-            Some((epoch, since)) if epoch == quorum.leader_epoch => since,
-            _ => start.insert((quorum.leader_epoch, quorum.time_ms())).1,
-        };
-        fenced.retain(|&id| {
-            let (Some(replica), Some(since)) = (find_replica(&quorum, id), since) else {
+
+        let since = watch.start_ms(&quorum);
+        undecided.retain(|&id| {
+            let Some((replica, since)) = find_replica(&quorum, id).zip(since) else {
                 return false;
             };
-            if replica.last_fetch_ms > Some(since.saturating_add(FETCH_WAIT_MS)) {
+
+            let is_running = replica.last_fetch_ms > Some(since.saturating_add(FETCH_WAIT_MS));
+            if is_running {
                 view.starting.insert(id);
                 return false;
             }
+
             fetch_age(&quorum, replica).is_some_and(|age| age < MAX_FETCH_AGE)
         });
+    }
+}
+
+/// Describes the quorum, or returns the reason why the times of its fetches are unknown.
+async fn describe_with_timestamps(forwarder: &Admin) -> Result<QuorumDescription, String> {
+    match describe(forwarder).await {
+        Some(Ok(quorum)) if quorum.time_ms().is_some() => Ok(quorum),
+        Some(Err(error)) => Err(error.to_string()),
+        _ => Err("this needs KRaft mode, and Kafka 3.3 or later".to_owned()),
     }
 }

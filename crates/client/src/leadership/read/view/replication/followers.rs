@@ -1,8 +1,9 @@
 //! Finds a broker that slows down replication although it stays in sync.
 //!
-//! Lag behind the leader proves little: under an even overload, every follower has it. Two followers
-//! of one partition receive the same records from the same leader, though. If one of them keeps
-//! trailing the other, and does so on several leaders, neither a leader nor one link is the cause.
+//! Lag behind the leader proves little: under an even overload, every follower has it. Two
+//! followers of one partition receive the same records from the same leader, though. If one of them
+//! keeps trailing the other, and does so on several leaders, neither a leader nor one link is the
+//! cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,17 +39,19 @@ const MIN_RATIO: usize = 4;
 /// offsets must be read within a moment, so a large cluster is represented by 6,000 partitions.
 pub async fn compare_followers(admin: &Admin, view: &mut View) {
     let partitions = choose_partitions(&view.cluster);
-    let replicas = partitions.iter().flat_map(|&(name, _, partition)| {
-        followers(partition).map(move |id| (name, partition.index, id))
-    });
-    let replicas = Vec::from_iter(replicas);
+    let mut replicas = Vec::new();
+    for &(name, _, partition) in &partitions {
+        replicas.extend(followers(partition).map(|id| (name, partition.index, id)));
+    }
     if replicas.is_empty() {
         return;
     }
+
     let mut sampler = Sampler::new(Brokers::responding(admin, view));
     let mut comparison = Comparison::default();
     let mut earlier = sampler.read(&replicas, LogEnd).await;
     let started = Instant::now();
+
     while !comparison.is_complete(started.elapsed()) {
         sleep(DELAY).await;
         let later = sampler.read(&replicas, LogEnd).await;
@@ -57,12 +60,14 @@ pub async fn compare_followers(admin: &Admin, view: &mut View) {
                 .offset(name, index, id)
                 .zip(later.offset(name, index, id))
         });
+
         let is_idle = comparison.rounds == 1 && comparison.scores.is_empty() && later == earlier;
         if is_idle {
             break;
         }
         earlier = later;
     }
+
     for (id, error) in sampler.failures {
         let subject = format!("that broker {id} keeps up with the other followers");
         view.unverified
@@ -79,14 +84,15 @@ type Led<'a> = (&'a SmallString, BrokerId, &'a Partition);
 /// Returns about one batch of the partitions with at least two in-sync followers. The choice is
 /// random, because a fixed stride could coincide with the round-robin placement of replicas.
 fn choose_partitions(cluster: &Cluster) -> Vec<Led<'_>> {
-    let comparable = cluster
+    let mut chosen: Vec<_> = cluster
         .partitions()
-        .filter(|(.., it)| followers(it).count() > 1);
-    let mut led =
-        Vec::from_iter(comparable.filter_map(|(name, _, it)| Some((name, it.leader?, it))));
-    let total = led.len();
-    led.retain(|_| fastrand::usize(..total) < BATCH_SIZE / 2);
-    led
+        .filter(|(.., partition)| followers(partition).count() > 1)
+        .filter_map(|(name, _, partition)| Some((name, partition.leader?, partition)))
+        .collect();
+
+    let total = chosen.len();
+    chosen.retain(|_| fastrand::usize(..total) < BATCH_SIZE / 2);
+    chosen
 }
 
 fn followers(partition: &Partition) -> impl Iterator<Item = BrokerId> {
@@ -115,50 +121,70 @@ impl Comparison {
         partitions: &[Led<'_>],
         ends: impl Fn(&SmallString, i32, BrokerId) -> Option<(i64, i64)>,
     ) {
-        let (mut behind, mut ahead) = (BTreeSet::new(), BTreeSet::new());
+        let mut behind = BTreeSet::new();
+        let mut ahead = BTreeSet::new();
+
         for &(name, leader, partition) in partitions {
-            let read = |id| Some((id, ends(name, partition.index, id)?));
-            let offsets = Vec::from_iter(followers(partition).filter_map(read));
-            for &(slow, (_, later)) in &offsets {
-                for &(fast, (earlier, _)) in &offsets {
-                    if later < earlier {
+            let offsets: Vec<_> = followers(partition)
+                .filter_map(|id| Some((id, ends(name, partition.index, id)?)))
+                .collect();
+
+            for &(slow, (_, slow_end_after)) in &offsets {
+                for &(fast, (fast_end_before, _)) in &offsets {
+                    if slow_end_after < fast_end_before {
                         behind.insert((slow, leader));
                         ahead.insert((fast, leader));
                     }
                 }
             }
         }
+
         self.rounds += 1;
-        for link @ &(follower, leader) in behind.union(&ahead) {
-            let scores = self.scores.entry(follower).or_default();
-            let score = scores.entry(leader).or_default();
-            score.behind += usize::from(behind.contains(link));
-            score.ahead += usize::from(ahead.contains(link));
+        for (follower, leader) in behind {
+            self.score(follower, leader).behind += 1;
         }
+        for (follower, leader) in ahead {
+            self.score(follower, leader).ahead += 1;
+        }
+    }
+
+    fn score(&mut self, follower: BrokerId, leader: BrokerId) -> &mut Score {
+        let by_leader = self.scores.entry(follower).or_default();
+        by_leader.entry(leader).or_default()
     }
 
     fn is_complete(&self, elapsed: Duration) -> bool {
-        let mut followers = self.scores.values();
-        let has_suspect =
-            followers.any(|it| it.values().filter(|it| it.behind > 0).count() >= MIN_LEADERS);
-        match has_suspect {
-            true => elapsed >= CONFIRMATION_TIME && self.rounds >= MIN_ROUNDS,
-            false => elapsed >= SCREENING_TIME,
+        let has_suspect = self.scores.values().any(|by_leader| {
+            let trailed_leaders = by_leader.values().filter(|score| score.behind > 0).count();
+            trailed_leaders >= MIN_LEADERS
+        });
+
+        if has_suspect {
+            elapsed >= CONFIRMATION_TIME && self.rounds >= MIN_ROUNDS
+        } else {
+            elapsed >= SCREENING_TIME
         }
     }
 
-    /// Returns the leaders on which a follower trailed in half of the rounds, if that singles it out.
+    /// Returns the leaders on which a follower trailed in half of the rounds, if that singles it
+    /// out.
     fn trails_on(&self, follower: BrokerId) -> Option<BTreeSet<BrokerId>> {
-        let scores = self.scores.get(&follower)?;
-        let trails = |it: &Score| 2 * it.behind >= self.rounds && it.is_one_sided();
-        let leaders = scores.iter().filter(|(_, score)| trails(score));
-        let leaders = BTreeSet::from_iter(leaders.map(|(&leader, _)| leader));
-        // In a stretched cluster, every broker trails on remote leaders, and is ahead on local ones.
+        let by_leader = self.scores.get(&follower)?;
+        let leaders: BTreeSet<_> = by_leader
+            .iter()
+            .filter(|(_, score)| 2 * score.behind >= self.rounds && score.is_one_sided())
+            .map(|(&leader, _)| leader)
+            .collect();
+
+        // In a stretched cluster, every broker trails on remote leaders, and is ahead on local
+        // ones.
         let total = Score {
-            behind: scores.values().map(|it| it.behind).sum(),
-            ahead: scores.values().map(|it| it.ahead).sum(),
+            behind: by_leader.values().map(|score| score.behind).sum(),
+            ahead: by_leader.values().map(|score| score.ahead).sum(),
         };
-        (leaders.len() >= MIN_LEADERS && total.is_one_sided()).then_some(leaders)
+
+        let is_singled_out = leaders.len() >= MIN_LEADERS && total.is_one_sided();
+        is_singled_out.then_some(leaders)
     }
 }
 
@@ -177,10 +203,13 @@ mod tests {
     /// Returns the brokers that 20 rounds single out. Each of four brokers leads a partition that
     /// the others follow. `is_late` takes the round, the leader and the follower.
     fn named(is_late: impl Fn(i32, i32, i32) -> bool) -> Vec<i32> {
-        let replicas = |leader| (0..4).map(|it| BrokerId((leader + it) % 4)).collect();
+        let replicas = |leader| (0..4).map(|shift| BrokerId((leader + shift) % 4)).collect();
         let partitions = (0..4).map(|leader| Partition::new(leader, replicas(leader)));
         let mut cluster = Cluster::new("test");
-        (cluster.topics).insert("t".into(), Topic::new(None, partitions.collect()));
+        cluster
+            .topics
+            .insert("t".into(), Topic::new(None, partitions.collect()));
+
         let mut comparison = Comparison::default();
         for round in 0..20 {
             comparison.add(&choose_partitions(&cluster), |_, leader, follower| {

@@ -1,7 +1,7 @@
 //! Reads the log end offsets of replicas, and the high watermarks of their leaders.
 //!
-//! A large cluster is read in batches of whole partitions. The offsets of a partition's replicas are
-//! thus from the same moment, and no request is so large that a slow link makes it time out.
+//! A large cluster is read in batches of whole partitions. The offsets of a partition's replicas
+//! are thus from the same moment, and no request is so large that a slow link makes it time out.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -52,28 +52,41 @@ impl<'a> Sampler<'a> {
         }
     }
 
-    /// Reads the log ends of the sorted `partitions` that have a leader, and then the high watermarks
-    /// of those with records and a full ISR.
+    /// Reads the log ends of the sorted `partitions` that have a leader, and then the high
+    /// watermarks of those with records and a full ISR.
     pub(super) async fn read_partitions(
         &mut self,
         partitions: &[(&SmallString, &Partition)],
     ) -> PartitionSample {
         let mut replicas = Vec::new();
-        for &(name, it) in partitions.iter().filter(|(_, it)| it.leader.is_some()) {
-            replicas.extend(it.replicas.iter().map(|&id| (name, it.index, id)));
-        }
-        let log_ends = self.read(&replicas, LogEnd).await;
-        replicas.clear();
-        for &(name, it) in partitions {
-            let has_records = |&id: &BrokerId| log_ends.offset(name, it.index, id) > Some(0);
-            let is_full = it.replicas.len() > 1 && it.reported_isr.len() == it.replicas.len();
-            if is_full && it.replicas.iter().any(has_records) {
-                replicas.extend(it.leader.map(|id| (name, it.index, id)));
+        for &(name, partition) in partitions {
+            if partition.leader.is_some() {
+                replicas.extend(
+                    partition
+                        .replicas
+                        .iter()
+                        .map(|&id| (name, partition.index, id)),
+                );
             }
         }
+        let log_ends = self.read(&replicas, LogEnd).await;
+
+        // The reused list now holds only leaders.
+        replicas.clear();
+        for &(name, partition) in partitions {
+            let is_replicated = partition.replicas.len() > 1;
+            let has_full_isr = partition.reported_isr.len() == partition.replicas.len();
+            let has_records = |&id: &BrokerId| log_ends.offset(name, partition.index, id) > Some(0);
+
+            if is_replicated && has_full_isr && partition.replicas.iter().any(has_records) {
+                replicas.extend(partition.leader.map(|id| (name, partition.index, id)));
+            }
+        }
+        let high_watermarks = self.read(&replicas, HighWatermark).await;
+
         PartitionSample {
             log_ends,
-            high_watermarks: self.read(&replicas, HighWatermark).await,
+            high_watermarks,
         }
     }
 
@@ -84,14 +97,16 @@ impl<'a> Sampler<'a> {
         kind: ReplicaOffsetKind,
     ) -> Sample {
         let mut ends = HashMap::new();
-        while let Some(last) = replicas.get(BATCH_SIZE - 1).or(replicas.last()) {
-            let size = replicas.partition_point(|it| (it.0, it.1) <= (last.0, last.1));
-            self.read_batch(&replicas[..size], kind, &mut ends).await;
-            replicas = &replicas[size..];
+        while !replicas.is_empty() {
+            let (batch, rest) = replicas.split_at(batch_len(replicas));
+            self.read_batch(batch, kind, &mut ends).await;
+            replicas = rest;
         }
+
         for topic in ends.values_mut() {
-            topic.sort_unstable_by_key(|it| it.0);
+            topic.sort_unstable_by_key(|&(replica, _)| replica);
         }
+
         Sample {
             ends,
             responded: self.brokers.addresses.keys().copied().collect(),
@@ -113,20 +128,20 @@ impl<'a> Sampler<'a> {
                 _ => topics.push((topic.clone(), vec![index])),
             }
         }
+
         let timeout = self.brokers.timeout;
         let responses = self.brokers.spawn(|id, broker| {
             let topics = requests.get(&id).cloned();
             async move {
-                match topics {
-                    Some(topics) => {
-                        broker
-                            .replica_offsets_by_topic(id, topics, kind, timeout)
-                            .await
-                    }
-                    None => Ok(Vec::new()),
-                }
+                let Some(topics) = topics else {
+                    return Ok(Vec::new());
+                };
+                broker
+                    .replica_offsets_by_topic(id, topics, kind, timeout)
+                    .await
             }
         });
+
         for (id, response) in responses.join_all().await {
             match response {
                 Ok(topics) => {
@@ -152,15 +167,21 @@ impl Sample {
         index: i32,
         broker: BrokerId,
     ) -> Option<&EndOffset> {
+        if !self.responded.contains(&broker) {
+            return None;
+        }
+
         let ends = self.ends.get(topic).map_or(&[][..], Vec::as_slice);
-        let position = ends.binary_search_by_key(&(index, broker), |it| it.0);
-        let end = position.map_or(&self.missing, |position| &ends[position].1);
-        self.responded.contains(&broker).then_some(end)
+        match ends.binary_search_by_key(&(index, broker), |&(replica, _)| replica) {
+            Ok(position) => Some(&ends[position].1),
+            Err(_) => Some(&self.missing),
+        }
     }
 
     /// Returns a replica's offset, if it could be read.
     pub(super) fn offset(&self, topic: &SmallString, index: i32, broker: BrokerId) -> Option<i64> {
-        Some(self.get(topic, index, broker)?.as_ref().ok()?.offset.0)
+        let end = self.get(topic, index, broker)?.as_ref().ok()?;
+        Some(end.offset.0)
     }
 }
 
@@ -179,10 +200,18 @@ impl OffsetSample for PartitionSample {
     }
 }
 
+/// Returns the length of the first batch of `replicas`, which ends with a whole partition.
+fn batch_len(replicas: &[Replica<'_>]) -> usize {
+    let Some(&(last_topic, last_index, _)) = replicas.get(BATCH_SIZE - 1) else {
+        return replicas.len();
+    };
+    replicas.partition_point(|&(topic, index, _)| (topic, index) <= (last_topic, last_index))
+}
+
 fn convert(result: &EndOffset) -> OffsetResult {
     match result {
-        Ok(it) if it.offset.0 < 0 => Err(PartitionError::left_out().code),
-        Ok(it) => Ok((it.offset.0, it.leader_epoch)),
+        Ok(end) if end.offset.0 < 0 => Err(PartitionError::left_out().code),
+        Ok(end) => Ok((end.offset.0, end.leader_epoch)),
         Err(error) => Err(error.code),
     }
 }
