@@ -76,11 +76,11 @@ pub struct CheckOutcome {
     /// The profiles that could be read, for [`View::change_risks`]. Only the final outcome of a
     /// health check has any.
     pub profiles: BTreeMap<BrokerId, NodeProfile>,
-    /// The group coordinators that a health check could not test, and the settings that a stop check
-    /// could not compare. Unlike other missing evidence, they do not change the verdict.
+    /// The group coordinators that a health check could not test, and the settings that a stop
+    /// check could not compare. Unlike other missing evidence, they do not change the verdict.
     pub notes: Vec<Unverified>,
-    /// The refusals and warnings about the brokers that would take over. Only the final outcome of a
-    /// stop check has any, because comparing logs is too costly for every attempt.
+    /// The refusals and warnings about the brokers that would take over. Only the final outcome of
+    /// a stop check has any, because comparing logs is too costly for every attempt.
     pub successors: Vec<Admission>,
     unfiltered: Option<View>,
 }
@@ -190,34 +190,39 @@ impl<'a> Check<'a> {
     }
 
     /// Repeats the check until it passes or the wait expires. A check that passes when the wait
-    /// expires still gets its time to settle. The outcome always rests on a view of the whole cluster.
+    /// expires still gets its time to settle. The outcome always rests on a view of the whole
+    /// cluster.
     ///
-    /// Fails if the last attempt could not read the cluster, and at once if a node to stop is unknown
-    /// or the platform is not supported.
+    /// Fails if the last attempt could not read the cluster, and at once if a node to stop is
+    /// unknown or the platform is not supported.
     pub async fn run(
         mut self,
         admin: &Admin,
         mut notify: impl FnMut(CheckEvent<'_>),
     ) -> Result<CheckOutcome, LeadershipError> {
-        let (mut passing_since, mut next) = (None, Attempt::Poll);
+        let mut passing_since = None;
+        let mut next_attempt = Attempt::Poll;
         let mut is_repeated = false;
+
         loop {
             let started = Instant::now();
-            let attempt = std::mem::replace(&mut next, Attempt::Poll);
+            let attempt = std::mem::replace(&mut next_attempt, Attempt::Poll);
             let progress = |event| notify(CheckEvent::Progress(event));
             let result = match report_download(admin, self.read(admin, attempt), progress).await {
                 Ok(view) => Ok(self.assess(admin, view).await?),
                 Err(error @ LeadershipError::Platform(_)) => return Err(error),
                 Err(error) => Err(error),
             };
-            if result.as_ref().is_ok_and(|it| it.passed) {
+
+            if result.as_ref().is_ok_and(|outcome| outcome.passed) {
                 let since = *passing_since.get_or_insert_with(Instant::now);
                 if self.wait_to_settle(since).await {
                     continue;
                 }
             } else {
                 passing_since = None;
-                if !result.as_ref().is_ok_and(&self.gives_up) && self.wait_for_retry().await {
+                let gives_up = result.as_ref().is_ok_and(&self.gives_up);
+                if !gives_up && self.wait_for_retry().await {
                     match result {
                         Ok(outcome) => notify(CheckEvent::Failed(&outcome)),
                         Err(error) => notify(CheckEvent::Unreadable(error)),
@@ -225,26 +230,37 @@ impl<'a> Check<'a> {
                     continue;
                 }
             }
-            if !self.views.is_partial() {
-                let mut outcome = result?;
-                read_elrs(admin, &mut outcome).await;
-                if self.options.stop.is_empty() {
-                    outcome.profiles = survey(admin, &outcome.view).await;
-                    return Ok(outcome);
-                }
 
-                boxed(successors::screen(admin, &self.options, &mut outcome)).await;
-                if outcome.passed
-                    && !is_repeated
-                    && is_outdated(admin, &outcome.view, started).await
-                {
-                    is_repeated = true;
-                    self.views.reset();
-                    continue;
-                }
-                return Ok(outcome);
+            // The topics that a partial poll left out may have changed.
+            if self.views.is_partial() {
+                next_attempt = Attempt::Confirm;
+                continue;
             }
-            next = Attempt::Confirm;
+
+            let mut outcome = result?;
+            self.complete(admin, &mut outcome).await;
+
+            // A stop must not be allowed on a view from before another broker's failure. One
+            // repetition at most keeps the check from running forever.
+            let allows_stop = outcome.passed && !self.options.stop.is_empty();
+            if allows_stop && !is_repeated && is_outdated(admin, &outcome.view, started).await {
+                is_repeated = true;
+                self.views.reset();
+                continue;
+            }
+
+            return Ok(outcome);
+        }
+    }
+
+    /// Adds the evidence that is too costly for every attempt. This can still fail a strict stop.
+    async fn complete(&self, admin: &Admin, outcome: &mut CheckOutcome) {
+        read_elrs(admin, outcome).await;
+
+        if self.options.stop.is_empty() {
+            outcome.profiles = survey(admin, &outcome.view).await;
+        } else {
+            boxed(successors::screen(admin, &self.options, outcome)).await;
         }
     }
 
@@ -261,6 +277,7 @@ impl<'a> Check<'a> {
         if !self.has_failed || left.is_zero() {
             return false;
         }
+
         sleep(SETTLE_INTERVAL.max(self.views.pause()).min(left)).await;
         true
     }
@@ -268,20 +285,30 @@ impl<'a> Check<'a> {
     /// Reads the view. If a voter is to stop, adds the voters that may be unable to vote.
     async fn read(&mut self, admin: &Admin, attempt: Attempt) -> Result<View, LeadershipError> {
         let mut view = self.poll(admin, attempt).await?;
+
         let stop = &self.options.stop;
-        if !matches!(&view.controllers, Controllers::Quorum(it) if !it.voters.is_disjoint(stop)) {
+        let stops_voter = match &view.controllers {
+            Controllers::Quorum(quorum) => !quorum.voters.is_disjoint(stop),
+            _ => false,
+        };
+        if !stops_voter {
             return Ok(view);
         }
+
         let started = Instant::now();
         let voters = unreachable_voters(admin, stop, |_| true).await;
+
         // The verdict must not rest on a view from before a probe that waited for a firewall.
         if !self.views.is_partial() && started.elapsed() > MAX_PROBE_TIME {
             self.views.reset();
             view = self.poll(admin, Attempt::Poll).await?;
         }
+
         // These concern the whole quorum, even if the stop needs no replica on those nodes.
-        let general = |it: Unverified| Unverified::new(None, it.subject, it.reason);
-        view.unverified.extend(voters.into_iter().map(general));
+        for voter in voters {
+            view.unverified
+                .push(Unverified::new(None, voter.subject, voter.reason));
+        }
         Ok(view)
     }
 
@@ -291,10 +318,12 @@ impl<'a> Check<'a> {
             options: self.views.options,
             is_checked: &self.is_checked,
         };
+
+        // A single read needs no poller, which would keep a copy of the view.
         if wait.is_none() && stop.is_empty() {
-            // This saves the poller's copy of the view.
             return query.read(admin).await;
         }
+
         let view = match attempt {
             Attempt::Poll => self.views.poll_query(admin, query, stop).await,
             Attempt::Confirm => self.views.confirm_query(admin, query, stop).await,
@@ -307,31 +336,24 @@ impl<'a> Check<'a> {
         admin: &Admin,
         mut view: View,
     ) -> Result<CheckOutcome, LeadershipError> {
-        let CheckOptions { stop, wait, .. } = &self.options;
         // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
-        view.require_nodes(stop)?;
+        view.require_nodes(&self.options.stop)?;
+
         let is_filtered = view.topic_names().any(|name| !(self.is_checked)(name));
         let unfiltered = is_filtered.then(|| view.clone());
         view.retain_topics(&self.is_checked);
-        if stop.is_empty() && !self.views.is_partial() {
-            compare_followers(admin, &mut view).await;
-        }
-        if stop.is_empty() && !self.coordinators.is_refused {
-            let window = view.stall_window(evidence_timeout(admin));
-            self.coordinators = find_dead_coordinators(admin, &view, |_| true, window).await;
-            view.dead_coordinators.clone_from(&self.coordinators.dead);
-        }
-        let assessment = if !stop.is_empty() {
-            view.check_stop(stop)
-        } else if wait.is_some() {
-            view.check_health()
+
+        let assessment = if self.options.stop.is_empty() {
+            self.assess_health(admin, &mut view).await
         } else {
-            view.check_health_allowing_reassignments()
+            view.check_stop(&self.options.stop)
         };
         let passed = match assessment.verdict() {
+            Verdict::Safe => true,
             Verdict::Unverified => !self.options.strict,
-            verdict => verdict == Verdict::Safe,
+            _ => false,
         };
+
         Ok(CheckOutcome {
             passed,
             assessment,
@@ -341,6 +363,25 @@ impl<'a> Check<'a> {
             successors: Vec::new(),
             unfiltered,
         })
+    }
+
+    /// Adds the slow followers and the dead coordinators to `view`, and checks its health.
+    async fn assess_health(&mut self, admin: &Admin, view: &mut View) -> Assessment {
+        if !self.views.is_partial() {
+            compare_followers(admin, view).await;
+        }
+
+        if !self.coordinators.is_refused {
+            let window = view.stall_window(evidence_timeout(admin));
+            self.coordinators = find_dead_coordinators(admin, view, |_| true, window).await;
+            view.dead_coordinators.clone_from(&self.coordinators.dead);
+        }
+
+        if self.options.wait.is_some() {
+            view.check_health()
+        } else {
+            view.check_health_allowing_reassignments()
+        }
     }
 }
 
@@ -384,8 +425,11 @@ async fn is_outdated(admin: &Admin, view: &View, read_at: Instant) -> bool {
     if read_at.elapsed() < evidence_timeout(admin) {
         return false;
     }
-    let latest = reread_brokers(admin, &Scope::Partitions(BTreeSet::new()), view).await;
-    !latest.is_ok_and(|it| it.regression(view, &BTreeSet::new()).is_none())
+
+    match reread_brokers(admin, &Scope::Partitions(BTreeSet::new()), view).await {
+        Ok(latest) => latest.regression(view, &BTreeSet::new()).is_some(),
+        Err(_) => true,
+    }
 }
 
 impl fmt::Debug for Check<'_> {

@@ -25,9 +25,10 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
 
     // The stop of a faulty leader is a repair, which must not be blocked.
     for (incoming, is_repair) in [(planned, false), (repairs, true)] {
-        let strictness = match options.strict && !is_repair {
-            true => Strictness::Differences,
-            false => Strictness::Override,
+        let strictness = if options.strict && !is_repair {
+            Strictness::Differences
+        } else {
+            Strictness::Override
         };
         let policy = Policy {
             zookeeper_topic_configs: options.topic_configs && options.zookeeper_topic_configs,
@@ -44,9 +45,10 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             .logs
             .values_mut()
             .filter_map(|logs| logs.unverified.take());
-        match is_repair {
-            true => outcome.notes.extend(unread),
-            false => outcome.assessment.unverified.extend(unread),
+        if is_repair {
+            outcome.notes.extend(unread);
+        } else {
+            outcome.assessment.unverified.extend(unread);
         }
 
         for broker in incoming.into_keys() {

@@ -63,23 +63,28 @@ pub(crate) async fn find_dead_coordinators(
         result.is_refused = true;
         return result;
     }
+
     let mut leaders = Brokers::responding(admin, view);
     leaders.addresses.retain(|id, _| groups.contains_key(id));
     let watches = leaders.spawn(|id, broker| watch(broker, groups[&id].clone(), window));
+    let watched_by_leader: BTreeMap<_, _> = watches.join_all().await.into_iter().collect();
+
     let mut rejected = Groups::new();
-    for (id, watched) in BTreeMap::from_iter(watches.join_all().await) {
+    for (id, watched) in watched_by_leader {
         match watched {
             Ok(Some(groups)) => rejected.extend(groups),
             Ok(None) => result.notes.push(note(Some(id), "it is still loading")),
             Err(error) => result.notes.push(note(Some(id), failure_reason(&error))),
         }
     }
+
     if !rejected.is_empty() {
         match confirm(admin, view, rejected).await {
             Ok(dead) => result.dead = dead,
             Err(error) => result.notes.push(note(None, error)),
         }
     }
+
     result
 }
 
@@ -87,11 +92,16 @@ pub(crate) async fn find_dead_coordinators(
 pub(crate) async fn is_loading(broker: Admin) -> Result<bool, ClientError> {
     let request = |version, _timeout_ms| ListGroupsRequest {
         // Hardly any group has this state, which keeps the response small.
-        states_filter: Vec::from_iter((version >= FILTER_VERSION).then(|| "Dead".into())),
+        states_filter: if version >= FILTER_VERSION {
+            vec!["Dead".into()]
+        } else {
+            Vec::new()
+        },
         ..Default::default()
     };
     let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
     let listed = call.once(&broker.client, &mut Vec::new(), request).await?;
+
     let code = listed.response.error_code;
     if code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.0 {
         return Ok(true);
@@ -100,11 +110,19 @@ pub(crate) async fn is_loading(broker: Admin) -> Result<bool, ClientError> {
 }
 
 fn groups_by_leader(view: &View, is_selected: impl Fn(i32) -> bool) -> BTreeMap<BrokerId, Groups> {
+    let Some(topic) = view.cluster.topics.get(OFFSETS_TOPIC) else {
+        return BTreeMap::new();
+    };
+
     let mut groups = BTreeMap::<_, Groups>::new();
-    let topic = view.cluster.topics.get(OFFSETS_TOPIC);
-    let partitions = topic.map_or(&[][..], |it| &it.partitions);
-    for (partition, id) in partitions.iter().zip(group_ids(partitions.len())) {
-        if let Some(leader) = partition.leader.filter(|_| is_selected(partition.index)) {
+    for (partition, id) in topic
+        .partitions
+        .iter()
+        .zip(group_ids(topic.partitions.len()))
+    {
+        if let Some(leader) = partition.leader
+            && is_selected(partition.index)
+        {
             groups
                 .entry(leader)
                 .or_default()
@@ -133,22 +151,28 @@ fn partition_for(id: &str, count: usize) -> usize {
     id.bytes().fold(0, step).checked_abs().unwrap_or(0) as usize % count
 }
 
-/// Tries a single id, because the authorizer logs each one that it denies.
+/// Returns why the cluster refuses the probe, if it does. This tries a single id, because the
+/// authorizer logs each one that it denies.
 async fn find_refusal(
     admin: &Admin,
     view: &View,
     groups: &BTreeMap<BrokerId, Groups>,
 ) -> Option<String> {
     let mut brokers = Brokers::responding(admin, view);
-    let (leader, groups) = (groups.iter()).find(|(id, _)| brokers.addresses.contains_key(id))?;
+    let (leader, groups) = groups
+        .iter()
+        .find(|(id, _)| brokers.addresses.contains_key(id))?;
     brokers.addresses.retain(|id, _| id == leader);
-    let first = || groups.clone().into_iter().take(1).collect();
-    let requests = brokers.spawn(|_, broker| unserved(broker, first()));
-    match requests.join_all().await.pop()?.1.err()? {
-        ClientError::NotAuthorized { .. } => Some(format!(
+
+    let first_group = || groups.clone().into_iter().take(1).collect();
+    let requests = brokers.spawn(|_, broker| unserved(broker, first_group()));
+    let (_, response) = requests.join_all().await.pop()?;
+
+    match response {
+        Err(ClientError::NotAuthorized { .. }) => Some(format!(
             "this user lacks DESCRIBE on the groups with the prefix {GROUP_PREFIX}"
         )),
-        error @ ClientError::Unsupported { .. } => Some(error.to_string()),
+        Err(error @ ClientError::Unsupported { .. }) => Some(error.to_string()),
         _ => None,
     }
 }
@@ -162,20 +186,27 @@ async fn watch(
 ) -> Result<Option<Groups>, ClientError> {
     let started = Instant::now();
     let mut idle_since = None;
+
     loop {
         let sampled = Instant::now();
         groups = unserved(broker.clone(), groups).await?;
         if groups.is_empty() {
             return Ok(Some(groups));
         }
+
         if is_loading(broker.clone()).await? {
+            // The loads of these partitions may be queued behind the running one.
             idle_since = None;
             if started.elapsed() >= window {
                 return Ok(None);
             }
-        } else if sampled >= *idle_since.get_or_insert_with(Instant::now) + window {
-            return Ok(Some(groups));
+        } else {
+            let idle_since = *idle_since.get_or_insert_with(Instant::now);
+            if sampled >= idle_since + window {
+                return Ok(Some(groups));
+            }
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -187,18 +218,27 @@ async fn confirm(
     view: &View,
     mut rejected: Groups,
 ) -> Result<BTreeSet<i32>, ClientError> {
+    // After the topic has grown, the brokers still hash the ids with the old partition count.
     let brokers = Brokers::responding(admin, view);
     let requests = brokers.spawn(|_, broker| unserved(broker, rejected.clone()));
-    for groups in requests.join_all().await.into_iter().flat_map(|it| it.1) {
-        rejected.retain(|id, _| groups.contains_key(id));
+    for (_, response) in requests.join_all().await {
+        if let Ok(unserved) = response {
+            rejected.retain(|id, _| unserved.contains_key(id));
+        }
     }
+
+    // A broker that has lost the leadership is right to reject the group.
     let topic = TopicSelection::Named(vec![OFFSETS_TOPIC.into()]);
     let latest = observe(&forwarder(admin), &topic).await?;
     let leadership = |cluster: &Cluster, index| {
-        (cluster.partition(OFFSETS_TOPIC, index)).map(|it| (it.leader, it.leader_epoch))
+        let partition = cluster.partition(OFFSETS_TOPIC, index)?;
+        Some((partition.leader, partition.leader_epoch))
     };
-    rejected.retain(|_, &mut it| leadership(&latest, it) == leadership(&view.cluster, it));
-    Ok(rejected.into_values().collect())
+
+    Ok(rejected
+        .into_values()
+        .filter(|&index| leadership(&latest, index) == leadership(&view.cluster, index))
+        .collect())
 }
 
 /// Returns the `groups` that a broker rejects, or is still loading.
@@ -209,6 +249,7 @@ async fn unserved(broker: Admin, mut groups: Groups) -> Result<Groups, ClientErr
     };
     let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
     let reply = call.once(&broker.client, &mut Vec::new(), request).await?;
+
     let mut unserved = Groups::new();
     for group in reply.response.groups {
         match ErrorCode(group.error_code) {

@@ -5,7 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use klamm_net::{Cause, Connection, NetError, ServerVersions, VersionsError};
-use klamm_plan::{Listener, ListenerBaseline, ListenerFault, Listeners, Unverified, View};
+use klamm_plan::{
+    BrokerStatus, Listener, ListenerBaseline, ListenerFault, Listeners, Unverified, View,
+};
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
 use klamm_security::{CertificateReport, TlsClient};
 use tokio::io::{
@@ -23,7 +25,8 @@ use crate::{Admin, ConfigResource, DescribeConfigsOptions, ServerAddress};
 /// forwards connections to a restarted node.
 pub(crate) const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Limits a whole TLS probe, which may have to load the trusted roots. Each read has a shorter limit.
+/// Limits a whole TLS probe, which may have to load the trusted roots. Each read has a shorter
+/// limit.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A load balancer in front of several brokers hardly ever picks the same one this many times.
@@ -43,6 +46,23 @@ pub(crate) struct Unlisted {
     pub(crate) is_transient: bool,
 }
 
+impl Unlisted {
+    fn permanent(id: BrokerId, reason: impl ToString) -> Self {
+        let subject = format!("the other listeners of broker {id}");
+        Self {
+            item: Unverified::new(Some(id), subject, reason),
+            is_transient: false,
+        }
+    }
+
+    fn transient(id: BrokerId, reason: impl ToString) -> Self {
+        Self {
+            is_transient: true,
+            ..Self::permanent(id, reason)
+        }
+    }
+}
+
 /// Probes all `brokers` at once.
 pub(crate) async fn probe_brokers(
     admin: &Admin,
@@ -50,11 +70,13 @@ pub(crate) async fn probe_brokers(
     brokers: BTreeSet<BrokerId>,
     baseline: &ListenerBaseline,
 ) -> BTreeMap<BrokerId, Result<Listeners, Unlisted>> {
-    let probes = brokers.into_iter().map(|id| {
+    let mut probes = JoinSet::new();
+    for id in brokers {
         let probe = probe(admin, view, id, baseline.of(id));
-        async move { (id, probe.await) }
-    });
-    BTreeMap::from_iter(JoinSet::from_iter(probes).join_all().await)
+        probes.spawn(async move { (id, probe.await) });
+    }
+
+    probes.join_all().await.into_iter().collect()
 }
 
 /// Probes each advertised listener of a broker. The one that `admin` uses is probed only if its
@@ -65,90 +87,116 @@ fn probe(
     id: BrokerId,
     baseline: Option<&Listeners>,
 ) -> impl Future<Output = Result<Listeners, Unlisted>> + use<> {
-    let (limit, admin) = (evidence_timeout(admin), forwarder(admin));
-    let address = view.cluster.addresses.get(&id);
-    let has_moved = baseline.is_some_and(|it| it.values().all(|old| Some(&old.address) != address));
-    let address = address.and_then(|it| it.parse::<ServerAddress>().ok());
-    let is_reachable = view.status(id) == Some(klamm_plan::BrokerStatus::Responding);
-    let unlisted = move |reason: String, is_transient| Unlisted {
-        item: Unverified::new(
-            Some(id),
-            format!("the other listeners of broker {id}"),
-            reason,
-        ),
-        is_transient,
-    };
+    let limit = evidence_timeout(admin);
+    let admin = forwarder(admin);
+
+    let advertised = view.cluster.addresses.get(&id);
+    let has_moved = baseline.is_some_and(|listeners| {
+        listeners
+            .values()
+            .all(|old| Some(&old.address) != advertised)
+    });
+    let address = advertised.and_then(|address| address.parse::<ServerAddress>().ok());
+    let is_responding = view.status(id) == Some(BrokerStatus::Responding);
+
     async move {
-        let (Some(address), true) = (address, is_reachable) else {
-            return Err(unlisted("it does not respond".to_owned(), false));
+        let Some(address) = address.filter(|_| is_responding) else {
+            return Err(Unlisted::permanent(id, "it does not respond"));
         };
         let client = admin.client.pinned_to(address.clone());
-        let options = DescribeConfigsOptions {
-            keys: Some(KEYS.map(Into::into).into()),
-            ..Default::default()
-        };
-        let (broker, resource) = (Admin { client }, [ConfigResource::broker(id)]);
-        let results = broker.describe_configs(&resource, &options).await;
-        let mut results = results.map_err(|error| unlisted(error.to_string(), true))?;
-        let configs = results.remove(&resource[0]).transpose();
-        let configs = configs.map_err(|error| {
-            let is_other_broker = error.code == ErrorCode::INVALID_REQUEST;
-            unlisted(format!("DescribeConfigs failed: {error}"), is_other_broker)
-        })?;
-        let value = |key: &str| configs.as_ref()?.get(key)?.value.as_deref();
-        let listeners = parse(KEYS.map(|key| value(key).unwrap_or_default()), &address);
-        if listeners.is_empty() {
-            return Err(unlisted("its configuration lists none".to_owned(), false));
-        }
-        let probes = listeners.into_iter().map(|(name, mut listener)| {
-            let (admin, address) = (broker.clone(), address.clone());
-            async move {
+        let broker = Admin { client };
+        let listeners = read_listeners(&broker, id, &address).await?;
+
+        let mut probes = JoinSet::new();
+        for (name, mut listener) in listeners {
+            let broker = broker.clone();
+            let address = address.clone();
+
+            probes.spawn(async move {
                 if !listener.is_in_use {
-                    let result = connect(&admin, &listener, limit).await;
+                    let result = connect(&broker, &listener, limit).await;
                     record(&mut listener, result);
-                } else if has_moved && is_shared(&admin, id, &address).await {
+                } else if has_moved && is_shared(&broker, id, &address).await {
                     let detail = "some connections lead to another broker".to_owned();
                     listener.faults.insert(ListenerFault::SharedAddress, detail);
                 }
                 (name, listener)
-            }
-        });
-        Ok(Listeners::from_iter(
-            JoinSet::from_iter(probes).join_all().await,
-        ))
+            });
+        }
+
+        Ok(probes.join_all().await.into_iter().collect())
     }
+}
+
+/// Reads the listeners for clients from the configuration of the broker at `address`.
+async fn read_listeners(
+    broker: &Admin,
+    id: BrokerId,
+    address: &ServerAddress,
+) -> Result<Listeners, Unlisted> {
+    let options = DescribeConfigsOptions {
+        keys: Some(KEYS.map(Into::into).into()),
+        ..Default::default()
+    };
+    let own = [ConfigResource::broker(id)];
+    let mut results = broker
+        .describe_configs(&own, &options)
+        .await
+        .map_err(|error| Unlisted::transient(id, error))?;
+
+    let configs = results.remove(&own[0]).transpose().map_err(|error| {
+        let reason = format!("DescribeConfigs failed: {error}");
+
+        // The connection leads to another broker, but the next one may not.
+        if error.code == ErrorCode::INVALID_REQUEST {
+            Unlisted::transient(id, reason)
+        } else {
+            Unlisted::permanent(id, reason)
+        }
+    })?;
+
+    let value = |key: &str| configs.as_ref()?.get(key)?.value.as_deref();
+    let listeners = parse(KEYS.map(|key| value(key).unwrap_or_default()), address);
+    if listeners.is_empty() {
+        return Err(Unlisted::permanent(id, "its configuration lists none"));
+    }
+    Ok(listeners)
 }
 
 /// Probes a controller's endpoint, whose security protocol DescribeQuorum does not report. To this
 /// probe, SASL_SSL looks like SSL.
 pub(super) async fn probe_voter(admin: &Admin, address: &ServerAddress) -> Listener {
-    let (limit, mut listener) = (evidence_timeout(admin), Listener::default());
+    let limit = evidence_timeout(admin);
+    let mut listener = Listener::default();
     listener.address = address.to_string();
     listener.protocol = "PLAINTEXT".to_owned();
+
     let result = match negotiate(admin, address, limit).await {
         Ok((connection, versions)) if versions.apis.contains_key(&ApiKey::VOTE) => {
-            let sasl = connection.check_sasl_is_not_required(&versions, Instant::now() + limit);
-            if sasl
+            let requires_sasl = connection
+                .check_sasl_is_not_required(&versions, Instant::now() + limit)
                 .await
-                .is_err_and(|it| matches!(it.cause, Cause::Security(_)))
-            {
+                .is_err_and(|error| matches!(error.cause, Cause::Security(_)));
+            if requires_sasl {
                 listener.protocol = "SASL_PLAINTEXT".to_owned();
             }
             Ok(None)
         }
         Ok(_) => Err("the server there is not a controller".to_owned()),
+        // A TLS listener sends an alert in response to plaintext, or closes the connection.
         Err(VersionsError::Net(NetError {
             cause: cause @ (Cause::Frame(_) | Cause::Closed { .. }),
             ..
         })) => {
             listener.protocol = "SSL".to_owned();
-            let report = handshake(admin, address.clone(), limit).await;
-            report
+            handshake(admin, address.clone(), limit)
+                .await
                 .map(Some)
                 .map_err(|error| format!("{cause}; with TLS: {error}"))
         }
         Err(error) => Err(describe(error)),
     };
+
     record(&mut listener, result);
     listener
 }
@@ -173,11 +221,24 @@ fn parse([advertised, bound, protocols, controllers]: [&str; 4], own: &ServerAdd
     } else {
         advertised
     };
-    let listeners = entries.split(',').filter_map(|entry| {
-        let (name, address) = entry.trim().split_once("://")?;
-        let is_named = |other: &str| other.trim().eq_ignore_ascii_case(name);
-        let mut protocols = protocols.split(',').filter_map(|it| it.split_once(':'));
-        let protocol = protocols.find(|it| is_named(it.0)).map_or(name, |it| it.1);
+
+    let mut listeners = Listeners::new();
+    for entry in entries.split(',') {
+        let Some((name, address)) = entry.trim().split_once("://") else {
+            continue;
+        };
+        let is_this_listener = |other: &str| other.trim().eq_ignore_ascii_case(name);
+        if controllers.split(',').any(is_this_listener) {
+            continue;
+        }
+
+        // A listener that the map lacks is named after its protocol.
+        let protocol = protocols
+            .split(',')
+            .filter_map(|mapping| mapping.split_once(':'))
+            .find(|&(listener, _)| is_this_listener(listener))
+            .map_or(name, |(_, protocol)| protocol);
+
         let mut listener = Listener::default();
         listener.protocol = protocol.trim().to_uppercase();
         listener.address = match address.strip_prefix(':').map(str::parse) {
@@ -186,13 +247,16 @@ fn parse([advertised, bound, protocols, controllers]: [&str; 4], own: &ServerAdd
             _ => address.to_owned(),
         };
         listener.is_in_use = listener.address == own.to_string();
-        (!controllers.split(',').any(is_named)).then(|| (name.to_uppercase(), listener))
-    });
-    let mut listeners = Listeners::from_iter(listeners);
+        listeners.insert(name.to_uppercase(), listener);
+    }
+
     // The addresses differ if the port is 0, or if a proxy rewrites the metadata.
     if listeners.len() == 1 {
-        listeners.values_mut().for_each(|it| it.is_in_use = true);
+        for listener in listeners.values_mut() {
+            listener.is_in_use = true;
+        }
     }
+
     listeners
 }
 
@@ -207,11 +271,12 @@ async fn connect(
     if listener.protocol.ends_with("SSL") {
         return handshake(admin, address, limit).await.map(Some);
     }
+
     let (_, versions) = negotiate(admin, &address, limit).await.map_err(describe)?;
-    match versions.apis.contains_key(&ApiKey::METADATA) {
-        true => Ok(None),
-        false => Err("the server there is not a broker".to_owned()),
+    if !versions.apis.contains_key(&ApiKey::METADATA) {
+        return Err("the server there is not a broker".to_owned());
     }
+    Ok(None)
 }
 
 async fn negotiate(
@@ -219,7 +284,8 @@ async fn negotiate(
     address: &ServerAddress,
     limit: Duration,
 ) -> Result<(Connection, ServerVersions), VersionsError> {
-    let (connector, options) = (admin.client.pool().unsecured(), Default::default());
+    let connector = admin.client.pool().unsecured();
+    let options = Default::default();
     Connection::open_negotiated(connector, address, &options, Instant::now() + limit).await
 }
 
@@ -236,12 +302,17 @@ async fn handshake(
     limit: Duration,
 ) -> Result<CertificateReport, String> {
     let connector = admin.client.pool().unsecured();
-    let stream = timeout(limit, connector.connect(&address)).await;
-    let stream = stream.map_err(|_| "the connection timed out".to_owned())?;
-    let mut stream = stream.map_err(|cause| cause.to_string())?;
-    let (tls, (near, far)) = (admin.client.pool().tls().cloned(), duplex(16 * 1024));
-    let handshake = move || TlsClient::inspect(tls.as_ref(), address.host(), BlockingStream(far));
-    let report = spawn_blocking(handshake);
+    let mut stream = timeout(limit, connector.connect(&address))
+        .await
+        .map_err(|_| "the connection timed out".to_owned())?
+        .map_err(|cause| cause.to_string())?;
+
+    // The inspection blocks, so it runs on its own thread, and a task relays its bytes.
+    let tls = admin.client.pool().tls().cloned();
+    let (near, far) = duplex(16 * 1024);
+    let inspect = move || TlsClient::inspect(tls.as_ref(), address.host(), BlockingStream(far));
+    let inspection = spawn_blocking(inspect);
+
     // The relay ends with this future, and the blocked thread with the relay.
     let mut relay = JoinSet::new();
     relay.spawn(async move {
@@ -250,9 +321,11 @@ async fn handshake(
         near.fill_buf().await?;
         timeout(limit, copy_bidirectional(&mut near, &mut stream)).await?
     });
-    let report = timeout(PROBE_TIMEOUT, report).await;
-    let report = report.map_err(|_| "the probe timed out".to_owned())?;
-    let report = report.map_err(|error| error.to_string())?;
+
+    let joined = timeout(PROBE_TIMEOUT, inspection)
+        .await
+        .map_err(|_| "the probe timed out".to_owned())?;
+    let report = joined.map_err(|error| error.to_string())?;
     report.map_err(|error| error.to_string())
 }
 
@@ -275,30 +348,32 @@ impl io::Write for BlockingStream {
     }
 }
 
+/// Records the faults that the `result` of a connection to `listener` shows.
 fn record(listener: &mut Listener, result: Result<Option<CertificateReport>, String>) {
-    let mut add = |fault, detail: &str| drop(listener.faults.insert(fault, detail.to_owned()));
+    let faults = &mut listener.faults;
     let report = match result {
         Ok(Some(report)) => report,
         Ok(None) => return,
-        Err(error) => return add(ListenerFault::Unreachable, &error),
+        Err(error) => {
+            faults.insert(ListenerFault::Unreachable, error);
+            return;
+        }
     };
+
     if !report.matches_host {
-        add(
-            ListenerFault::WrongHost,
-            "its certificate is not valid for this host",
-        );
+        let detail = "its certificate is not valid for this host";
+        faults.insert(ListenerFault::WrongHost, detail.to_owned());
     }
     if !report.is_current {
-        add(
-            ListenerFault::Expired,
-            "its certificate has expired, or is not valid yet",
-        );
+        let detail = "its certificate has expired, or is not valid yet";
+        faults.insert(ListenerFault::Expired, detail.to_owned());
     }
     if !report.is_trusted {
         let issuer = &report.issuer;
         let detail = format!("klamm does not trust its new certificate, issued by {issuer}");
-        add(ListenerFault::Untrusted, &detail);
+        faults.insert(ListenerFault::Untrusted, detail);
     }
+
     listener.issuer = Some(report.issuer);
 }
 
@@ -308,14 +383,17 @@ mod tests {
 
     #[test]
     fn listeners_are_resolved_as_kafka_does() {
-        let probed = |advertised, bound| {
+        let probed = |advertised, bound| -> Vec<String> {
             let values = [advertised, bound, "in:PLAINTEXT, OUT:sasl_ssl", "CTL"];
-            let listeners = parse(values, &ServerAddress::new("k", 1)).into_iter();
-            let probed = listeners.filter(|(_, it)| !it.is_in_use);
-            Vec::from_iter(
-                probed.map(|(name, it)| format!("{name} {} {}", it.protocol, it.address)),
-            )
+            parse(values, &ServerAddress::new("k", 1))
+                .into_iter()
+                .filter(|(_, listener)| !listener.is_in_use)
+                .map(|(name, listener)| {
+                    format!("{name} {} {}", listener.protocol, listener.address)
+                })
+                .collect()
         };
+
         let bound = "IN://:1, out://:2,CTL://:3";
         assert_eq!(probed("", bound), ["OUT SASL_SSL k:2"]);
         assert_eq!(probed("IN://k:1,SSL://[::1]:4", bound), ["SSL SSL [::1]:4"]);

@@ -63,6 +63,7 @@ pub(crate) fn require_complete(cluster: &Cluster) -> Result<(), LeadershipError>
             "the broker reports none",
         ));
     }
+
     let mut errors = cluster.topic_errors.iter();
     match errors.find(|&(_, &code)| code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
         Some((name, code)) => Err(LeadershipError::unreadable(format!("topic {name}"), code)),
@@ -80,11 +81,15 @@ fn cluster_from(metadata: ClusterMetadata) -> Cluster {
         cluster.addresses.insert(broker.id, address);
         cluster.brokers.insert(broker.id, broker.rack);
     }
+
     for (name, topic) in metadata.topics {
         match topic {
             Ok(topic) => {
-                let partitions = topic.partitions.into_iter();
-                let partitions = partitions.map(|p| partition_from(p, &cluster)).collect();
+                let partitions = topic
+                    .partitions
+                    .into_iter()
+                    .map(|described| partition_from(described, &cluster))
+                    .collect();
                 cluster
                     .topics
                     .insert(name, Topic::new(topic.id, partitions));
@@ -107,6 +112,8 @@ fn partition_from(described: PartitionDescription, cluster: &Cluster) -> Partiti
     partition.error = described.error;
     partition.elr = described.elr;
     partition.last_known_elr = described.last_known_elr;
+
+    // Only an online member of the reported ISR can be elected.
     let replicas = partition.replicas.iter().copied();
     partition.isr = replicas
         .filter(|&id| partition.reported_isr.contains(&id) && cluster.is_online(&partition, id))

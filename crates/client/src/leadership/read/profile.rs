@@ -25,40 +25,60 @@ pub(crate) async fn read_profiles(
     quorum: Option<&QuorumDescription>,
     nodes: &BTreeSet<BrokerId>,
 ) -> Profiles {
-    let reads = nodes.iter().map(|&id| {
+    let mut reads = JoinSet::new();
+    for &id in nodes {
         let client = client_for(admin, view, quorum, id);
-        let directory_id = quorum.and_then(|it| find_replica(it, id)?.directory_id);
-        let read = async move {
-            let client = client.ok_or("klamm cannot connect to it")?;
-            let mut profile = read_settings(&client, id).await?;
-            (add_features(&client, &mut profile).await).map_err(|error| error.to_string())?;
-            profile.directory_id = directory_id.map(|it| it.to_string());
-            Ok(profile)
-        };
-        async move { (id, read.await) }
-    });
-    Profiles::from_iter(JoinSet::from_iter(reads).join_all().await)
+        let directory_id = quorum
+            .and_then(|quorum| find_replica(quorum, id)?.directory_id)
+            .map(|directory_id| directory_id.to_string());
+
+        reads.spawn(async move { (id, read_profile(client, id, directory_id).await) });
+    }
+
+    reads.join_all().await.into_iter().collect()
+}
+
+async fn read_profile(
+    client: Option<Admin>,
+    id: BrokerId,
+    directory_id: Option<String>,
+) -> Result<NodeProfile, String> {
+    let client = client.ok_or("klamm cannot connect to it")?;
+
+    let mut profile = read_settings(&client, id).await?;
+    add_features(&client, &mut profile)
+        .await
+        .map_err(|error| error.to_string())?;
+    profile.directory_id = directory_id;
+    Ok(profile)
 }
 
 /// Reads the responding brokers. Dedicated controllers often reject clients, so they are read only
 /// while an upgrade is not finalized.
 pub(crate) async fn survey(admin: &Admin, view: &View) -> BTreeMap<BrokerId, NodeProfile> {
-    let mut brokers = BTreeSet::from_iter(view.brokers.keys().copied());
-    brokers.retain(|&id| view.status(id) == Some(BrokerStatus::Responding));
+    let brokers = view
+        .brokers
+        .keys()
+        .copied()
+        .filter(|&id| view.status(id) == Some(BrokerStatus::Responding))
+        .collect();
     let mut profiles = read_profiles(admin, view, None, &brokers).await;
-    if profiles
+
+    let is_unfinalized = profiles
         .values()
         .flatten()
-        .any(|it| it.finalized_before().is_some())
+        .any(|profile| profile.finalized_before().is_some());
+    if is_unfinalized
         && let Controllers::Quorum(voters) = &view.controllers
         && let Ok(quorum) = forwarder(admin).describe_quorum().await
     {
         let controllers = &voters.caught_up - &view.cluster.broker_ids();
         profiles.extend(read_profiles(admin, view, Some(&quorum), &controllers).await);
     }
+
     profiles
         .into_iter()
-        .filter_map(|(id, it)| Some((id, it.ok()?)))
+        .filter_map(|(id, profile)| Some((id, profile.ok()?)))
         .collect()
 }
 
@@ -75,14 +95,16 @@ fn client_for(
         }
         return Some(pinned(admin, address.parse().ok()?, timeout));
     }
-    let voter = quorum?.voters.iter().find(|it| it.id == id)?;
+
+    let voter = quorum?.voters.iter().find(|voter| voter.id == id)?;
+
     // A pooled connection to a controller would receive requests that only brokers serve.
-    let client = admin.client.with_own_pool().configured(|it| it.retries = 0);
-    Some(pinned(
-        &Admin { client },
-        voter.endpoints.values().next()?.clone(),
-        timeout,
-    ))
+    let client = admin
+        .client
+        .with_own_pool()
+        .configured(|config| config.retries = 0);
+    let endpoint = voter.endpoints.values().next()?;
+    Some(pinned(&Admin { client }, endpoint.clone(), timeout))
 }
 
 pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProfile, String> {
@@ -91,16 +113,21 @@ pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProf
         ..Default::default()
     };
     let own = [ConfigResource::broker(id)];
-    let results = node.describe_configs(&own, &options).await;
-    let results = results.map_err(|error| error.to_string())?;
-    let configs = results[&own[0]].as_ref();
-    let configs = configs.map_err(|error| format!("DescribeConfigs failed: {error}"))?;
-    Ok(NodeProfile::new(
-        configs.iter().flat_map(|(key, entry)| values(key, entry)),
-    ))
+
+    let results = node
+        .describe_configs(&own, &options)
+        .await
+        .map_err(|error| error.to_string())?;
+    let configs = results[&own[0]]
+        .as_ref()
+        .map_err(|error| format!("DescribeConfigs failed: {error}"))?;
+
+    let settings = configs.iter().flat_map(|(key, entry)| values(key, entry));
+    Ok(NodeProfile::new(settings))
 }
 
-/// Lists a key's value in each source. The effective one is last, and replaces its unparsed synonym.
+/// Lists a key's value in each source. The effective one is last, and replaces its unparsed
+/// synonym.
 fn values<'a>(
     key: &'a str,
     entry: &'a ConfigEntry,
@@ -126,11 +153,8 @@ fn values<'a>(
                 ConfigSource::Default => SettingSource::Default,
                 _ => SettingSource::File,
             };
-            (
-                source,
-                key,
-                (!entry.sensitive).then(|| value.as_deref().unwrap_or_default()),
-            )
+            let value = (!entry.sensitive).then(|| value.as_deref().unwrap_or_default());
+            (source, key, value)
         })
 }
 
@@ -143,13 +167,16 @@ async fn add_features(node: &Admin, profile: &mut NodeProfile) -> Result<(), Cli
         |_, _| Verdict::Take,
     );
     let response = reply.await?.response;
-    let mut supported = response.supported_features.iter();
-    profile.max_metadata_version = supported
-        .find(|it| it.name == "metadata.version")
-        .map(|it| it.max_version);
-    let finalized = response.finalized_features.iter();
-    profile.finalized_features = finalized
-        .map(|it| (it.name.to_string(), it.max_version_level))
+
+    profile.max_metadata_version = response
+        .supported_features
+        .iter()
+        .find(|feature| feature.name == "metadata.version")
+        .map(|feature| feature.max_version);
+    profile.finalized_features = response
+        .finalized_features
+        .iter()
+        .map(|feature| (feature.name.to_string(), feature.max_version_level))
         .collect();
     Ok(())
 }

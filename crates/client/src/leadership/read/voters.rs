@@ -24,6 +24,7 @@ pub async fn unreachable_voters(
     let Ok(described) = forwarder(admin).describe_quorum().await else {
         return Vec::new();
     };
+
     let quorum = Quorum::from(&described);
     let probed = probe_voters(admin, described, &quorum.caught_up).await;
     at_risk(quorum, &probed, stopping, is_checked)
@@ -35,35 +36,52 @@ fn at_risk(
     stopping: &BTreeSet<BrokerId>,
     is_checked: impl Fn(&str) -> bool,
 ) -> Vec<Unverified> {
-    let fault = |listeners: &Listeners, fault, summary| {
-        let mut checked = listeners.iter().filter(|it| is_checked(it.0));
-        checked.find_map(|(name, it)| {
-            let (address, cause) = (&it.address, it.faults.get(&fault)?);
-            Some(format!(
-                "its listener {name} at {address} {summary}: {cause}"
-            ))
-        })
+    let describe = |listeners: &Listeners, fault, summary| {
+        listeners
+            .iter()
+            .filter(|(name, _)| is_checked(name))
+            .find_map(|(name, listener)| {
+                let cause = listener.faults.get(&fault)?;
+                let address = &listener.address;
+                Some(format!(
+                    "its listener {name} at {address} {summary}: {cause}"
+                ))
+            })
     };
-    let unreachable = |it| fault(it, ListenerFault::Unreachable, "does not respond");
-    if probed.values().all(|it| unreachable(it).is_some()) {
+    let unreachable =
+        |listeners| describe(listeners, ListenerFault::Unreachable, "does not respond");
+    let expired = |listeners| describe(listeners, ListenerFault::Expired, "is broken");
+
+    // If no voter responds, a firewall is the likely cause.
+    if probed
+        .values()
+        .all(|listeners| unreachable(listeners).is_some())
+    {
         return Vec::new();
     }
+
     // Unlike trust and host names, an expiry does not depend on the other voters' settings.
-    let faults = probed.iter().filter_map(|(&id, it)| {
-        Some((
-            id,
-            unreachable(it).or_else(|| fault(it, ListenerFault::Expired, "is broken"))?,
-        ))
-    });
-    let mut faults = BTreeMap::from_iter(faults);
+    let mut faults = BTreeMap::new();
+    for (&id, listeners) in probed {
+        if let Some(reason) = unreachable(listeners).or_else(|| expired(listeners)) {
+            faults.insert(id, reason);
+        }
+    }
+
     quorum
         .caught_up
         .retain(|id| !stopping.contains(id) && !faults.contains_key(id));
-    let is_at_risk = quorum.require_majority().is_err();
-    faults.retain(|id, _| is_at_risk && !stopping.contains(id));
-    let unverified =
-        |(id, reason)| Unverified::new(Some(id), format!("that controller {id} can vote"), reason);
-    faults.into_iter().map(unverified).collect()
+    if quorum.require_majority().is_ok() {
+        return Vec::new();
+    }
+
+    faults
+        .into_iter()
+        .filter(|(id, _)| !stopping.contains(id))
+        .map(|(id, reason)| {
+            Unverified::new(Some(id), format!("that controller {id} can vote"), reason)
+        })
+        .collect()
 }
 
 /// Probes the endpoints that the quorum leader knows. It reports none before Kafka 3.9.
@@ -72,18 +90,23 @@ pub(crate) async fn probe_voters(
     quorum: QuorumDescription,
     ids: &BTreeSet<BrokerId>,
 ) -> BTreeMap<BrokerId, Listeners> {
-    let voters = quorum.voters.into_iter().filter(|it| ids.contains(&it.id));
-    let probes = voters.map(|voter| {
+    let mut probes = JoinSet::new();
+    for voter in quorum.voters {
+        if !ids.contains(&voter.id) {
+            continue;
+        }
+
         let admin = admin.clone();
-        async move {
+        probes.spawn(async move {
             let mut listeners = Listeners::new();
             for (name, address) in voter.endpoints {
                 listeners.insert(name.to_uppercase(), probe_voter(&admin, &address).await);
             }
             (voter.id, listeners)
-        }
-    });
-    BTreeMap::from_iter(JoinSet::from_iter(probes).join_all().await)
+        });
+    }
+
+    probes.join_all().await.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -103,16 +126,23 @@ mod tests {
             ([Some(Unreachable); 3], &[]),
             ([Some(Untrusted); 3], &[]),
         ] {
-            let probed = BTreeMap::from_iter((1..).zip(faults).map(|(id, fault)| {
+            let mut probed = BTreeMap::new();
+            for (id, fault) in (1..).zip(faults) {
                 let mut listener = Listener::default();
-                listener.faults.extend(fault.map(|it| (it, String::new())));
-                (BrokerId(id), [("C".to_owned(), listener)].into())
-            }));
+                listener
+                    .faults
+                    .extend(fault.map(|fault| (fault, String::new())));
+                probed.insert(BrokerId(id), [("C".to_owned(), listener)].into());
+            }
+
             let mut quorum = Quorum::default();
             quorum.voters.extend(probed.keys());
             quorum.caught_up.extend(probed.keys());
-            let named = at_risk(quorum, &probed, &[BrokerId(1)].into(), |_| true);
-            let named = Vec::from_iter(named.iter().filter_map(|it| Some(it.broker?.0)));
+
+            let named: Vec<_> = at_risk(quorum, &probed, &[BrokerId(1)].into(), |_| true)
+                .iter()
+                .filter_map(|unverified| Some(unverified.broker?.0))
+                .collect();
             assert_eq!(named, expected, "{faults:?}");
         }
     }
