@@ -40,12 +40,15 @@ mod check;
 mod event;
 mod file;
 mod moves;
+mod pacing;
 mod poll;
 mod postcondition;
 mod read;
 mod readiness;
 mod reassign;
 mod recovery;
+mod reorder;
+mod request;
 mod roll;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -66,9 +69,8 @@ pub use klamm_plan as plan;
 pub use moves::batched::{WaveOptions, Waves};
 pub use moves::election::{Election, Selected, Selection, WholeCluster};
 pub use moves::execution::Execution;
-pub use moves::pacing::Pacing;
 pub use moves::plan::{ExecuteOptions, Executor};
-pub use moves::request::Outcome;
+pub use pacing::Pacing;
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
 pub use read::progress::report_download;
@@ -89,6 +91,7 @@ pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,
 };
+pub use request::Outcome;
 pub use roll::{
     RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollOptions, RollPart, RollWait,
     StopCause, WaitReason, Waiver,

@@ -32,11 +32,11 @@ mod trial;
 
 use std::time::Duration;
 
-use klamm_plan::{Partition, View};
+use klamm_plan::{Cluster, Partition, View};
 
 use self::compare::compare_listeners;
 pub(super) use self::compare::{Accepted, Role, compare, is_retention, logs};
-pub(super) use self::drains::{DrainRecord, Evacuation};
+pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
 pub(super) use self::screen::{Incoming, incoming, incoming_of, is_comparable, screen, successors};
@@ -45,6 +45,7 @@ pub(super) use self::terms::{Policy, Replicas, Strictness, Terms, replicas_of};
 use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
 use crate::leadership::LeadershipError;
+pub(super) use crate::leadership::moves::evacuation::Evacuation;
 use crate::{Admin, BrokerId, TopicPartition};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -142,4 +143,8 @@ pub(super) async fn admit<C: Command>(
     }
     let admission = Box::pin(examine(admin, command, candidate, search)).await?;
     Ok(admission.map(|it| Admission { warnings, ..it }))
+}
+
+fn find<'c>(cluster: &'c Cluster, name: &TopicPartition) -> Option<&'c Partition> {
+    cluster.partition(&name.topic, name.partition.0)
 }

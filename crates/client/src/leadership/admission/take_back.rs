@@ -8,12 +8,12 @@ use std::error::Error;
 use klamm_plan::{Cluster, DrainReason, Partition};
 
 use super::trial::{Trial, TrialResult};
-use super::{Command, Progress};
+use super::{Command, Progress, find};
 use crate::client::Route;
-use crate::leadership::moves::reorder::reorder;
-use crate::leadership::moves::request::{Outcome, elect};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{evidence_timeout, forwarder};
+use crate::leadership::reorder::reorder;
+use crate::leadership::request::{Outcome, elect};
 use crate::leadership::{LeadershipError, Poller};
 use crate::{Admin, BrokerId, ElectionType, TopicPartition, TopicSelection};
 
@@ -189,8 +189,4 @@ async fn read_topic(
         Ok(cluster) => Ok(cluster),
         Err(_) => read_metadata(admin, Route::Avoiding(source), &topic).await,
     }
-}
-
-fn find<'c>(cluster: &'c Cluster, name: &TopicPartition) -> Option<&'c Partition> {
-    cluster.partition(&name.topic, name.partition.0)
 }

@@ -149,25 +149,28 @@ pub(crate) async fn run_waves<W: Work>(
 ) -> Result<(), LeadershipError> {
     let mut waves = Waves::new(changes, batch_size, pause, notify);
     while let Some(wave) = waves.next().await {
-        let (mut open, mut succeeded) = (wave.to_vec(), 0);
+        let mut open = wave.to_vec();
+        let mut succeeded = 0;
         while !open.is_empty() {
             let ready = if gate.is_open() {
                 std::mem::take(&mut open)
             } else {
-                let reading = gate
-                    .read(work, &open, &[].into(), &mut waves.notify)
-                    .await?;
-                gate.admit(work, reading, &mut open, &mut waves.notify)
-                    .await?
+                let notify = &mut waves.notify;
+                let reading = gate.read(work, &open, &BTreeSet::new(), notify).await?;
+                gate.take_ready(work, reading, &mut open, notify).await?
             };
-            if !ready.is_empty() {
-                match gate.apply(work, &ready).await? {
-                    Some(failed) => succeeded += ready.len() - failed,
-                    None => open.extend(ready),
-                }
+            if ready.is_empty() {
+                continue;
+            }
+
+            match gate.apply(work, &ready).await? {
+                Some(failed) => succeeded += ready.len() - failed,
+                // The request has timed out, so these changes need a new view.
+                None => open.extend(ready),
             }
         }
         waves.finish(wave.len() - succeeded);
     }
+
     gate.finish(work, &mut waves.notify).await
 }

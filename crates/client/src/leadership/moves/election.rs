@@ -17,12 +17,12 @@ use super::find;
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, preferred_leader, require_admitted, run_paced};
-use super::request::{Outcome, elect};
-use super::screening::screen_unpaced;
+use super::paced::{PacedWork, Pacer, run_paced};
+use super::screening::{require_admitted, screen_unpaced};
 use crate::leadership::admission::{DrainRecord, Policy, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
+use crate::leadership::request::{Outcome, elect};
 use crate::leadership::{
     Admission, AdmissionResult, Event, LeadershipError, PlanFile, Poller, ViewOptions,
     postcondition,
@@ -244,7 +244,7 @@ impl<'a> Election<'a> {
                 may_reorder: self.plan_file.is_some(),
                 ..Default::default()
             };
-            run_paced(self, &sorted, waves, gate, terms, notify).await
+            Box::pin(run_paced(self, &sorted, waves, gate, terms, notify)).await
         } else {
             if options.strict && self.election_type == ElectionType::Preferred {
                 self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
@@ -546,18 +546,19 @@ impl PacedWork for Election<'_> {
     }
 
     fn new_leader(&self, id: &TopicPartition) -> Option<BrokerId> {
-        preferred_leader(self.view.as_ref()?, id)
+        find(&self.view.as_ref()?.cluster, id)?.preferred_leader()
     }
 
     async fn apply_paced<'c>(
         &mut self,
         wave: &[&'c TopicPartition],
-        pacer: &mut Pacer<impl FnMut(Event)>,
+        pacer: &mut Pacer,
+        notify: &mut impl FnMut(Event),
     ) -> Result<Vec<&'c TopicPartition>, LeadershipError> {
         let partitions = self.electable(wave)?;
         let view = self.view.as_mut().expect("a paced run reads the view");
         let open = pacer
-            .elect(self.admin, view, partitions, &mut self.outcomes)
+            .elect(self.admin, view, partitions, &mut self.outcomes, notify)
             .await?;
         Ok(wave
             .iter()

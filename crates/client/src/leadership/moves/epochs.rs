@@ -8,8 +8,8 @@ use klamm_protocol::LeaderEpoch;
 use tokio::time::timeout;
 
 use super::find;
-use super::pacing::ROUND_TIME;
 use crate::leadership::Poller;
+use crate::leadership::pacing::ROUND_TIME;
 use crate::leadership::read::view::Brokers;
 use crate::{Admin, BrokerId, ReplicaOffsetKind, TopicPartition};
 
@@ -25,27 +25,38 @@ pub(crate) async fn wait_for_new_epochs(
     let mut led = BTreeMap::<_, Epochs>::new();
     for name in partitions {
         if let Some(old) = find(&view.cluster, name) {
-            (led.entry(old.leader).or_default()).insert(name.clone(), old.leader_epoch);
+            let epochs = led.entry(old.leader).or_default();
+            epochs.insert(name.clone(), old.leader_epoch);
         }
     }
+
     let mut brokers = Brokers::responding(admin, view);
-    (brokers.addresses).retain(|&id, _| led.contains_key(&Some(id)));
+    brokers
+        .addresses
+        .retain(|&id, _| led.contains_key(&Some(id)));
     let waits = brokers.spawn(|id, pinned| {
         let wait = timeout(ROUND_TIME, poll_epochs(pinned, id, led[&Some(id)].clone()));
+        // A timeout is a measurement too: the broker is slow.
         async { wait.await.unwrap_or(true) }
     });
-    waits.join_all().await.iter().filter(|it| it.1).count() == led.len()
+
+    let results = waits.join_all().await;
+    let measured = results.iter().filter(|(_, is_measured)| *is_measured);
+    measured.count() == led.len()
 }
 
 async fn poll_epochs(pinned: Admin, broker: BrokerId, old: Epochs) -> bool {
-    let (names, mut poller) = (Vec::from_iter(old.keys().cloned()), Poller::new(ROUND_TIME));
-    let (kind, timeout) = (ReplicaOffsetKind::LogEnd, pinned.deadline(None).total());
+    let names: Vec<_> = old.keys().cloned().collect();
+    let mut poller = Poller::new(ROUND_TIME);
+    let kind = ReplicaOffsetKind::LogEnd;
+    let timeout = pinned.deadline(None).total();
+
     while let Ok(ends) = pinned.replica_offsets(broker, &names, kind, timeout).await {
         let epoch = |name| ends[name].as_ref().ok()?.leader_epoch;
-        if names.iter().any(|it| epoch(it).is_none()) {
+        if names.iter().any(|name| epoch(name).is_none()) {
             return false;
         }
-        if names.iter().all(|it| epoch(it) > old[it]) || !poller.tick().await {
+        if names.iter().all(|name| epoch(name) > old[name]) || !poller.tick().await {
             return true;
         }
     }

@@ -226,7 +226,7 @@ impl Gate {
     ///
     /// A follower that is backing off lags for a moment, so a change is given up only after two
     /// views that are two backoffs apart, however short the wait is.
-    pub(super) async fn admit<'c, W: Work>(
+    pub(super) async fn take_ready<'c, W: Work>(
         &mut self,
         work: &mut W,
         mut reading: Reading,

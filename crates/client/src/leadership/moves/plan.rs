@@ -18,14 +18,14 @@ use super::batched::{Work, run_waves};
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, require_admitted, run_paced};
-use super::reorder::{Rejections, reorder};
-use super::request::{Outcome, elect};
-use super::screening::{is_screened, screen_unpaced};
+use super::paced::{PacedWork, Pacer, run_paced};
+use super::screening::{is_screened, require_admitted, screen_unpaced};
 use crate::client::Route;
 use crate::leadership::admission::{Policy, Strictness, Terms, incoming_of, screen};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
+use crate::leadership::reorder::{Rejections, reorder};
+use crate::leadership::request::{Outcome, elect};
 use crate::leadership::{
     Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition, read_view,
 };
@@ -246,15 +246,73 @@ impl<'a> Executor<'a> {
         mut terms: Terms,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
+        if !options.pace {
+            return Box::pin(self.run_unpaced(options, terms, notify)).await;
+        }
+
+        let gate = self.begin_run(options, &terms, &mut notify).await?;
+        let plan = Arc::clone(&self.plan);
+        let open = self.open_moves(&plan);
+        terms.failed.extend(plan.failed_leaders());
+
+        self.awaits_postcondition = true;
+        let waves = (options.batch_size, options.pause);
+        Box::pin(run_paced(self, &open, waves, gate, terms, notify)).await?;
+        require_admitted(&self.admissions)?;
+
+        if self.is_take_back {
+            return Ok(());
+        }
+        self.verify_result(options.strict).await
+    }
+
+    /// Like [`Self::run_with`], for `options` without pacing. A caller that never paces thus
+    /// compiles no copy of the paced loop.
+    pub(super) async fn run_unpaced(
+        &mut self,
+        options: ExecuteOptions,
+        terms: Terms,
+        mut notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let gate = self.begin_run(options, &terms, &mut notify).await?;
+        let plan = Arc::clone(&self.plan);
+        let mut open = self.open_moves(&plan);
+
+        // A run without a screening overrides the refusals of the brokers that it elects.
+        let mut overridden = Vec::new();
+        match &terms.policy {
+            Some(policy) if policy.strictness > Strictness::Override => {
+                screen_unpaced(self, policy, &mut open, &mut notify).await?;
+            }
+            _ => overridden.extend(open.iter().copied().filter(|change| self.must_wait(change))),
+        }
+
+        let waves = (options.batch_size, options.pause);
+        run_waves(self, &open, waves, gate, notify).await?;
+
+        for change in overridden {
+            if self.step(change) == Step::Done {
+                self.refusals.accept_compaction(plan.goal(change)[0]);
+            }
+        }
+        require_admitted(&self.admissions)
+    }
+
+    /// Verifies the plan, and waits for its replicas. Returns the gate for the run's waves.
+    async fn begin_run(
+        &mut self,
+        options: ExecuteOptions,
+        terms: &Terms,
+        notify: &mut impl FnMut(Event),
+    ) -> Result<Gate, LeadershipError> {
         self.admissions.clear();
         self.firewalled.clone_from(&terms.firewalled);
         self.is_take_back = terms.is_take_back;
+
         self.verify(&self.view.cluster).await?;
         self.is_verified = true;
-        self.wait_for_replicas(options.wait, &mut notify).await?;
-        let plan = Arc::clone(&self.plan);
-        let mut open: Vec<_> = plan.moves().iter().collect();
-        open.retain(|change| self.next_change(change).is_some());
+        Box::pin(self.wait_for_replicas(options.wait, notify)).await?;
+
         let health = HealthCheck {
             baseline: self.view.clone(),
             ignored: self.drained(),
@@ -264,32 +322,15 @@ impl<'a> Executor<'a> {
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
         let mut gate = Gate::new(Some(health), wait);
         gate.checks_result = terms.checks_result;
-        let waves = (options.batch_size, options.pause);
-        if options.pace {
-            terms.failed.extend(self.plan.failed_leaders());
-            self.awaits_postcondition = true;
-            run_paced(self, &open, waves, gate, terms, notify).await?;
-            require_admitted(&self.admissions)?;
-            return match self.is_take_back {
-                true => Ok(()),
-                false => self.verify_result(options.strict).await,
-            };
-        }
-        let policy = terms
-            .policy
-            .filter(|it| it.strictness > Strictness::Override);
-        if let Some(policy) = &policy {
-            screen_unpaced(self, policy, &mut open, &mut notify).await?;
-        }
-        let mut overridden = open.clone();
-        overridden.retain(|it| policy.is_none() && self.must_wait(it));
-        run_waves(self, &open, waves, gate, notify).await?;
-        for change in overridden {
-            if self.step(change) == Step::Done {
-                self.refusals.accept_compaction(plan.goal(change)[0]);
-            }
-        }
-        require_admitted(&self.admissions)
+        Ok(gate)
+    }
+
+    /// Returns the moves that are neither done nor blocked, and records the blocked ones.
+    fn open_moves<'p>(&mut self, plan: &'p Plan) -> Vec<&'p Move> {
+        plan.moves()
+            .iter()
+            .filter(|change| self.next_change(change).is_some())
+            .collect()
     }
 
     /// A strict run answers for all partitions of its plan. The plan of a repeated balance is empty,
@@ -734,7 +775,8 @@ impl PacedWork for Executor<'_> {
     async fn apply_paced<'c>(
         &mut self,
         wave: &[&'c Move],
-        pacer: &mut Pacer<impl FnMut(Event)>,
+        pacer: &mut Pacer,
+        notify: &mut impl FnMut(Event),
     ) -> Result<Vec<&'c Move>, LeadershipError> {
         let elections = self.reorder(wave).await?;
         // The pacer finds the new preferred leaders in the view.
@@ -747,7 +789,9 @@ impl PacedWork for Executor<'_> {
             self.requested.remove(id);
         }
         let (view, outcomes) = (&mut self.view, &mut self.requested);
-        let open = pacer.elect(self.admin, view, partitions, outcomes).await?;
+        let open = pacer
+            .elect(self.admin, view, partitions, outcomes, notify)
+            .await?;
         // Only the metadata can confirm the leaders that could not be probed.
         let mut unprobed = wave.clone();
         unprobed.retain(|change| {

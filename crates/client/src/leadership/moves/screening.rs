@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_plan::Obstacle;
 
-use super::paced::{PacedWork, name_of, skip};
+use super::paced::{PacedWork, name_of};
 use crate::BrokerId;
 use crate::leadership::admission::{Policy, incoming, is_comparable, screen};
 use crate::leadership::{Admission, AdmissionStep, Event, LeadershipError};
@@ -22,11 +22,15 @@ pub(super) async fn screen_unpaced<W: PacedWork>(
     changes: &mut Vec<&W::Change>,
     notify: &mut impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
-    // A replica may join its ISR before a later wave.
-    let mut brokers = BTreeSet::from_iter(changes.iter().filter_map(|it| work.new_leader(it)));
-    brokers.retain(|&id| work.view().status(id).is_some());
+    // Every running broker is screened now, because it may join an ISR before a later wave.
+    let brokers: BTreeSet<_> = changes
+        .iter()
+        .filter_map(|change| work.new_leader(change))
+        .filter(|&id| work.view().status(id).is_some())
+        .collect();
+
     for broker in screen_changes(work, policy, &brokers, changes, notify).await? {
-        skip(work, changes, broker, Obstacle::NotAdmitted(broker));
+        skip_elections(work, changes, broker, Obstacle::NotAdmitted(broker));
     }
     Ok(())
 }
@@ -41,30 +45,65 @@ pub(super) async fn screen_changes<W: PacedWork>(
     notify: &mut impl FnMut(Event),
 ) -> Result<BTreeSet<BrokerId>, LeadershipError> {
     let mut elections = Vec::new();
-    for change in changes.iter().filter(|it| work.elects(it)) {
-        let broker = work.new_leader(change).filter(|id| brokers.contains(id));
-        elections.extend(broker.map(|id| (name_of::<W>(change), id)));
+    for change in changes {
+        if work.elects(change)
+            && let Some(broker) = work.new_leader(change)
+            && brokers.contains(&broker)
+        {
+            elections.push((name_of::<W>(change), broker));
+        }
     }
-    let (incoming, mut refusals) = (incoming(work.view(), elections), work.refusals());
+
+    let incoming = incoming(work.view(), elections);
+    let mut refusals = work.refusals();
     let screening = screen(work.admin(), work.view(), &incoming, policy, &mut refusals);
+
     let mut refused = BTreeSet::new();
     for admission in Box::pin(screening).await {
-        let (broker, admissions) = (admission.broker, work.admissions());
-        let known = admissions.iter().find(|it| it.broker == broker);
+        let broker = admission.broker;
+        let admissions = work.admissions();
+
+        // A broker can be screened several times in a run, but is reported only once.
+        let known = admissions.iter().find(|known| known.broker == broker);
+        let is_reported = known.and_then(tolerated_step).is_some();
         if !admission.is_admitted() {
             refused.insert(broker);
-        } else if let Some(step) = tolerated_step(&admission)
-            && known.and_then(tolerated_step).is_none()
-        {
+        } else if !is_reported && let Some(step) = tolerated_step(&admission) {
             let key = admission.settings.first().copied();
             notify(Event::Differs { broker, step, key });
         }
         admission.merge_into(admissions);
     }
+
     if refusals != work.refusals() {
         work.save_refusals(refusals)?;
     }
     Ok(refused)
+}
+
+/// Removes the [screened](is_screened) elections of `broker` from `changes`, and records them as
+/// skipped.
+pub(super) fn skip_elections<W: PacedWork>(
+    work: &mut W,
+    changes: &mut Vec<&W::Change>,
+    broker: BrokerId,
+    obstacle: Obstacle,
+) {
+    changes.retain(|change| {
+        let is_skipped = work.new_leader(change) == Some(broker) && is_screened(work, change);
+        if is_skipped {
+            work.skip(change, obstacle);
+        }
+        !is_skipped
+    });
+}
+
+/// Fails with the first of `admissions` that has refused its broker.
+pub(super) fn require_admitted(admissions: &[Admission]) -> Result<(), LeadershipError> {
+    match admissions.iter().find(|admission| !admission.is_admitted()) {
+        Some(refusal) => Err(LeadershipError::NotAdmitted(refusal.clone())),
+        None => Ok(()),
+    }
 }
 
 /// Returns the step at which a strict run would have refused an admitted broker.

@@ -13,8 +13,7 @@ use klamm_plan::{BrokerStatus, Cluster, Gap, Partition, Refusals, Unverified, Vi
 use tokio::task::JoinSet;
 
 use super::{Comparison, Role, find_pairs, settings};
-use crate::leadership::admission::{Incoming, MissingRecords, Policy, Strictness};
-use crate::leadership::moves::find;
+use crate::leadership::admission::{Incoming, MissingRecords, Policy, Strictness, find};
 use crate::leadership::read::retention::{LogQuery, LogReport, References, compactable};
 use crate::leadership::{observe, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};

@@ -1,20 +1,20 @@
 //! Waits until newly elected leaders serve their partitions. A broker's Metadata response shows the
 //! change before the broker has applied it, so the probe is a consumer's ListOffsets request, which
-//! only a leader answers.
+//! only a leader serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::View;
+use klamm_plan::{Unverified, View};
 use klamm_protocol::{LeaderEpoch, Uuid};
 use tokio::time::Instant;
 
 use crate::client::Route;
 use crate::error::is_authorization;
-use crate::leadership::Poller;
 use crate::leadership::moves::find;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Brokers, failure_reason, forwarder};
+use crate::leadership::{LeadershipError, Outcome, Poller};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, ReplicaOffsetKind, TopicPartition, TopicSelection,
 };
@@ -47,26 +47,37 @@ pub(super) async fn probe_leaders(
     round: &[TopicPartition],
 ) -> Vec<(TopicPartition, Probe)> {
     let mut brokers = Brokers::responding(admin, view);
-    let (mut results, mut by_broker) = (Vec::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    let mut results = Vec::new();
+    let mut by_broker = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let unverified = |reason: &str| Probe::Unverified(reason.to_owned());
     for id in round {
-        let reason = match find(&view.cluster, id).and_then(|it| Some((it.preferred_leader()?, it)))
-        {
-            Some((broker, partition)) if brokers.addresses.contains_key(&broker) => {
-                let before = Before {
-                    topic_id: view.cluster.topics[&id.topic].id,
-                    epoch: partition.leader_epoch,
-                };
-                by_broker
-                    .entry(broker)
-                    .or_default()
-                    .insert(id.clone(), before);
-                continue;
-            }
-            Some(_) => "this client cannot reach the broker",
-            None => "this user may not describe some of the topics",
+        let partition = find(&view.cluster, id);
+        let leader = partition.and_then(|partition| partition.preferred_leader());
+        let (Some(partition), Some(broker)) = (partition, leader) else {
+            results.push((
+                id.clone(),
+                unverified("this user may not describe some of the topics"),
+            ));
+            continue;
         };
-        results.push((id.clone(), Probe::Unverified(reason.to_owned())));
+        if !brokers.addresses.contains_key(&broker) {
+            results.push((
+                id.clone(),
+                unverified("this client cannot reach the broker"),
+            ));
+            continue;
+        }
+
+        let before = Before {
+            topic_id: view.cluster.topics[&id.topic].id,
+            epoch: partition.leader_epoch,
+        };
+        by_broker
+            .entry(broker)
+            .or_default()
+            .insert(id.clone(), before);
     }
+
     brokers.addresses.retain(|id, _| by_broker.contains_key(id));
     let tasks = brokers.spawn(|broker, pinned| {
         let leader = NewLeader {
@@ -76,12 +87,60 @@ pub(super) async fn probe_leaders(
         };
         leader.probe(pinned, admin.clone())
     });
-    results.extend(
-        BTreeMap::from_iter(tasks.join_all().await)
-            .into_values()
-            .flatten(),
-    );
+    let probed: BTreeMap<_, _> = tasks.join_all().await.into_iter().collect();
+    results.extend(probed.into_values().flatten());
     results
+}
+
+/// Records the results of a round. Returns whether the health check must run before the next one,
+/// because of a concurrent change or because more evidence is missing.
+pub(super) fn record_probes(
+    probes: Vec<(TopicPartition, Probe)>,
+    view: &mut View,
+    outcomes: &mut BTreeMap<TopicPartition, Outcome>,
+) -> Result<bool, LeadershipError> {
+    let mut failure = None;
+    let mut needs_view = false;
+    for (id, probe) in probes {
+        let partition = view.cluster.partition_mut(&id.topic, id.partition.0);
+        match probe {
+            Probe::Serving => {
+                if let Some(partition) = partition {
+                    partition.leader = partition.preferred_leader();
+                }
+            }
+            Probe::Superseded => {
+                outcomes.insert(id, Outcome::Unknown);
+                needs_view = true;
+            }
+            Probe::Failed { broker, cause } => {
+                outcomes.insert(id, Outcome::Unknown);
+                failure = Some(LeadershipError::NotServing { broker, cause });
+            }
+            Probe::Unverified(reason) => {
+                let leader = partition.and_then(|partition| partition.preferred_leader());
+                let item = unverified_leader(leader, &reason);
+                if view
+                    .unverified
+                    .iter()
+                    .all(|known| known.subject != item.subject)
+                {
+                    view.unverified.push(item);
+                    needs_view = true;
+                }
+            }
+        }
+    }
+    failure.map_or(Ok(needs_view), Err)
+}
+
+fn unverified_leader(broker: Option<BrokerId>, reason: &str) -> Unverified {
+    let subject = match broker {
+        Some(id) => format!("that broker {id} serves its new partitions"),
+        None => "that all new leaders serve their partitions".to_owned(),
+    };
+    let reason = format!("{reason}, so a fixed pause followed each election");
+    Unverified::new(broker, subject, reason)
 }
 
 /// A partition's state before its election.
@@ -119,21 +178,25 @@ impl NewLeader {
     /// The broker must respond within that client's short timeout. It has the whole timeout of
     /// `admin` to apply the changes, which may be queued behind an automatic rebalance.
     async fn wait(&mut self, pinned: &Admin, admin: &Admin) -> Result<(), String> {
-        let (started, mut poller) = (Instant::now(), Poller::new(admin.deadline(None).total()));
-        let (mut response_due, mut advanced_at) = (pinned.deadline(None), started);
+        let started = Instant::now();
+        let mut poller = Poller::new(admin.deadline(None).total());
+        let mut response_due = pinned.deadline(None);
+        let mut advanced_at = started;
         loop {
-            let open = Vec::from_iter(self.open.keys().cloned());
-            let (kind, timeout) = (ReplicaOffsetKind::HighWatermark, response_due.total());
+            let open: Vec<_> = self.open.keys().cloned().collect();
+            let kind = ReplicaOffsetKind::HighWatermark;
             let response = pinned
-                .replica_offsets(self.broker, &open, kind, timeout)
+                .replica_offsets(self.broker, &open, kind, response_due.total())
                 .await;
             let code = |id: &TopicPartition| {
                 let offsets = response.as_ref()?;
-                Ok(offsets[id]
-                    .as_ref()
-                    .map_or_else(|it| it.code, |_| ErrorCode::NONE))
+                match &offsets[id] {
+                    Ok(_) => Ok(ErrorCode::NONE),
+                    Err(error) => Ok(error.code),
+                }
             };
             self.conclude(|id, _| interpret(code(id)));
+
             if response.is_ok() {
                 if self.open.len() < open.len() {
                     advanced_at = Instant::now();
@@ -142,12 +205,13 @@ impl NewLeader {
                 }
                 response_due = pinned.deadline(None);
             }
+
             let Some(partition) = self.open.keys().next() else {
                 return Ok(());
             };
             if response_due.is_over() || !poller.tick().await {
                 let waited = klamm_net::seconds(started.elapsed());
-                let cause = code(partition).map_or_else(failure_reason, |it| it.to_string());
+                let cause = code(partition).map_or_else(failure_reason, |code| code.to_string());
                 return Err(format!(
                     "ListOffsets for {partition} still failed {waited} after its election: {cause}"
                 ));
@@ -158,8 +222,9 @@ impl NewLeader {
     /// Looks for later changes in another broker's metadata. The old leader at the old epoch only
     /// means that the election has not reached that broker. Fails if this broker is fenced.
     async fn find_superseded(&mut self, admin: &Admin) -> Result<(), String> {
-        let names = BTreeSet::from_iter(self.open.keys().map(|id| id.topic.clone()));
-        let (broker, topics) = (self.broker, TopicSelection::named(names));
+        let names: BTreeSet<_> = self.open.keys().map(|id| id.topic.clone()).collect();
+        let topics = TopicSelection::named(names);
+        let broker = self.broker;
         let route = Route::Avoiding(broker);
         let Ok(cluster) = read_metadata(&forwarder(admin), route, &topics).await else {
             return Ok(());
@@ -167,12 +232,15 @@ impl NewLeader {
         if !cluster.brokers.contains_key(&broker) {
             return Err(NOT_LIVE.to_owned());
         }
+
         self.conclude(|id, before| {
-            let is_superseded = find(&cluster, id).is_none_or(|partition| {
-                cluster.topics[&id.topic].id != before.topic_id
-                    || partition.leader != Some(broker) && partition.leader_epoch > before.epoch
-            });
-            is_superseded.then_some(Probe::Superseded)
+            let Some(partition) = find(&cluster, id) else {
+                return Some(Probe::Superseded);
+            };
+            let is_recreated = cluster.topics[&id.topic].id != before.topic_id;
+            let has_later_leader =
+                partition.leader != Some(broker) && partition.leader_epoch > before.epoch;
+            (is_recreated || has_later_leader).then_some(Probe::Superseded)
         });
         Ok(())
     }

@@ -7,7 +7,7 @@ use klamm_plan::View;
 use klamm_protocol::Offset;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::leadership::moves::pacing::LeaderChange;
+use crate::leadership::pacing::LeaderChange;
 use crate::leadership::read::view::Brokers;
 use crate::{Admin, BrokerId, ReplicaOffsetKind, TopicPartition};
 
@@ -34,12 +34,15 @@ pub(super) async fn find_quiet(
             led.entry(leader).or_default().push(name.clone());
         }
     }
+
     let mut brokers = Brokers::responding(admin, view);
     brokers.addresses.retain(|id, _| led.contains_key(id));
     let samples =
         brokers.spawn(|id, pinned| timeout(MAX_TIME, sample(pinned, id, led[&id].clone())));
-    let samples = samples.join_all().await.into_iter();
     samples
+        .join_all()
+        .await
+        .into_iter()
         .flat_map(|(_, quiet)| quiet.unwrap_or_default())
         .collect()
 }
@@ -58,7 +61,7 @@ async fn sample(
             break;
         }
         sleep_until(started + turn * INTERVAL).await;
-        let names = Vec::from_iter(unchanged.keys().cloned());
+        let names: Vec<_> = unchanged.keys().cloned().collect();
         let latest = log_ends(&pinned, broker, &names).await;
         unchanged.retain(|name, end| latest.get(name) == Some(&*end));
     }

@@ -7,7 +7,7 @@ use klamm_plan::{Cluster, View};
 use tokio::time::Instant;
 
 use super::quiet::find_quiet;
-use crate::leadership::moves::pacing::{Activity, LeaderChange, Pacing, Rounds, SMALL_MOVE};
+use crate::leadership::pacing::{Activity, LeaderChange, Pacing, Rounds, SMALL_MOVE};
 use crate::{Admin, TopicPartition};
 
 /// The quiet partitions of a run, and the rounds of each [`Activity`].
@@ -62,7 +62,7 @@ impl Schedule {
 
     /// Counts the elections that are still to be requested, for [`Self::time_left`].
     pub(super) fn count_open(&mut self, changes: &[LeaderChange]) {
-        let is_quiet = |it: &&LeaderChange| self.activity(&it.name) == Activity::Quiet;
+        let is_quiet = |change: &&LeaderChange| self.activity(&change.name) == Activity::Quiet;
         let (quiet, written): (Vec<_>, Vec<_>) = changes.iter().partition(is_quiet);
         self.written_rounds.count_open(&written);
         self.quiet_rounds.count_open(&quiet);
@@ -93,13 +93,16 @@ impl Pacing {
                 to: new.leader,
             })
         });
-        let changes = Vec::from_iter(changes);
-        let (mut schedule, mut sample_time) = (Schedule::new(changes.len()), Duration::ZERO);
+        let changes: Vec<_> = changes.collect();
+
+        let mut schedule = Schedule::new(changes.len());
+        let mut sample_time = Duration::ZERO;
         if schedule.needs_sample() {
             let started = Instant::now();
             schedule.sample(admin, view, &changes).await;
             sample_time = started.elapsed();
         }
+
         schedule.count_open(&changes);
         sample_time + schedule.time_left(Self::of(view))
     }

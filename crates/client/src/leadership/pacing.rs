@@ -96,6 +96,7 @@ pub(crate) enum Activity {
 
 /// An election that replaces a working leader, or a new epoch of the leader `to`. The brokers are
 /// unknown if the user may not describe the partition.
+#[derive(Clone)]
 pub(crate) struct LeaderChange {
     pub(crate) name: TopicPartition,
     pub(crate) from: Option<BrokerId>,
