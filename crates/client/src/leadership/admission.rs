@@ -1,6 +1,15 @@
-//! Decides whether a broker may be given leadership. Every new leader passes [`screen()`], which has
-//! the first two steps. [`admit`] has the others, for a broker that `standing` has not proven: joining
-//! the ISRs shows only that a broker can reach the others, because a follower opens the connection.
+//! Decides whether a broker may be given leadership. A broker is admitted if both of these hold:
+//!
+//! 1. [`screen()`] has no finding that the command's [`Strictness`] refuses. This compares the
+//!    settings and the logs of every new leader.
+//! 2. It needs no trial, or [`admit`] admits it. That takes listeners without a refused finding,
+//!    and a trial that it passes. A trial that can have no result, for example because nothing is
+//!    being written, admits it as untested, unless there is a [doubt](Candidate::doubt) about it.
+//!
+//! A broker needs no trial in an unpaced run, as the successor of a failed leader, or if the
+//! command [vouches for it](Terms::admitted). Neither does a [proven leader](View::proven_leaders),
+//! unless it has [failed before](Terms::failed) or [`standing`] doubts it. Having joined the ISRs
+//! is no proof: a follower opens the connection, so that shows only that it can reach the others.
 //!
 //! | Step | Evidence against the broker | Module |
 //! | --- | --- | --- |
@@ -34,8 +43,8 @@ use std::time::Duration;
 
 use klamm_plan::{Cluster, Partition, View};
 
-use self::compare::compare_listeners;
 pub(super) use self::compare::{Accepted, Role, compare, is_retention, logs};
+use self::compare::{Comparison, compare_listeners};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
@@ -55,7 +64,7 @@ pub(super) struct Candidate {
     pub(super) broker: BrokerId,
     /// The partitions that it leads or is to lead.
     pub(super) partitions: Vec<TopicPartition>,
-    /// Decides about its listeners, unless the command has compared those itself.
+    /// The policy for its listeners, unless the command has compared those itself.
     pub(super) policy: Option<Policy>,
     /// Finds the steady partitions. Without it, silence is no evidence.
     pub(super) traffic: Option<TrafficWatch>,
@@ -63,7 +72,7 @@ pub(super) struct Candidate {
     pub(super) search_time: Duration,
     /// The longest time for which an idle partition is tested, if one is.
     pub(super) idle_test: Option<Duration>,
-    /// Why only a passed trial admits the broker, if that is so.
+    /// A reason to distrust the broker. With one, only a passed trial admits it.
     pub(super) doubt: Option<String>,
     /// Whether a take-back may change a replica order.
     pub(super) may_reorder: bool,
@@ -110,39 +119,66 @@ pub(super) async fn admit<C: Command>(
 ) -> Result<Option<Admission>, C::Error> {
     let view = command.view();
     let search = Search::start(admin, view, &candidate).await;
+
     let mut warnings = Vec::new();
     if let Some(policy) = &candidate.policy {
-        // The trial decides about the inter-broker listener, because only its failure allows a drain.
-        let tested = match &search {
-            Ok(search) if search.has_traffic() => search.broker.inter_broker_listener().await,
-            _ => None,
-        };
-        let incoming = [(candidate.broker, candidate.partitions.clone())].into();
-        let mut comparison =
-            compare_listeners(admin, view, &incoming, &policy.accepted, tested.as_deref()).await;
-        if comparison.suspicion.is_some() {
-            // The trial must not wait, because the ISRs of any partitions that it leads will soon shrink.
-            candidate.traffic = None;
-        }
+        let comparison = probe_listeners(admin, view, &candidate, policy, &search).await;
         let decision = comparison.decide(candidate.broker, policy.strictness);
         if !decision.is_admitted() {
             return Ok(Some(decision));
         }
         warnings = decision.warnings;
-        if policy.strictness >= Strictness::Differences {
-            candidate.doubt = comparison
-                .suspicion
-                .take()
-                .map(|it| it.detail)
-                .or(candidate.doubt);
+
+        let mut has_tolerated_difference = !comparison.objections.is_empty();
+        if let Some(suspicion) = comparison.suspicion {
+            // The inter-broker listener appears broken. The trial must not wait for steady traffic,
+            // because the ISRs of any partitions that the broker leads will soon shrink.
+            candidate.traffic = None;
+
+            if policy.strictness >= Strictness::Differences {
+                candidate.doubt = Some(suspicion.detail);
+            } else {
+                has_tolerated_difference = true;
+                warnings.push(suspicion.detail);
+            }
         }
-        if !comparison.objections.is_empty() || comparison.suspicion.is_some() {
+        if has_tolerated_difference {
             command.report(Progress::Differs(AdmissionStep::Listeners));
         }
-        warnings.extend(comparison.suspicion.map(|it| it.detail));
     }
+
     let admission = Box::pin(examine(admin, command, candidate, search)).await?;
-    Ok(admission.map(|it| Admission { warnings, ..it }))
+    Ok(admission.map(|admission| Admission {
+        warnings,
+        ..admission
+    }))
+}
+
+/// Compares the listeners of `candidate` with those of the present leaders.
+async fn probe_listeners(
+    admin: &Admin,
+    view: &View,
+    candidate: &Candidate,
+    policy: &Policy,
+    search: &Result<Search, &'static str>,
+) -> Comparison {
+    // A trial with traffic decides about the inter-broker listener, because only a failed trial
+    // allows a drain.
+    let tested = match search {
+        Ok(search) if search.has_traffic() => search.broker.inter_broker_listener().await,
+        _ => None,
+    };
+
+    let incoming = [(candidate.broker, candidate.partitions.clone())].into();
+    let tested = tested.as_deref();
+    Box::pin(compare_listeners(
+        admin,
+        view,
+        &incoming,
+        &policy.accepted,
+        tested,
+    ))
+    .await
 }
 
 fn find<'c>(cluster: &'c Cluster, name: &TopicPartition) -> Option<&'c Partition> {

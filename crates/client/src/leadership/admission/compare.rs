@@ -12,7 +12,7 @@ use klamm_protocol::SmallString;
 
 use self::logs::LogFindings;
 pub(crate) use self::settings::{is_deleting, is_retention};
-use super::{Admission, AdmissionResult, AdmissionStep, Incoming, Policy, Strictness};
+use super::{Admission, AdmissionResult, AdmissionStep, Incoming, Policy, Strictness, find};
 use crate::leadership::boxed;
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -77,15 +77,8 @@ pub(crate) async fn compare(
     let mut result = Comparison::default();
     settings::compare(admin, view, &pairs, policy, role, &mut result).await;
     if let Role::Replica(_) = role {
-        listeners::compare(
-            admin,
-            view,
-            &pairs,
-            &policy.accepted.listeners,
-            None,
-            &mut result,
-        )
-        .await;
+        let excluded = &policy.accepted.listeners;
+        listeners::compare(admin, view, &pairs, excluded, None, &mut result).await;
     }
     Comparison { pairs, ..result }
 }
@@ -98,33 +91,46 @@ pub(super) async fn compare_listeners(
     accepted: &Accepted,
     tested: Option<&str>,
 ) -> Comparison {
-    let (pairs, excluded) = (find_pairs(view, incoming), &accepted.listeners);
+    let pairs = find_pairs(view, incoming);
+    let excluded = &accepted.listeners;
     let mut result = Comparison::default();
     listeners::compare(admin, view, &pairs, excluded, tested, &mut result).await;
     Comparison { pairs, ..result }
 }
 
-/// An in-sync follower stands in for a leader that does not respond. Without one, the leader stays in
-/// the pair, and is reported as not verified.
+/// An in-sync follower stands in for a leader that does not respond. Without one, the leader stays
+/// in the pair, and is reported as not verified.
 fn find_pairs(view: &View, incoming: &Incoming) -> Pairs {
     let mut pairs = Pairs::new();
     for (&broker, names) in incoming {
-        let is_peer =
-            |id: &BrokerId| *id != broker && view.status(*id).is_some_and(BrokerStatus::responds);
         for name in names {
-            let Some(partition) = view.cluster.partition(&name.topic, name.partition.0) else {
+            let Some(partition) = find(&view.cluster, name) else {
                 continue;
             };
-            let mut replicas = partition.leader.iter().chain(&partition.isr).copied();
-            if partition.leader != Some(broker)
-                && let Some(peer) = replicas.find(is_peer).or(partition.leader)
-            {
+            if partition.leader == Some(broker) {
+                continue;
+            }
+
+            let replicas = partition.leader.iter().chain(&partition.isr);
+            if let Some(peer) = find_peer(view, broker, replicas).or(partition.leader) {
                 let topics = pairs.entry(broker).or_default().entry(peer).or_default();
                 topics.insert(name.topic.clone());
             }
         }
     }
     pairs
+}
+
+/// Returns the first of `replicas` with which `broker` can be compared, because it responds.
+pub(super) fn find_peer<'r>(
+    view: &View,
+    broker: BrokerId,
+    replicas: impl IntoIterator<Item = &'r BrokerId>,
+) -> Option<BrokerId> {
+    replicas
+        .into_iter()
+        .copied()
+        .find(|&id| id != broker && view.status(id).is_some_and(BrokerStatus::responds))
 }
 
 fn not_verified(item: &Unverified) -> String {
@@ -154,7 +160,7 @@ impl Comparison {
             {
                 refusals.insert(broker, compacts);
             } else if refusals.contains(broker) {
-                let names = BTreeSet::from_iter(names);
+                let names: BTreeSet<_> = names.iter().collect();
                 let is_incoming = |name: &TopicPartition| names.contains(name);
                 let found =
                     logs::compare_refused(admin, view, broker, is_incoming, policy, refusals);
@@ -168,7 +174,7 @@ impl Comparison {
         self.logs.extend(boxed(found).await);
     }
 
-    /// Defers `broker`, or returns the findings about it as warnings.
+    /// Defers `broker` if `strictness` refuses one of its findings. The others become warnings.
     pub(crate) fn decide(&self, broker: BrokerId, strictness: Strictness) -> Admission {
         let mut admission = Admission::new(broker, AdmissionResult::Compared, "it had no trial");
         let mut grounds = Vec::new();
@@ -250,7 +256,7 @@ impl Comparison {
     /// Adds an objection, unless another leader has given rise to the same one.
     fn object(&mut self, broker: BrokerId, step: AdmissionStep, name: &str, detail: String) {
         let objections = self.objections.entry(broker).or_default();
-        if objections.iter().all(|it| it.name != name) {
+        if objections.iter().all(|known| known.name != name) {
             let name = name.to_owned();
             objections.push(Objection { step, name, detail });
         }

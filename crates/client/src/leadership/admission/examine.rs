@@ -1,5 +1,5 @@
-//! The last two steps of an admission: elects the candidate for one partition, watches it, and takes
-//! it back unless the candidate is admitted.
+//! The last two steps of an admission: elects the candidate for one partition, watches it, and
+//! takes it back unless the candidate is admitted.
 //!
 //! | Observation | Result |
 //! | --- | --- |
@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use klamm_plan::{DrainReason, View};
+use klamm_plan::{DrainReason, Plan, View};
 use tokio::time::{sleep, timeout};
 
 use super::judge::MAX_SILENCE;
@@ -26,13 +26,14 @@ use super::trial::{Limits, Trial, TrialResult};
 use super::{
     Admission, AdmissionResult, AdmissionStep, Candidate, Command, POLL_INTERVAL, Progress, Traffic,
 };
+use crate::leadership::LeadershipError;
 use crate::{Admin, TopicPartition};
 
 /// The silence after which a second partition is elected, because a sticky producer may have moved
 /// on. The last election leaves the producers as long again.
 const SECOND_TRIAL_DELAY: Duration = Duration::from_secs(10);
 
-/// See [`admit`](super::admit).
+/// Runs the trial of `candidate`, and returns as [`admit`](super::admit) does.
 pub(super) async fn examine<C: Command>(
     admin: &Admin,
     command: &mut C,
@@ -47,6 +48,7 @@ pub(super) async fn examine<C: Command>(
     if !command.may_elect(&name).await? {
         return Ok(None);
     }
+
     let mut examination = Examination {
         admin,
         command,
@@ -60,10 +62,11 @@ pub(super) async fn examine<C: Command>(
         Ok(Some(result)) => Ok(result),
         Err(error) => Err(error),
     };
+
     match result {
         Ok(result) => examination.conclude(result).await,
         Err(error) => {
-            // The command must not leave a partition with an untested leader, or be silent about it.
+            // The command must not leave a partition with an untested leader, or fail to say so.
             let unfinished = TrialResult::Undecided("its trial has not finished".to_owned());
             match examination.conclude(unfinished).await? {
                 Some(admission) if admission.stranded.is_some() => Ok(Some(admission)),
@@ -85,17 +88,19 @@ async fn prepare(
     if traffic == Traffic::Idle && candidate.idle_test.is_none() {
         return Err("its partitions are idle");
     }
+
     let limits = Limits::read(&search.broker, view, candidate.idle_test).await?;
     Ok((search, limits, name, traffic))
 }
 
-/// Decides about a broker that could not be tested for `reason`.
+/// Admits a broker that could not be tested for `reason`, unless there is a doubt about it.
 fn untested(candidate: &Candidate, reason: &str) -> Admission {
     let Some(doubt) = &candidate.doubt else {
         return Admission::new(candidate.broker, AdmissionResult::Untested, reason);
     };
     let detail = format!(
-        "{doubt}, and it cannot pass a trial now, because {reason}; an unpaced command needs no trial"
+        "{doubt}, and it cannot pass a trial now, because {reason}; an unpaced command needs \
+         no trial"
     );
     Admission::new(candidate.broker, AdmissionResult::Deferred, detail)
 }
@@ -117,11 +122,13 @@ impl<C: Command> Examination<'_, C> {
         name: TopicPartition,
         traffic: Traffic,
     ) -> Result<Option<TrialResult>, C::Error> {
-        let (view, leader) = (self.command.view(), self.search.broker.clone());
+        let view = self.command.view();
+        let leader = self.search.broker.clone();
         let Some(trial) = Trial::new(self.admin, view, leader, name, traffic, self.limits) else {
             let deleted = "the topic of its trial was deleted".to_owned();
             return Ok(Some(TrialResult::Undecided(deleted)));
         };
+
         self.trials.push(trial);
         let trial = self.trials.last().expect("it has just been added");
         if trial.needs_election() && !self.command.elect(trial).await? {
@@ -140,12 +147,15 @@ impl<C: Command> Examination<'_, C> {
                     return Ok(result);
                 }
             }
+
             if let Some(name) = self.find_second_partition().await?
                 && let Some(result) = self.begin_trial(name, Traffic::Steady).await?
             {
                 return Ok(result);
             }
-            (self.command).report(Progress::Watching(&self.trials[0].name));
+
+            self.command
+                .report(Progress::Watching(&self.trials[0].name));
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -162,53 +172,78 @@ impl<C: Command> Examination<'_, C> {
         let Some(name) = self.search.written_sibling(&first.name).await else {
             return Ok(None);
         };
+
         // The first trial must not go unwatched while the command waits for a lagging replica.
-        let checked = timeout(self.limits.max_stall, self.command.may_elect(&name)).await;
-        Ok(checked.unwrap_or(Ok(false))?.then_some(name))
+        match timeout(self.limits.max_stall, self.command.may_elect(&name)).await {
+            Ok(may_elect) => Ok(may_elect?.then_some(name)),
+            Err(_elapsed) => Ok(None),
+        }
     }
 
-    async fn conclude(self, result: TrialResult) -> Result<Option<Admission>, C::Error> {
-        let earlier_drains = self.command.drains().and_then(|it| it.plan().cloned());
+    /// Decides about the candidate, and takes its partitions back unless it is admitted.
+    async fn conclude(mut self, result: TrialResult) -> Result<Option<Admission>, C::Error> {
         let mut admission = self.judge(&result);
         if admission.is_admitted() {
             return Ok(Some(admission));
         }
+
+        let earlier_drains = self
+            .command
+            .drains()
+            .and_then(|record| record.plan().cloned());
+        let reason = match admission.result {
+            AdmissionResult::Failed => DrainReason::FailedTrial,
+            _ => DrainReason::Maintenance,
+        };
+        let may_reorder = self.candidate.may_reorder;
         let mut take_backs = Vec::new();
         for trial in &self.trials {
-            let reason = match admission.result {
-                AdmissionResult::Failed => DrainReason::FailedTrial,
-                _ => DrainReason::Maintenance,
+            // Without evidence against it, a broker keeps a partition that it led before the trial.
+            let outcome = if result.is_evidence() || trial.needs_election() {
+                take_back(
+                    self.admin,
+                    self.command,
+                    trial,
+                    &result,
+                    may_reorder,
+                    reason,
+                )
+                .await
+            } else {
+                TakeBack::Unnecessary
             };
-            let (command, may_reorder) = (&mut *self.command, self.candidate.may_reorder);
-            take_backs.push(match result.is_evidence() || trial.needs_election() {
-                true => take_back(self.admin, command, trial, &result, may_reorder, reason).await,
-                false => TakeBack::Unnecessary,
-            });
+            take_backs.push(outcome);
         }
+
         if let Some((trial, first)) = self.trials.first().zip(take_backs.first()) {
             reconsider(&mut admission, &result, trial, first).await;
         }
+        for (trial, outcome) in self.trials.iter().zip(&take_backs) {
+            note_kept_partition(&mut admission, &trial.name, outcome);
+        }
+
+        // A deferred broker is not drained, so the file must not keep the drain of a take-back.
         let has_failed = admission.result == AdmissionResult::Failed;
-        for (Trial { name, .. }, take_back) in self.trials.iter().zip(&take_backs) {
-            let cause = match take_back {
-                TakeBack::Failed(cause) => cause,
-                TakeBack::NoSuccessor => "no other replica may lead it",
-                _ => continue,
-            };
-            admission.detail += &format!("; {name} was not taken back, because {cause}");
-            // Without evidence against the broker, it is the best leader that the partition has.
-            if has_failed || *take_back != TakeBack::NoSuccessor {
-                admission.stranded.get_or_insert_with(|| name.clone());
-            }
-        }
         if !has_failed && admission.stranded.is_none() {
-            let cluster = self.command.view().cluster.clone();
-            if let Some(mut record) = self.command.drains() {
-                record.reset(earlier_drains, &cluster)?;
-            }
+            self.reset_drains(earlier_drains)?;
         }
-        let is_deleted = take_backs.iter().all(|it| *it == TakeBack::Deleted);
-        Ok((has_failed || !is_deleted).then_some(admission))
+
+        // The deletion of the topic explains any result but a failure.
+        let is_deleted = take_backs
+            .iter()
+            .all(|outcome| *outcome == TakeBack::Deleted);
+        if is_deleted && !has_failed {
+            return Ok(None);
+        }
+        Ok(Some(admission))
+    }
+
+    fn reset_drains(&mut self, earlier: Option<Plan>) -> Result<(), LeadershipError> {
+        let cluster = self.command.view().cluster.clone();
+        match self.command.drains() {
+            Some(mut record) => record.reset(earlier, &cluster),
+            None => Ok(()),
+        }
     }
 
     /// Decides from the trial alone.
@@ -244,6 +279,7 @@ async fn reconsider(
     take_back: &TakeBack,
 ) {
     let step = match (result, take_back) {
+        // Followers that resume under another leader were not at fault.
         (TrialResult::PartlyStalled(stalled, _), &TakeBack::Moved(successor)) => {
             if !trial.resumes_under(successor, stalled).await {
                 admission.detail += &format!(", nor from broker {successor}");
@@ -262,5 +298,25 @@ async fn reconsider(
         }
         _ => return,
     };
-    (admission.result, admission.step) = (AdmissionResult::Failed, Some(step));
+
+    admission.result = AdmissionResult::Failed;
+    admission.step = Some(step);
+}
+
+/// Notes in `admission` that the refused broker still leads `name`, if `take_back` says so.
+fn note_kept_partition(admission: &mut Admission, name: &TopicPartition, take_back: &TakeBack) {
+    let (cause, is_stranded) = match take_back {
+        TakeBack::Failed(cause) => (cause.as_str(), true),
+        // Without evidence against the broker, it is the best leader that the partition has.
+        TakeBack::NoSuccessor => (
+            "no other replica may lead it",
+            admission.result == AdmissionResult::Failed,
+        ),
+        TakeBack::Moved(_) | TakeBack::Unnecessary | TakeBack::Deleted => return,
+    };
+
+    admission.detail += &format!("; {name} was not taken back, because {cause}");
+    if is_stranded {
+        admission.stranded.get_or_insert_with(|| name.clone());
+    }
 }

@@ -16,7 +16,7 @@ pub(super) const MAX_SILENCE: Duration = Duration::from_secs(60);
 pub(super) struct Conditions {
     /// The in-sync followers before the election.
     pub(super) followers: BTreeSet<BrokerId>,
-    /// Those followers that are alive, but that no sample can have.
+    /// Those followers that are live, but that this client cannot reach. No sample has them.
     pub(super) firewalled: BTreeSet<BrokerId>,
     /// Whether all replicas were in sync, so that no min ISR can hold the high watermark back.
     pub(super) is_isr_complete: bool,
@@ -29,6 +29,7 @@ pub(super) struct Conditions {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Observation {
+    /// The leader commits records, and its ISR is unchanged.
     Working,
     /// These running followers do not fetch.
     Stalled(BTreeSet<BrokerId>),
@@ -40,10 +41,11 @@ pub(super) enum Observation {
     Silent,
 }
 
+/// Compares each sample of a trial with the previous one.
 pub(super) struct Judge {
     pub(super) conditions: Conditions,
     first_log_end: Option<Offset>,
-    previous: Option<Sample>,
+    latest: Option<Sample>,
     /// Since when each follower has held the high watermark back without advancing.
     stalled_since: BTreeMap<BrokerId, Duration>,
 }
@@ -53,7 +55,7 @@ impl Judge {
         Self {
             conditions,
             first_log_end: None,
-            previous: None,
+            latest: None,
             stalled_since: BTreeMap::new(),
         }
     }
@@ -65,70 +67,100 @@ impl Judge {
 
     /// Whether a steady partition has received no record since its election.
     pub(super) fn is_silent(&self) -> bool {
-        let log_end = self.previous.as_ref().map(|it| it.log_end);
-        self.conditions.traffic == Traffic::Steady && log_end == self.first_log_end
+        self.conditions.traffic == Traffic::Steady && self.log_end() == self.first_log_end
     }
 
     /// Whether the leader's log has grown since its election.
     pub(super) fn has_grown(&self) -> bool {
-        self.previous.as_ref().map(|it| it.log_end) > self.first_log_end
+        self.log_end() > self.first_log_end
+    }
+
+    fn log_end(&self) -> Option<Offset> {
+        self.latest.as_ref().map(|sample| sample.log_end)
     }
 
     /// Whether records are uncommitted while a follower does not respond.
     pub(super) fn lacks_follower(&self) -> bool {
-        let is_waiting = self.previous.as_ref().is_some_and(|it| !is_committed(it));
+        let is_waiting = self
+            .latest
+            .as_ref()
+            .is_some_and(|sample| !is_committed(sample));
         is_waiting && self.running_followers() != self.conditions.followers
     }
 
     /// Returns the followers that are known to run, and can therefore take over.
     pub(super) fn running_followers(&self) -> BTreeSet<BrokerId> {
-        let responding = self.previous.iter().flat_map(|it| it.followers.keys());
-        (responding.chain(&self.conditions.firewalled))
+        self.latest
+            .iter()
+            .flat_map(|sample| sample.followers.keys())
+            .chain(&self.conditions.firewalled)
             .copied()
             .collect()
     }
 
-    /// Takes a sample from `elapsed` after the election.
+    /// Takes a sample from `elapsed` after the election. Returns `None` while the trial is open.
     pub(super) fn observe(&mut self, elapsed: Duration, now: Sample) -> Option<Observation> {
-        let conditions = &self.conditions;
-        let first_log_end = *self.first_log_end.get_or_insert(now.log_end);
-        let previous = self.previous.replace(now);
-        let now = self.previous.as_ref()?;
+        self.first_log_end.get_or_insert(now.log_end);
+        let previous = self.latest.replace(now);
+        let now = self.latest.as_ref()?;
         let previous = previous.as_ref().unwrap_or(now);
 
-        if !now.isr.is_superset(&conditions.followers) {
+        // This comes first, because a shrinking ISR also raises the high watermark.
+        if !now.isr.is_superset(&self.conditions.followers) {
             let is_alone = now.isr.len() == 1 && !self.running_followers().is_empty();
-            return Some(match is_alone {
-                true => Observation::Alone,
-                false => Observation::FollowerLeft,
-            });
+            if is_alone {
+                return Some(Observation::Alone);
+            }
+            return Some(Observation::FollowerLeft);
         }
-        let has_risen = now.high_watermark > previous.high_watermark;
-        let works = match conditions.traffic {
-            Traffic::Idle => has_risen || is_committed(now) && elapsed >= conditions.isr_hold,
-            Traffic::Written => has_risen,
+
+        let has_committed = now.high_watermark > previous.high_watermark;
+        let is_working = match self.conditions.traffic {
+            // By then, the leader would have removed a follower that does not fetch.
+            Traffic::Idle => {
+                let has_isr_held = elapsed >= self.conditions.isr_hold;
+                has_committed || (is_committed(now) && has_isr_held)
+            }
+            Traffic::Written => has_committed,
             // The first rise may commit only the records that the previous leader accepted.
-            Traffic::Steady => has_risen && now.log_end > first_log_end,
+            Traffic::Steady => has_committed && self.has_grown(),
         };
-        if works {
+        if is_working {
             return Some(Observation::Working);
         }
         if self.is_silent() && elapsed >= MAX_SILENCE {
             return Some(Observation::Silent);
         }
 
-        let since = |id| (id, self.stalled_since.get(&id).copied().unwrap_or(elapsed));
-        self.stalled_since = self.stalled(previous, now).into_iter().map(since).collect();
-        let stalled_for = |time| {
-            let stalls = self.stalled_since.iter();
-            let long = stalls.filter(|&(_, &since)| since + time <= elapsed);
-            BTreeSet::from_iter(long.map(|(&id, _)| id))
+        self.stalled_since = self
+            .stalled(previous, now)
+            .into_iter()
+            .map(|id| {
+                let since = self.stalled_since.get(&id).copied().unwrap_or(elapsed);
+                (id, since)
+            })
+            .collect();
+        self.lasting_stall(elapsed).map(Observation::Stalled)
+    }
+
+    /// Returns the stalled followers, once a stall has lasted long enough for a verdict.
+    fn lasting_stall(&self, elapsed: Duration) -> Option<BTreeSet<BrokerId>> {
+        let stalled_for = |time: Duration| -> BTreeSet<BrokerId> {
+            self.stalled_since
+                .iter()
+                .filter(|&(_, &since)| since + time <= elapsed)
+                .map(|(&id, _)| id)
+                .collect()
         };
+
         // The ISR's time runs from the election, however late the producers find the new leader.
-        let max_stall = conditions.max_stall;
-        let is_due = elapsed >= max_stall && !stalled_for(max_stall / 2).is_empty();
-        // The followers learn of the election at different times.
-        is_due.then(|| Observation::Stalled(stalled_for(max_stall / 4)))
+        let max_stall = self.conditions.max_stall;
+        if elapsed < max_stall || stalled_for(max_stall / 2).is_empty() {
+            return None;
+        }
+
+        // The followers learn of the election at different times, so shorter stalls count too.
+        Some(stalled_for(max_stall / 4))
     }
 
     /// Returns the followers that hold the high watermark back, and have not advanced.
@@ -137,20 +169,36 @@ impl Judge {
         if is_committed(now) {
             return BTreeSet::new();
         }
-        let mut standing = now.followers.clone();
-        standing.retain(|id, end| previous.followers.get(id).is_none_or(|old| old == end));
-        let behind = standing.iter().filter(|&(_, &end)| end != now.log_end);
-        let behind = BTreeSet::from_iter(behind.map(|(&id, _)| id));
+
+        let mut unchanged = BTreeSet::new();
+        let mut behind = BTreeSet::new();
+        for (&id, &end) in &now.followers {
+            let has_advanced = previous.followers.get(&id).is_some_and(|&old| old != end);
+            if has_advanced {
+                continue;
+            }
+            unchanged.insert(id);
+            if end != now.log_end {
+                behind.insert(id);
+            }
+        }
+
+        // The min ISR or a failed follower may hold the high watermark back, so only the offsets of
+        // a follower count against it.
         let must_commit =
             conditions.is_isr_complete && self.running_followers() == conditions.followers;
         if !must_commit {
-            behind
-        } else if behind.is_empty() && conditions.firewalled.is_empty() {
-            // They have every record from the previous leader, and one fetch would commit them.
-            standing.into_keys().collect()
-        } else {
-            &behind | &conditions.firewalled
+            return behind;
         }
+
+        // The followers have every record from the previous leader, and one fetch would commit
+        // them.
+        if behind.is_empty() && conditions.firewalled.is_empty() {
+            return unchanged;
+        }
+
+        // Any follower that this client cannot sample may be the stalled one.
+        &behind | &conditions.firewalled
     }
 }
 
@@ -251,17 +299,23 @@ mod tests {
     #[test]
     fn firewall_hides_no_stall() {
         let one = judge_with(
-            |it| it.firewalled = ids(&[3]),
+            |conditions| conditions.firewalled = ids(&[3]),
             |at| (3, Some(0), vec![at + 1, at]),
         );
         assert_eq!(one, stalled(10, &[3]));
-        let both = judge_with(|it| it.firewalled = ids(&[2, 3]), |_| (3, Some(0), vec![1]));
+        let both = judge_with(
+            |conditions| conditions.firewalled = ids(&[2, 3]),
+            |_| (3, Some(0), vec![1]),
+        );
         assert_eq!(both, stalled(10, &[2, 3]));
     }
 
     #[test]
     fn min_isr_is_no_stall() {
-        let verdict = judge_with(|it| it.is_isr_complete = false, |_| (3, None, vec![6; 3]));
+        let verdict = judge_with(
+            |conditions| conditions.is_isr_complete = false,
+            |_| (3, None, vec![6; 3]),
+        );
         assert_eq!(verdict, None);
     }
 
@@ -277,7 +331,7 @@ mod tests {
     fn steady_partition_needs_a_new_record() {
         let written_at = |time: i64| {
             judge_with(
-                |it| it.traffic = Traffic::Steady,
+                |conditions| conditions.traffic = Traffic::Steady,
                 |at| {
                     let end = 5 + i64::from(at >= time);
                     (3, (at > 0).then_some(end), vec![end; 3])

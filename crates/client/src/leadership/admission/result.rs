@@ -106,17 +106,31 @@ impl Admission {
 
     /// Adds this decision to those of a run, which has one for each broker.
     pub(crate) fn merge_into(mut self, admissions: &mut Vec<Self>) {
-        let Some(known) = admissions.iter_mut().find(|it| it.broker == self.broker) else {
-            return admissions.push(self);
+        let Some(known) = admissions
+            .iter_mut()
+            .find(|known| known.broker == self.broker)
+        else {
+            admissions.push(self);
+            return;
         };
+
+        // The later decision holds, unless it is a comparison that has led only to warnings.
         if self.result != AdmissionResult::Compared {
             std::mem::swap(known, &mut self);
         }
-        known.missing_records = known.missing_records.take().or(self.missing_records);
-        self.warnings.retain(|it| !known.warnings.contains(it));
-        known.warnings.append(&mut self.warnings);
-        let new = (self.settings.iter()).filter(|it| !known.settings.contains(it));
-        known.settings = known.settings.iter().chain(new).copied().collect();
+
+        // The findings of the other decision are kept.
+        let mut other = self;
+        known.missing_records = known.missing_records.take().or(other.missing_records);
+        other
+            .warnings
+            .retain(|warning| !known.warnings.contains(warning));
+        known.warnings.append(&mut other.warnings);
+        let new_keys = other
+            .settings
+            .iter()
+            .filter(|key| !known.settings.contains(key));
+        known.settings = known.settings.iter().chain(new_keys).copied().collect();
     }
 
     /// Whether one of its [settings](Self::settings) makes the broker delete records even while it

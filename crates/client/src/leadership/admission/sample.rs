@@ -7,6 +7,7 @@ use klamm_plan::View;
 use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use tokio::task::JoinSet;
 
+use super::find;
 use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
 use crate::leadership::observe;
 use crate::leadership::read::view::{Brokers, evidence_timeout, forwarder, read_setting};
@@ -61,12 +62,17 @@ impl Replica {
         let ends = follower_ends(followers, name).await;
         let log_end = self.log_end(name).await?;
         let high_watermark = self.high_watermark(name).await?;
+
         // The ISR comes last, because its shrinking also raises the high watermark.
         let topic = TopicSelection::named([name.topic.clone()]);
         let cluster = observe(&self.admin, &topic).await.ok()?;
+
         // An unverified address may lead to the previous leader, whose progress proves nothing.
-        let partition = (cluster.partition(&name.topic, name.partition.0))
-            .filter(|it| it.leader == Some(self.id))?;
+        let partition = find(&cluster, name)?;
+        if partition.leader != Some(self.id) {
+            return None;
+        }
+
         // A follower with stale metadata has not tried to fetch from the new leader.
         let informed = ends.into_iter().filter(|(id, end)| {
             end.leader_epoch >= log_end.leader_epoch && cluster.brokers.contains_key(id)
@@ -83,7 +89,9 @@ impl Replica {
     /// Reads [`Sample::high_watermark`], if this broker responds as the partition's leader.
     pub(super) async fn high_watermark(&self, name: &TopicPartition) -> Option<Option<Offset>> {
         let names = std::slice::from_ref(name);
-        let offsets = (self.admin).replica_offsets(self.id, names, HighWatermark, READ_TIMEOUT);
+        let offsets = self
+            .admin
+            .replica_offsets(self.id, names, HighWatermark, READ_TIMEOUT);
         match offsets.await.ok()?.remove(name)? {
             Ok(found) => Some(Some(found.offset)),
             Err(error) => (error.code == ErrorCode::OFFSET_NOT_AVAILABLE).then_some(None),
@@ -98,24 +106,26 @@ impl Replica {
         self.offsets(names, LogEnd).await
     }
 
-    /// Returns those offsets that could be read. After a timeout, the next view would find the broker
-    /// blocked, so this allows it as much time as a view does.
+    /// Returns those offsets that could be read. After a timeout, the next view would find the
+    /// broker blocked, so this allows it as much time as a view does.
     pub(super) async fn offsets(
         &self,
         names: &[TopicPartition],
         kind: ReplicaOffsetKind,
     ) -> BTreeMap<TopicPartition, ReplicaOffset> {
         let timeout = evidence_timeout(&self.admin);
-        let offsets = (self.admin).replica_offsets(self.id, names, kind, timeout);
+        let offsets = self.admin.replica_offsets(self.id, names, kind, timeout);
         let results = offsets.await.into_iter().flatten();
         results
-            .filter_map(|(name, it)| Some((name, it.ok()?)))
+            .filter_map(|(name, result)| Some((name, result.ok()?)))
             .collect()
     }
 
     pub(super) async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {
         let names = std::slice::from_ref(name);
-        let offsets = (self.admin).replica_offsets(self.id, names, LogEnd, READ_TIMEOUT);
+        let offsets = self
+            .admin
+            .replica_offsets(self.id, names, LogEnd, READ_TIMEOUT);
         offsets.await.ok()?.remove(name)?.ok()
     }
 }
@@ -129,6 +139,6 @@ pub(super) async fn follower_ends(
         let name = name.clone();
         async move { Some((follower.id, follower.log_end(&name).await?)) }
     });
-    let ends = JoinSet::from_iter(reads).join_all().await;
+    let ends = reads.collect::<JoinSet<_>>().join_all().await;
     ends.into_iter().flatten().collect()
 }

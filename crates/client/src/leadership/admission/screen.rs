@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{BrokerStatus, Obstacle, Plan, Refusals, Step, View};
+use klamm_plan::{Move, Obstacle, Plan, Refusals, Step, View};
 
-use super::compare::{Role, compare};
-use super::{Admission, Policy, Strictness};
+use super::compare::{Role, compare, find_peer};
+use super::{Admission, Policy, Strictness, find};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The partitions that each broker is to receive.
@@ -26,30 +26,34 @@ pub(crate) async fn screen(
     comparison
         .add_logs(admin, view, incoming, policy, refusals)
         .await;
+
     if policy.strictness == Strictness::Override {
         // Such a run verifies nothing, so its preview shows only what it has found.
         comparison.unverified.clear();
-        for logs in comparison
-            .logs
-            .values_mut()
-            .filter(|logs| !logs.has_refusal)
-        {
-            logs.unverified = None;
+        for logs in comparison.logs.values_mut() {
+            if !logs.has_refusal {
+                logs.unverified = None;
+            }
         }
     }
-    let decisions = (incoming.keys()).map(|&id| comparison.decide(id, policy.strictness));
-    Vec::from_iter(decisions.filter(|it| !it.is_admitted() || !it.warnings.is_empty()))
+
+    incoming
+        .keys()
+        .map(|&broker| comparison.decide(broker, policy.strictness))
+        .filter(|decision| !decision.is_admitted() || !decision.warnings.is_empty())
+        .collect()
 }
 
 /// Whether `broker` can be compared with the leader of a partition, or with a follower in place of
 /// a leader that has failed. Otherwise, it is the only replica that can end the outage.
 pub(crate) fn is_comparable(view: &View, name: &TopicPartition, broker: BrokerId) -> bool {
-    let is_peer =
-        |&id: &BrokerId| id != broker && view.status(id).is_some_and(BrokerStatus::responds);
-    let partition = view.cluster.partition(&name.topic, name.partition.0);
-    partition.is_some_and(|it| {
-        it.leader != Some(broker) && (view.has_working_leader(it) || it.isr.iter().any(is_peer))
-    })
+    let Some(partition) = find(&view.cluster, name) else {
+        return false;
+    };
+    if partition.leader == Some(broker) {
+        return false;
+    }
+    view.has_working_leader(partition) || find_peer(view, broker, &partition.isr).is_some()
 }
 
 /// Groups the [comparable](is_comparable) `elections` by their new leader.
@@ -68,40 +72,40 @@ pub(crate) fn incoming(
 
 /// Returns the elections that `plan` has left, including those for which a restore will wait.
 pub(crate) fn incoming_of(plan: &Plan, view: &View) -> Incoming {
-    let elections = plan.moves().iter().filter_map(|change| {
-        let broker = plan.goal(change)[0];
-        let elects = match plan.step(change, &view.cluster) {
-            Step::Change { elect, .. } => elect,
-            Step::Blocked(Obstacle::NotInSync(id)) => {
-                plan.is_restore() && id == broker && view.cluster.brokers.contains_key(&id)
-            }
-            _ => false,
-        };
-        elects.then(|| {
-            (
-                TopicPartition::new(change.topic.clone(), change.partition),
-                broker,
-            )
-        })
-    });
+    let elections = plan
+        .moves()
+        .iter()
+        .filter(|change| will_elect(plan, change, view))
+        .map(|change| {
+            let name = TopicPartition::new(change.topic.clone(), change.partition);
+            (name, plan.goal(change)[0])
+        });
     incoming(view, elections)
+}
+
+fn will_elect(plan: &Plan, change: &Move, view: &View) -> bool {
+    match plan.step(change, &view.cluster) {
+        Step::Change { elect, .. } => elect,
+        // A restore waits for its new leader to join the ISR, if that broker is live.
+        Step::Blocked(Obstacle::NotInSync(id)) => {
+            let is_new_leader = id == plan.goal(change)[0];
+            plan.is_restore() && is_new_leader && view.cluster.brokers.contains_key(&id)
+        }
+        _ => false,
+    }
 }
 
 /// Returns the elections that follow a stop. The controller replaces each of the `stopping` leaders
 /// with the first in-sync replica.
 pub(crate) fn successors(view: &View, stopping: &BTreeSet<BrokerId>) -> Incoming {
-    let elections = view
-        .cluster
-        .partitions()
-        .filter_map(|(name, _, partition)| {
-            partition.leader.filter(|id| stopping.contains(id))?;
-            let mut replicas = partition.replicas.iter().copied();
-            let successor =
-                replicas.find(|id| partition.isr.contains(id) && !stopping.contains(id))?;
-            Some((
-                TopicPartition::new(name.clone(), partition.index),
-                successor,
-            ))
-        });
+    let mut elections = Vec::new();
+    for (topic, _, partition) in view.cluster.partitions() {
+        let loses_leader = partition.leader.is_some_and(|id| stopping.contains(&id));
+        let can_succeed = |id: &&BrokerId| partition.isr.contains(id) && !stopping.contains(id);
+        if loses_leader && let Some(&successor) = partition.replicas.iter().find(can_succeed) {
+            let name = TopicPartition::new(topic.clone(), partition.index);
+            elections.push((name, successor));
+        }
+    }
     incoming(view, elections)
 }

@@ -28,22 +28,27 @@ pub(crate) async fn doubtful_leaders(
 ) -> BTreeSet<BrokerId> {
     let mut tests = JoinSet::new();
     for (id, incoming) in incoming {
-        let partitions = view.cluster.partitions();
-        let led = partitions.filter(|(.., it)| it.leader == Some(id) && it.reported_isr.len() > 1);
-        let led = Vec::from_iter(led);
-        let is_new = (led.iter()).all(|(.., it)| it.leader_epoch.is_some_and(|epoch| epoch.0 == 0));
-        let led = Vec::from_iter(
-            (led.into_iter()).map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)),
-        );
-        if let Some(broker) = Replica::new(admin, view, id) {
-            tests.spawn(async move {
-                let is_doubtful = match is_new {
-                    true => has_committed_nothing(&broker, &led, &incoming).await,
-                    false => is_silent(&broker, &led, &incoming).await,
-                };
-                is_doubtful.then_some(id)
-            });
+        let Some(broker) = Replica::new(admin, view, id) else {
+            continue;
+        };
+
+        let mut led = Vec::new();
+        let mut leads_only_new = true;
+        for (topic, _, partition) in view.cluster.partitions() {
+            if partition.leader == Some(id) && partition.reported_isr.len() > 1 {
+                led.push(TopicPartition::new(topic.clone(), partition.index));
+                leads_only_new &= partition.leader_epoch.is_some_and(|epoch| epoch.0 == 0);
+            }
         }
+
+        tests.spawn(async move {
+            let is_doubtful = if leads_only_new {
+                has_committed_nothing(&broker, &led, &incoming).await
+            } else {
+                is_silent(&broker, &led, &incoming).await
+            };
+            is_doubtful.then_some(id)
+        });
     }
     tests.join_all().await.into_iter().flatten().collect()
 }
@@ -55,28 +60,39 @@ async fn has_committed_nothing(
     led: &[TopicPartition],
     incoming: &[TopicPartition],
 ) -> bool {
-    let committed = broker.offsets(led, HighWatermark).await;
-    committed.values().all(|it| it.offset.0 == 0)
-        && (broker.log_ends(incoming).await.values()).any(|it| it.offset.0 > 0)
+    let high_watermarks = broker.offsets(led, HighWatermark).await;
+    if high_watermarks.values().any(|mark| mark.offset.0 != 0) {
+        return false;
+    }
+
+    let incoming_ends = broker.log_ends(incoming).await;
+    incoming_ends.values().any(|end| end.offset.0 > 0)
 }
 
 /// Whether an `incoming` partition is being written, but none that `broker` leads. An idle
 /// partition keeps its ISR even under a broker that rejects its producers.
 async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPartition]) -> bool {
     let incoming_ends = broker.log_ends(incoming).await;
-    if incoming_ends.values().all(|it| it.offset.0 == 0) {
+    if incoming_ends.values().all(|end| end.offset.0 == 0) {
         return false;
     }
-    let time_limit = |grown: &Growth| match grown.is_empty() {
-        true => MAX_SILENCE,
-        false => Duration::ZERO,
-    };
+
     let deadline = Instant::now() + MAX_SILENCE;
-    let grown = watch_growth(broker, &broker.log_ends(led).await, time_limit).await;
-    if grown.is_some_and(|it| !it.is_empty()) {
+    let led_ends = broker.log_ends(led).await;
+    let until_first_growth = |grown: &Growth| {
+        if grown.is_empty() {
+            MAX_SILENCE
+        } else {
+            Duration::ZERO
+        }
+    };
+    let led_growth = watch_growth(broker, &led_ends, until_first_growth).await;
+    if led_growth.is_some_and(|grown| !grown.is_empty()) {
         return false;
     }
+
     // A failed read ends the watch early.
     sleep_until(deadline).await;
-    !growth(&incoming_ends, &broker.log_ends(incoming).await).is_empty()
+    let latest_ends = broker.log_ends(incoming).await;
+    !growth(&incoming_ends, &latest_ends).is_empty()
 }

@@ -52,7 +52,10 @@ impl TrafficWatch {
     /// Waits until the steady partitions are known. There are none if a read has failed.
     pub(super) async fn finish(mut self) -> BTreeSet<TopicPartition> {
         let steady = self.0.wait_for(Option::is_some).await;
-        steady.ok().and_then(|it| it.clone()).unwrap_or_default()
+        steady
+            .ok()
+            .and_then(|names| names.clone())
+            .unwrap_or_default()
     }
 }
 
@@ -87,9 +90,16 @@ impl Streaks {
 
     fn steady(&self) -> Steady {
         let required = self.periods.min(PERIODS);
-        let unbroken = self.lengths.iter().filter(|&(_, &it)| it >= required);
-        let unbroken = BTreeSet::from_iter(unbroken.map(|(name, _)| name.clone()));
-        (required == PERIODS || unbroken.is_empty()).then_some(unbroken)
+        let unbroken: BTreeSet<_> = self
+            .lengths
+            .iter()
+            .filter(|&(_, &length)| length >= required)
+            .map(|(name, _)| name.clone())
+            .collect();
+
+        // The result is known early if every partition has already had a pause.
+        let is_known = required == PERIODS || unbroken.is_empty();
+        is_known.then_some(unbroken)
     }
 }
 
@@ -111,7 +121,7 @@ mod tests {
             for period in periods.chars() {
                 streaks.record((period == '+').then(|| TopicPartition::new("t", 0)));
             }
-            let found = streaks.steady().map(|it| !it.is_empty());
+            let found = streaks.steady().map(|names| !names.is_empty());
             assert_eq!(found, is_steady, "{periods}");
         }
     }

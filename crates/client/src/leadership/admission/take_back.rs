@@ -48,48 +48,64 @@ pub(super) async fn take_back(
     if let TrialResult::PartlyStalled(stalled, _) = result {
         successors.retain(|id| !stalled.contains(id));
     }
-    let attempt = async {
-        let source = successors.iter().copied().find(|&id| trial.reaches(id));
-        let topic = read_topic(&admin, trial, source).await?;
-        let Some(latest) = find(&topic, &trial.name) else {
-            return Ok(TakeBack::Deleted);
-        };
-        if latest.leader != Some(trial.broker()) {
-            return Ok(TakeBack::Unnecessary);
-        }
-        let (mut restored, mut successors) = (trial.before.clone(), successors.clone());
-        if trial.is_reordered(latest) {
-            // That may have been the drain of the previous leader.
-            restored.replicas.clone_from(&latest.replicas);
-            successors.sort_by_key(|id| latest.replicas.iter().position(|it| it == id));
-        }
-        let Some(&successor) = successors.iter().find(|id| latest.isr.contains(id)) else {
-            return Ok(TakeBack::NoSuccessor);
-        };
-        let mut order = restored.replicas.clone();
-        if order[0] != successor {
-            if !may_reorder {
-                return Err("the election has no plan file".into());
-            }
-            order.sort_by_key(|&id| id != successor);
-            order = record_order(command, trial, &topic, successor, reason)?.unwrap_or(order);
-        }
-        require_same_replicas(&admin, trial, latest).await?;
-        // After a cancellation, the command's change must not count as done.
-        command.report(Progress::TakingBack(&trial.name, &restored));
-        let moved = elect_first(&admin, trial, &order, &restored.replicas).await;
-        if moved.is_err() {
-            // The reorder may have taken effect all the same.
-            restored.leader = latest.leader;
-            command.report(Progress::TakingBack(&trial.name, &restored));
-        }
-        moved.map(|()| TakeBack::Moved(successor))
-    };
+
+    let attempt = move_to_successor(&admin, command, trial, &successors, may_reorder, reason);
     match attempt.await {
         Ok(take_back) => take_back,
         Err(_) if successors.is_empty() => TakeBack::NoSuccessor,
         Err(cause) => TakeBack::Failed(cause.to_string()),
     }
+}
+
+/// Elects the first of `successors` that is still in the ISR.
+async fn move_to_successor(
+    admin: &Admin,
+    command: &mut impl Command,
+    trial: &Trial,
+    successors: &[BrokerId],
+    may_reorder: bool,
+    reason: DrainReason,
+) -> Result<TakeBack, Failure> {
+    let source = successors.iter().copied().find(|&id| trial.reaches(id));
+    let topic = read_topic(admin, trial, source).await?;
+    let Some(latest) = find(&topic, &trial.name) else {
+        return Ok(TakeBack::Deleted);
+    };
+    if latest.leader != Some(trial.broker()) {
+        return Ok(TakeBack::Unnecessary);
+    }
+
+    // Another tool's replica order stands, because it may be the drain of the previous leader.
+    let mut restored = trial.before.clone();
+    let mut successors = successors.to_vec();
+    if trial.is_reordered(latest) {
+        restored.replicas.clone_from(&latest.replicas);
+        successors.sort_by_key(|id| latest.replicas.iter().position(|replica| replica == id));
+    }
+    let Some(&successor) = successors.iter().find(|id| latest.isr.contains(id)) else {
+        return Ok(TakeBack::NoSuccessor);
+    };
+
+    // A preferred election can choose only the first replica.
+    let mut order = restored.replicas.clone();
+    if order[0] != successor {
+        if !may_reorder {
+            return Err("the election has no plan file".into());
+        }
+        order.sort_by_key(|&id| id != successor);
+        order = record_order(command, trial, &topic, successor, reason)?.unwrap_or(order);
+    }
+    require_same_replicas(admin, trial, latest).await?;
+
+    // After a cancellation, the command's change must not count as done.
+    command.report(Progress::TakingBack(&trial.name, &restored));
+    if let Err(cause) = elect_first(admin, trial, &order, &restored.replicas).await {
+        // The reorder may have taken effect all the same.
+        restored.leader = latest.leader;
+        command.report(Progress::TakingBack(&trial.name, &restored));
+        return Err(cause);
+    }
+    Ok(TakeBack::Moved(successor))
 }
 
 /// Records a drain of the trial's partition, and returns its replica order. A command without a
@@ -101,16 +117,21 @@ fn record_order(
     successor: BrokerId,
     reason: DrainReason,
 ) -> Result<Option<Vec<BrokerId>>, Failure> {
-    let (broker, name) = (trial.broker(), &trial.name);
+    let broker = trial.broker();
+    let name = &trial.name;
+
     // The earlier drains in the file have other topics too.
     let mut cluster = command.view().cluster.clone();
     let Some(mut record) = command.drains() else {
         return Ok(None);
     };
     cluster.topics.extend(topic.topics.clone());
+
+    // With this ISR, the planner can choose no other successor.
     if let Some(partition) = cluster.partition_mut(&name.topic, name.partition.0) {
         partition.isr = vec![broker, successor];
     }
+
     let is_selected = |topic: &str, index| topic == &*name.topic && index == name.partition.0;
     let drain = record.begin(&cluster, &[broker].into(), reason, is_selected)?;
     match drain.moves() {
@@ -125,9 +146,15 @@ async fn require_same_replicas(
     latest: &Partition,
 ) -> Result<(), Failure> {
     let names = Some(std::slice::from_ref(&trial.name));
-    let running = admin.list_partition_reassignments(names, Default::default());
-    let replicas = |it: &Partition| BTreeSet::from_iter(it.replicas.clone());
-    if !running.await?.is_empty() || replicas(latest) != replicas(&trial.before) {
+    let running = admin
+        .list_partition_reassignments(names, Default::default())
+        .await?;
+
+    let replicas = |partition: &Partition| -> BTreeSet<BrokerId> {
+        partition.replicas.iter().copied().collect()
+    };
+    let was_reassigned = replicas(latest) != replicas(&trial.before);
+    if !running.is_empty() || was_reassigned {
         return Err("a new replica order would replace its reassignment".into());
     }
     Ok(())
@@ -142,8 +169,11 @@ async fn elect_first(
 ) -> Result<(), Failure> {
     let name = &trial.name;
     set_order(admin, name, order).await?;
-    let (names, outcomes) = (std::slice::from_ref(name), &mut BTreeMap::new());
+    let names = std::slice::from_ref(name);
+    let outcomes = &mut BTreeMap::new();
     let elected = elect(admin, ElectionType::Preferred, names, false, outcomes).await;
+
+    // The previous order returns even if the election has failed.
     if order != previous {
         set_order(admin, name, previous).await?;
     }
@@ -151,15 +181,21 @@ async fn elect_first(
     if let Some(Outcome::Failed(error)) = outcomes.remove(name) {
         return Err(format!("the election failed with {error}").into());
     }
-    let is_done = |it: &Partition| it.leader != Some(trial.broker()) && it.replicas == previous;
+
+    let is_done = |partition: &Partition| {
+        partition.leader != Some(trial.broker()) && partition.replicas == previous
+    };
     let source = trial.reaches(order[0]).then_some(order[0]);
     let mut poller = Poller::new(evidence_timeout(admin));
-    while !find(&read_topic(admin, trial, source).await?, name).is_none_or(is_done) {
+    loop {
+        let topic = read_topic(admin, trial, source).await?;
+        if find(&topic, name).is_none_or(is_done) {
+            return Ok(());
+        }
         if !poller.tick().await {
             return Err("the metadata does not show the new leader".into());
         }
     }
-    Ok(())
 }
 
 async fn set_order(
@@ -176,8 +212,8 @@ async fn set_order(
     }
 }
 
-/// Reads the topic of a trial from `follower`, or else from the candidate. Any other broker may have
-/// metadata from before the trial, and is the last resort.
+/// Reads the topic of a trial from `follower`, or else from the candidate. Any other broker may
+/// have metadata from before the trial, and is the last resort.
 async fn read_topic(
     admin: &Admin,
     trial: &Trial,

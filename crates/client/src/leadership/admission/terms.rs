@@ -13,9 +13,9 @@ use crate::{Admin, BrokerId, TopicPartition};
 pub(crate) struct Terms {
     /// `None` if the caller has just compared the new leaders.
     pub(crate) policy: Option<Policy>,
-    /// The brokers that need no trial.
+    /// The brokers that need no trial. A paced run adds the proven and the admitted ones.
     pub(crate) admitted: BTreeSet<BrokerId>,
-    /// The brokers that only a passed trial admits.
+    /// The brokers that have failed a trial or a check. Only a passed trial admits them.
     pub(crate) failed: BTreeSet<BrokerId>,
     /// The brokers that may lead although they refuse this client's connections.
     pub(crate) firewalled: BTreeSet<BrokerId>,
@@ -50,12 +50,13 @@ pub(crate) fn replicas_of(incoming: &Incoming) -> Replicas {
         .collect()
 }
 
-/// Each level also refuses what the previous ones do, and warns about the rest.
+/// The findings of a comparison that refuse a broker. Each level also refuses what the previous
+/// ones do, and warns about the rest. No level overrides a failed trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Strictness {
-    /// Refuses nothing.
+    /// Refuses nothing. This is for a run that is neither paced nor strict.
     Override,
-    /// Refuses a broker that lacks records after a recorded refusal.
+    /// Refuses a broker with a recorded refusal, if it lacks records or its logs cannot be read.
     Logs,
     /// Refuses a broker that differs from the present leaders, or has a wide gap.
     Differences,

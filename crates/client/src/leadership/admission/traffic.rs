@@ -1,4 +1,5 @@
-//! Chooses the partitions of a trial. klamm writes no records, so it needs the applications' traffic.
+//! Chooses the partitions of a trial. klamm writes no records, so it needs the applications'
+//! traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,6 +33,25 @@ type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
 /// The number of new offsets of each partition that has grown.
 pub(super) type Growth = BTreeMap<TopicPartition, i64>;
 
+/// How well a partition suits a trial. The fields are compared in this order, and the greatest rank
+/// is the best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_written: bool,
+    may_lead: bool,
+    is_isr_complete: bool,
+    is_conclusive_for_producers: bool,
+    is_conclusive_application_topic: bool,
+    has_two_followers: bool,
+    needs_no_election: bool,
+    /// A failure on an internal topic would affect the most applications.
+    is_application_topic: bool,
+    traffic: Traffic,
+    /// Whether the topic has a partition for a second trial.
+    has_sibling: bool,
+    growth: Option<i64>,
+}
+
 /// The partitions that can serve as a broker's trial.
 pub(super) struct Search {
     pub(super) broker: Replica,
@@ -54,12 +74,15 @@ impl Search {
     ) -> Result<Self, &'static str> {
         let id = candidate.broker;
         let broker = Replica::new(admin, view, id).ok_or("klamm cannot connect to it")?;
-        let suitable: BTreeMap<_, _> = (candidate.partitions.iter())
+        let suitable: BTreeMap<_, _> = candidate
+            .partitions
+            .iter()
             .filter_map(|name| Some((name.clone(), find_suitable(view, id, name)?.clone())))
             .collect();
         if suitable.is_empty() {
             return Err("it has no replicated partition to lead");
         }
+
         let mut search = Self {
             broker,
             suitable,
@@ -92,40 +115,56 @@ impl Search {
             self.written = self.find_written().await?;
         }
         self.plain_topics = self.find_plain_topics(admin, view, &steady).await;
-        let written = &self.written;
-        let traffic = |name| match (steady.contains(name), written.contains_key(name)) {
-            (true, _) if !written.is_empty() => Traffic::Steady,
-            (_, true) => Traffic::Written,
-            (_, false) => Traffic::Idle,
+
+        let traffic = |name| {
+            if self.has_traffic() && steady.contains(name) {
+                Traffic::Steady
+            } else if self.written.contains_key(name) {
+                Traffic::Written
+            } else {
+                Traffic::Idle
+            }
         };
-        let id = self.broker.id;
-        let best = self.suitable.iter().max_by_key(|&(name, partition)| {
-            let (is_complete, has_two_followers) = quality(partition);
-            let (is_led, is_internal) =
-                (partition.leader == Some(id), name.topic.starts_with("__"));
-            let is_conclusive = has_two_followers || traffic(name) == Traffic::Steady;
-            (
-                traffic(name) > Traffic::Idle,
-                view.may_lead(&name.topic, partition, id).is_ok(),
-                is_complete,
-                is_conclusive && self.shows_producers(name),
-                is_conclusive && !is_internal,
-                has_two_followers,
-                is_led,
-                // A failure on an internal topic would affect the most applications.
-                !is_internal,
-                traffic(name),
-                self.siblings(name).next().is_some(),
-                written.get(name),
-            )
-        });
-        let (name, partition) = best.expect("a partition is suitable");
+        let (name, partition) = self
+            .suitable
+            .iter()
+            .max_by_key(|&(name, partition)| self.rank(view, name, partition, traffic(name)))
+            .expect("a partition is suitable");
+
         // A broker that already leads the partition has just accepted those writes.
-        let limit = match partition.leader == Some(id) {
-            true => Traffic::Written,
-            false => Traffic::Steady,
+        let is_leader = partition.leader == Some(self.broker.id);
+        let limit = if is_leader {
+            Traffic::Written
+        } else {
+            Traffic::Steady
         };
         Ok((name.clone(), traffic(name).min(limit)))
+    }
+
+    fn rank(
+        &self,
+        view: &View,
+        name: &TopicPartition,
+        partition: &Partition,
+        traffic: Traffic,
+    ) -> Rank {
+        let id = self.broker.id;
+        let (is_isr_complete, has_two_followers) = quality(partition);
+        let is_conclusive = has_two_followers || traffic == Traffic::Steady;
+        let is_application_topic = !name.topic.starts_with("__");
+        Rank {
+            is_written: traffic > Traffic::Idle,
+            may_lead: view.may_lead(&name.topic, partition, id).is_ok(),
+            is_isr_complete,
+            is_conclusive_for_producers: is_conclusive && self.shows_producers(name),
+            is_conclusive_application_topic: is_conclusive && is_application_topic,
+            has_two_followers,
+            needs_no_election: partition.leader == Some(id),
+            is_application_topic,
+            traffic,
+            has_sibling: self.siblings(name).next().is_some(),
+            growth: self.written.get(name).copied(),
+        }
     }
 
     /// Whether the growth of a partition shows that its leader accepts the applications' records.
@@ -140,7 +179,8 @@ impl Search {
         view: &View,
         steady: &BTreeSet<TopicPartition>,
     ) -> BTreeSet<SmallString> {
-        let (mut topics, mut samples) = (BTreeSet::new(), Vec::new());
+        let mut topics = BTreeSet::new();
+        let mut samples = Vec::new();
         for name in steady.iter().chain(self.written.keys()) {
             if samples.len() < MAX_INSPECTED_TOPICS
                 && !name.topic.starts_with("__")
@@ -157,10 +197,11 @@ impl Search {
         &mut self,
         first: &TopicPartition,
     ) -> Option<TopicPartition> {
-        let names = Vec::from_iter(self.siblings(first).cloned());
+        let names: Vec<_> = self.siblings(first).cloned().collect();
         if names.is_empty() {
             return None;
         }
+
         let latest = self.broker.log_ends(&names).await;
         let previous = std::mem::replace(&mut self.sibling_ends, latest);
         let written = growth(&previous, &self.sibling_ends).into_iter();
@@ -170,21 +211,21 @@ impl Search {
     }
 
     fn siblings(&self, name: &TopicPartition) -> impl Iterator<Item = &TopicPartition> {
-        let topic = self
-            .suitable
-            .range(TopicPartition::new(name.topic.clone(), 0)..);
-        let topic = topic
-            .map(|(it, _)| it)
-            .take_while(|it| it.topic == name.topic);
-        topic.filter(move |it| *it != name)
+        let first = TopicPartition::new(name.topic.clone(), 0);
+        self.suitable
+            .range(first..)
+            .map(|(other, _)| other)
+            .take_while(|other| other.topic == name.topic)
+            .filter(move |other| *other != name)
     }
 
-    /// Returns once a partition has grown, or after the timeout. The first one that grows may be a poor
-    /// test, so a better one gets a little more time.
+    /// Returns once a partition has grown, or after the timeout. The first one that grows may be a
+    /// poor test, so a better one gets a little more time.
     async fn find_written(&self) -> Result<Growth, &'static str> {
         let timeout = self.timeout;
-        let names = Vec::from_iter(self.suitable.keys().cloned());
+        let names: Vec<_> = self.suitable.keys().cloned().collect();
         let first = self.broker.log_ends(&names).await;
+
         let best_quality = self.suitable.values().map(quality).max();
         let time_limit = |written: &Growth| {
             let grown = written.keys().filter_map(|name| self.suitable.get(name));
@@ -206,8 +247,10 @@ pub(super) async fn watch_growth(
     first: &LogEnds,
     time_limit: impl Fn(&Growth) -> Duration,
 ) -> Option<Growth> {
-    let (names, started) = (Vec::from_iter(first.keys().cloned()), Instant::now());
-    let (mut grown, mut waited) = (Growth::new(), Duration::ZERO);
+    let names: Vec<_> = first.keys().cloned().collect();
+    let started = Instant::now();
+    let mut grown = Growth::new();
+    let mut waited = Duration::ZERO;
     while waited < time_limit(&grown) {
         // A broker can have thousands of partitions, so the polls become less frequent.
         waited = (2 * waited).max(POLL_INTERVAL).min(time_limit(&grown));
@@ -225,6 +268,7 @@ pub(super) async fn watch_growth(
 fn quality(partition: &Partition) -> (bool, bool) {
     // An election's view lacks the min ISRs and reassignments, and a complete ISR rules out both.
     let is_complete = partition.isr.len() == partition.replicas.len();
+
     // The stall of a sole follower may be its own fault.
     (is_complete, partition.isr.len() > 2)
 }

@@ -24,20 +24,23 @@ pub(super) async fn transactional_topics(
     replica: &Replica,
     samples: Vec<TopicPartition>,
 ) -> BTreeSet<SmallString> {
-    let (described, mut found) = (describe_producers(replica, &samples).await, BTreeSet::new());
+    let described = describe_producers(replica, &samples).await;
+
+    let mut found = BTreeSet::new();
     let mut unknown = BTreeMap::<_, Vec<_>>::new();
     for name in samples {
         let partition = view.cluster.partition(&name.topic, name.partition.0);
         if let Some(is_transactional) = described.get(&name.topic) {
             found.extend(is_transactional.then_some(name.topic));
-        } else if let Some(leader) = partition.and_then(|it| it.leader) {
+        } else if let Some(leader) = partition.and_then(|partition| partition.leader) {
             unknown.entry(leader).or_default().push(name);
         }
     }
+
     let reads = unknown.into_iter().filter_map(|(leader, names)| {
         Some(open_transactions(Replica::new(admin, view, leader)?, names))
     });
-    let open = JoinSet::from_iter(reads).join_all().await;
+    let open = reads.collect::<JoinSet<_>>().join_all().await;
     found.extend(open.into_iter().flatten());
     found
 }
@@ -50,9 +53,10 @@ async fn describe_producers(
     if samples.is_empty() {
         return BTreeMap::new();
     }
-    let topics = samples.iter().map(|it| TopicRequest {
-        name: it.topic.clone(),
-        partition_indexes: [it.partition.0].into_iter().collect(),
+
+    let topics = samples.iter().map(|name| TopicRequest {
+        name: name.topic.clone(),
+        partition_indexes: [name.partition.0].into_iter().collect(),
         ..Default::default()
     });
     let request = DescribeProducersRequest {
@@ -61,16 +65,26 @@ async fn describe_producers(
     };
     let deadline = replica.admin.deadline(Some(READ_TIMEOUT));
     let call = Call::new(Route::Node(replica.id), Effect::Read, deadline);
-    let (client, mut failed) = (&replica.admin.client, Vec::new());
-    let reply = call.once(client, &mut failed, |_, _| request).await;
-    let topics = reply.into_iter().flat_map(|it| it.response.topics);
-    let readable = topics.filter_map(|topic| {
-        let partition = topic.partitions.first().filter(|it| it.error_code == 0)?;
-        let is_transactional = (partition.active_producers.iter())
-            .any(|it| it.coordinator_epoch >= 0 || it.current_txn_start_offset >= 0);
-        Some((topic.name, is_transactional))
-    });
-    readable.collect()
+    let mut failed = Vec::new();
+    let Ok(reply) = call
+        .once(&replica.admin.client, &mut failed, |_, _| request)
+        .await
+    else {
+        return BTreeMap::new();
+    };
+
+    let mut readable = BTreeMap::new();
+    for topic in reply.response.topics {
+        if let Some(partition) = topic.partitions.first()
+            && partition.error_code == 0
+        {
+            let is_transactional = partition.active_producers.iter().any(|producer| {
+                producer.coordinator_epoch >= 0 || producer.current_txn_start_offset >= 0
+            });
+            readable.insert(topic.name, is_transactional);
+        }
+    }
+    readable
 }
 
 async fn open_transactions(leader: Replica, names: Vec<TopicPartition>) -> Vec<SmallString> {
@@ -79,11 +93,12 @@ async fn open_transactions(leader: Replica, names: Vec<TopicPartition>) -> Vec<S
     if committed.is_empty() {
         return Vec::new();
     }
+
     let mut stable = leader.offsets(&names, LastStable).await;
-    stable.retain(|name, it| {
+    stable.retain(|name, last_stable| {
         committed
             .get(name)
-            .is_some_and(|end| it.offset < end.offset)
+            .is_some_and(|high_watermark| last_stable.offset < high_watermark.offset)
     });
-    stable.into_keys().map(|it| it.topic).collect()
+    stable.into_keys().map(|name| name.topic).collect()
 }

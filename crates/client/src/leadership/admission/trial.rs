@@ -66,15 +66,20 @@ impl Limits {
         view: &View,
         idle_test: Option<Duration>,
     ) -> Result<Self, &'static str> {
-        let max_lag = leader.setting("replica.lag.time.max.ms").await;
-        let max_lag = (max_lag.and_then(|it| it.parse::<u32>().ok()))
-            .map_or(DEFAULT_MAX_LAG, |it| Duration::from_millis(it.into()));
+        let setting = leader.setting("replica.lag.time.max.ms").await;
+        let max_lag = setting
+            .and_then(|value| value.parse::<u32>().ok())
+            .map_or(DEFAULT_MAX_LAG, |millis| {
+                Duration::from_millis(millis.into())
+            });
+
         // A healthy follower can back off twice after an election.
         let backoffs = 2 * Pacing::of(view).backoff;
         let max_stall = MAX_STALL.max(2 * backoffs).min(max_lag / 2);
         if max_stall <= backoffs {
             return Err("replica.fetch.backoff.ms is too close to replica.lag.time.max.ms");
         }
+
         // A leader looks for lagging followers twice in that time.
         let isr_hold = max_lag * 3 / 2 + READ_TIMEOUT;
         Ok(Self {
@@ -117,37 +122,51 @@ impl Trial {
         limits: Limits,
     ) -> Option<Self> {
         let before = view.cluster.partition(&name.topic, name.partition.0)?;
-        let mut followers = BTreeSet::from_iter(before.reported_isr.iter().copied());
-        followers.remove(&leader.id);
-        let those = |keep: &dyn Fn(BrokerId) -> bool| {
-            BTreeSet::from_iter(followers.iter().copied().filter(|&id| keep(id)))
-        };
+        let mut in_sync: BTreeSet<_> = before.reported_isr.iter().copied().collect();
+        in_sync.remove(&leader.id);
+
         let mut elected = before.clone();
         elected.leader = Some(leader.id);
+
+        let mut followers = Vec::new();
+        let mut firewalled = BTreeSet::new();
+        let mut eligible = BTreeSet::new();
+        for &id in &in_sync {
+            if view.is_usable(id) {
+                followers.extend(Replica::new(admin, view, id));
+            }
+            if view.status(id) == Some(BrokerStatus::Unreachable) {
+                firewalled.insert(id);
+            }
+
+            // No stalled link may prevent a take-back.
+            let eligibility = view.may_lead(&name.topic, &elected, id);
+            if matches!(eligibility, Ok(()) | Err(Obstacle::LinkStalled { .. })) {
+                eligible.insert(id);
+            }
+        }
+
         let conditions = Conditions {
-            followers: followers.clone(),
-            firewalled: those(&|id| view.status(id) == Some(BrokerStatus::Unreachable)),
+            followers: in_sync,
+            firewalled,
             is_isr_complete: before.isr.len() == before.replicas.len(),
             traffic,
             max_stall: limits.max_stall,
             isr_hold: limits.isr_hold,
         };
-        let usable = those(&|id| view.is_usable(id)).into_iter();
+        let time_for_traffic = match traffic {
+            Traffic::Idle => Duration::ZERO,
+            Traffic::Written => limits.max_stall,
+            Traffic::Steady => MAX_SILENCE,
+        };
         Some(Self {
             before: before.clone(),
             leader,
-            followers: Vec::from_iter(usable.filter_map(|id| Replica::new(admin, view, id))),
-            eligible: those(&|id| {
-                let eligibility = view.may_lead(&name.topic, &elected, id);
-                matches!(eligibility, Ok(()) | Err(Obstacle::LinkStalled { .. }))
-            }),
+            followers,
+            eligible,
             elected_order: None,
             judge: Judge::new(conditions),
-            duration: limits.min_duration.max(match traffic {
-                Traffic::Idle => Duration::ZERO,
-                Traffic::Written => limits.max_stall,
-                Traffic::Steady => MAX_SILENCE,
-            }),
+            duration: limits.min_duration.max(time_for_traffic),
             started: None,
             sampled_after: Duration::ZERO,
             name,
@@ -164,12 +183,14 @@ impl Trial {
 
     /// Whether another tool has reordered the partition since its election.
     pub(super) fn is_reordered(&self, latest: &Partition) -> bool {
-        (self.elected_order.as_ref()).is_some_and(|it| *it != latest.replicas)
+        self.elected_order
+            .as_ref()
+            .is_some_and(|order| *order != latest.replicas)
     }
 
     /// Whether this client can connect to follower `id`.
     pub(super) fn reaches(&self, id: BrokerId) -> bool {
-        self.followers.iter().any(|it| it.id == id)
+        self.followers.iter().any(|follower| follower.id == id)
     }
 
     /// Whether the broker responds as the partition's leader.
@@ -190,9 +211,10 @@ impl Trial {
 
     /// Returns for how long a steady partition has received no record.
     pub(super) fn silence(&self) -> Duration {
-        match self.judge.is_silent() {
-            true => self.sampled_after,
-            false => Duration::ZERO,
+        if self.judge.is_silent() {
+            self.sampled_after
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -201,16 +223,23 @@ impl Trial {
         let elapsed = self.started.get_or_insert_with(Instant::now).elapsed();
         let max_stall = self.judge.conditions.max_stall;
         let Some(sample) = self.leader.sample(&self.name, &self.followers).await else {
-            return (elapsed >= self.sampled_after + max_stall).then(|| self.not_leading());
+            let is_overdue = elapsed >= self.sampled_after + max_stall;
+            return is_overdue.then(|| self.not_leading());
         };
+
         self.sampled_after = elapsed;
-        (self.elected_order).get_or_insert_with(|| sample.replicas.clone());
+        self.elected_order
+            .get_or_insert_with(|| sample.replicas.clone());
         if let Some(observation) = self.judge.observe(elapsed, sample) {
             return Some(self.interpret(observation));
         }
+
         // A stall that has begun gets the time to become a failure.
-        let extension = if self.judge.is_stalled() { 2 } else { 0 } * max_stall;
-        (elapsed >= self.duration + extension).then(|| self.without_result())
+        let mut duration = self.duration;
+        if self.judge.is_stalled() {
+            duration += 2 * max_stall;
+        }
+        (elapsed >= duration).then(|| self.without_result())
     }
 
     /// Returns the followers that can take over now. The previous leader comes first, because it is
@@ -221,6 +250,7 @@ impl Trial {
             let previous = self.before.leader_epoch;
             running.retain(|_, end| end.leader_epoch.is_none() || end.leader_epoch > previous);
         }
+
         let firewalled = &self.judge.conditions.firewalled;
         let mut successors = self.before.replicas.clone();
         successors.retain(|id| running.contains_key(id) || firewalled.contains(id));
@@ -236,15 +266,22 @@ impl Trial {
         successor: BrokerId,
         stalled: &BTreeSet<BrokerId>,
     ) -> bool {
-        let Some(successor) = self.followers.iter().find(|it| it.id == successor) else {
+        let Some(successor) = self
+            .followers
+            .iter()
+            .find(|follower| follower.id == successor)
+        else {
             return false;
         };
-        let (started, mut goal) = (Instant::now(), None);
+
+        let started = Instant::now();
+        let mut first_log_end = None;
         while started.elapsed() < self.judge.conditions.max_stall {
-            if let Some(sample) = successor.sample(&self.name, &[]).await
-                && sample.high_watermark >= Some(*goal.get_or_insert(sample.log_end))
-            {
-                return sample.isr.is_superset(stalled);
+            if let Some(sample) = successor.sample(&self.name, &[]).await {
+                let goal = *first_log_end.get_or_insert(sample.log_end);
+                if sample.high_watermark >= Some(goal) {
+                    return sample.isr.is_superset(stalled);
+                }
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -252,7 +289,8 @@ impl Trial {
     }
 
     fn interpret(&self, observation: Observation) -> TrialResult {
-        let (id, name) = (self.broker(), &self.name);
+        let id = self.broker();
+        let name = &self.name;
         let waited = seconds(self.judge.conditions.max_stall);
         match observation {
             Observation::Working => TrialResult::Passed,
@@ -281,7 +319,10 @@ impl Trial {
     }
 
     fn no_follower(&self, mut evidence: String) -> TrialResult {
-        if let [follower] = Vec::from_iter(&self.judge.conditions.followers)[..] {
+        let followers = &self.judge.conditions.followers;
+        if followers.len() == 1
+            && let Some(follower) = followers.first()
+        {
             evidence += &format!("; its only follower, broker {follower}, may be at fault");
         }
         let evidence = format!(
@@ -292,7 +333,8 @@ impl Trial {
     }
 
     fn not_leading(&self) -> TrialResult {
-        let (Replica { id, address, admin }, name) = (&self.leader, &self.name);
+        let Replica { id, address, admin } = &self.leader;
+        let name = &self.name;
         admin.client.pool().disconnect(address);
         TrialResult::NotLeading(format!(
             "broker {id} does not respond at {address} as the leader of {name}"
@@ -306,6 +348,7 @@ impl Trial {
                 "{name} commits no record, and one of its followers is faulty"
             ));
         }
+
         TrialResult::Untested(match self.judge.conditions.traffic {
             Traffic::Idle => "no record was committed to its first partition",
             Traffic::Written | Traffic::Steady => {

@@ -27,21 +27,12 @@ pub(super) async fn compare(
     tested: Option<&str>,
     comparison: &mut Comparison,
 ) {
-    // One leader cannot show whether all brokers share an address, so it gets a second broker.
-    let mut pairs = pairs.clone();
-    for (broker, leaders) in pairs.iter_mut().filter(|(_, it)| it.len() == 1) {
-        let mut others = view.brokers.iter().filter(|(id, it)| {
-            it.status == BrokerStatus::Responding && *id != broker && !leaders.contains_key(id)
-        });
-        if let Some((&id, _)) = others.next() {
-            leaders.insert(id, BTreeSet::new());
-        }
-    }
-    let pairs = &pairs;
+    let pairs = &with_second_peers(view, pairs);
     let no_baseline = ListenerBaseline::default();
     let probe = |brokers| probe_brokers(admin, view, brokers, &no_baseline);
     let deadline = Deadline::after(LISTENER_TIMEOUT);
     let mut probed = probe(brokers_of(pairs)).await;
+
     for (&broker, leaders) in pairs {
         let findings = loop {
             let listed = |id| probed[&id].as_ref().ok().cloned();
@@ -50,6 +41,7 @@ pub(super) async fn compare(
                 Some(own) => judge(broker, &own, &leaders.collect(), excluded),
                 None => Vec::new(),
             };
+
             let may_recover = |finding: &Finding| match finding {
                 Finding::Broken(name, ListenerFault::Unreachable, _) => tested != Some(name),
                 _ => false,
@@ -60,6 +52,7 @@ pub(super) async fn compare(
             sleep(PROBE_INTERVAL).await;
             probed.extend(probe([broker].into()).await);
         };
+
         for finding in findings {
             match finding {
                 Finding::Broken(name, _, detail) | Finding::Missing(name, detail) => {
@@ -74,13 +67,33 @@ pub(super) async fn compare(
             }
         }
     }
+
     for unlisted in probed.into_values().filter_map(Result::err) {
         // The comparison of the settings already names a broker that cannot be read at all.
-        match unlisted.is_transient {
-            true => comparison.unverified.push(unlisted.item),
-            false => comparison.inconclusive.push(unlisted.item),
+        if unlisted.is_transient {
+            comparison.unverified.push(unlisted.item);
+        } else {
+            comparison.inconclusive.push(unlisted.item);
         }
     }
+}
+
+/// One leader cannot show whether all brokers share an address, so it gets a second broker.
+fn with_second_peers(view: &View, pairs: &Pairs) -> Pairs {
+    let mut pairs = pairs.clone();
+    for (broker, leaders) in &mut pairs {
+        if leaders.len() != 1 {
+            continue;
+        }
+
+        let second = view.brokers.iter().find(|&(id, state)| {
+            state.status == BrokerStatus::Responding && id != broker && !leaders.contains_key(id)
+        });
+        if let Some((&id, _)) = second {
+            leaders.insert(id, BTreeSet::new());
+        }
+    }
+    pairs
 }
 
 /// What is wrong with a listener. The first field is its name.
@@ -102,9 +115,19 @@ fn judge(
     for (&id, listeners) in leaders {
         baseline.record(id, listeners.clone());
     }
-    let mut names = BTreeSet::from_iter(leaders.values().flat_map(Listeners::keys));
-    names.retain(|name| leaders.values().all(|it| it.contains_key(*name)));
-    names.retain(|name| !excluded.iter().any(|it| it.eq_ignore_ascii_case(name)));
+
+    let mut names: BTreeSet<_> = leaders.values().flat_map(Listeners::keys).collect();
+    names.retain(|name| {
+        leaders
+            .values()
+            .all(|listeners| listeners.contains_key(*name))
+    });
+    names.retain(|name| {
+        !excluded
+            .iter()
+            .any(|other| other.eq_ignore_ascii_case(name))
+    });
+
     let mut findings = Vec::new();
     for name in names {
         let Some(listener) = own.get(name) else {
@@ -112,9 +135,14 @@ fn judge(
             findings.push(Finding::Missing(name.clone(), detail));
             continue;
         };
+
         // A client uses one protocol for all brokers, but the probe has used the broker's own.
-        let protocols = BTreeSet::from_iter(leaders.values().map(|it| &it[name].protocol));
-        if let [usual] = Vec::from_iter(protocols)[..]
+        let protocols: BTreeSet<_> = leaders
+            .values()
+            .map(|listeners| &listeners[name].protocol)
+            .collect();
+        if protocols.len() == 1
+            && let Some(&usual) = protocols.first()
             && *usual != listener.protocol
         {
             let detail = format!(
@@ -124,11 +152,13 @@ fn judge(
             findings.push(Finding::Missing(name.clone(), detail));
             continue;
         }
+
         // If the leaders share the address too, it is a load balancer's, or local to each host.
-        let sharing = leaders
+        let sharing: Vec<_> = leaders
             .iter()
-            .filter(|(_, it)| it[name].address == listener.address);
-        if let [(other, listeners)] = Vec::from_iter(sharing)[..]
+            .filter(|(_, listeners)| listeners[name].address == listener.address)
+            .collect();
+        if let [(other, listeners)] = sharing[..]
             && leaders.len() > 1
             && listeners[name].faults.is_empty()
         {
@@ -143,7 +173,8 @@ fn judge(
             ));
             continue;
         }
-        match baseline.compare(broker, own, |it| it == name) {
+
+        match baseline.compare(broker, own, |other| other == name) {
             Ok(doubts) => findings.extend(doubts.into_iter().map(Finding::Inconclusive)),
             Err((fault, detail)) => findings.push(Finding::Broken(name.clone(), fault, detail)),
         }
@@ -166,7 +197,9 @@ mod tests {
             listener.protocol = "SSL".to_owned();
         }
         if address.ends_with('!') {
-            (listener.faults).insert(ListenerFault::Unreachable, "refused".to_owned());
+            listener
+                .faults
+                .insert(ListenerFault::Unreachable, "refused".to_owned());
         }
         Listeners::from_iter((!address.is_empty()).then(|| ("OUT".to_owned(), listener)))
     }
@@ -187,7 +220,9 @@ mod tests {
             let peers = (2..).map(BrokerId).zip(leaders.map(listeners)).collect();
             let objects = |excluded| {
                 let findings = judge(BrokerId(1), &listeners(own), &peers, &excluded);
-                (findings.iter()).any(|it| !matches!(it, Finding::Inconclusive(_)))
+                findings
+                    .iter()
+                    .any(|finding| !matches!(finding, Finding::Inconclusive(_)))
             };
             assert_eq!(objects([].into()), is_evidence, "{own} beside {leaders:?}");
             assert!(!objects(["out".to_owned()].into()));

@@ -115,9 +115,10 @@ pub(crate) async fn compare_refused(
 
     refusals.set_incomplete_replicas(broker, replicas.iter().map(ToString::to_string).collect());
     if replicas.iter().any(&is_incoming) {
-        let detail = match may_be_compacted {
-            true => describe::compacted(broker, &replicas),
-            false => describe::deleted(broker, &report),
+        let detail = if may_be_compacted {
+            describe::compacted(broker, &replicas)
+        } else {
+            describe::deleted(broker, &report)
         };
         let mut gaps = report.gaps;
         gaps.retain(|gap| is_incoming(&topic_partition(&gap.partition)));
@@ -153,7 +154,7 @@ pub(crate) async fn read_gaps(
         }
     }
 
-    let mut reports = BTreeMap::from_iter(queries.join_all().await);
+    let mut reports: BTreeMap<_, _> = queries.join_all().await.into_iter().collect();
     for (broker, report) in &mut reports {
         // Neither a deleted topic nor an offline or unfinished replica can get a new leader.
         report.unreadable.retain(|name, error| {

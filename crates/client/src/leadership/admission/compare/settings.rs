@@ -67,6 +67,16 @@ enum Scope {
 /// The configs that each topic sets itself. A topic that could not be read is missing.
 type Overrides = BTreeMap<SmallString, BTreeMap<&'static str, String>>;
 
+/// A setting that is harmfully stricter on `broker` than on `leader`.
+struct Difference {
+    broker: BrokerId,
+    leader: BrokerId,
+    change: Change,
+    /// The incoming topics that it affects, unless they set their own value.
+    topics: BTreeSet<SmallString>,
+}
+
+/// Adds an objection for each setting under which a broker would harm one of its incoming topics.
 pub(super) async fn compare(
     admin: &Admin,
     view: &View,
@@ -79,66 +89,91 @@ pub(super) async fn compare(
     for (&id, profile) in &profiles {
         if let Err(reason) = profile {
             let subject = format!("the retention and the record limits of broker {id}");
-            (comparison.unverified).push(Unverified::new(Some(id), subject, reason));
+            comparison
+                .unverified
+                .push(Unverified::new(Some(id), subject, reason));
         }
     }
-    let accepted = &policy.accepted.keys;
+
     let mut differences = Vec::new();
     for (&broker, leaders) in pairs {
         for (&leader, topics) in leaders {
-            if let (Ok(own), Ok(other)) = (&profiles[&broker], &profiles[&leader]) {
-                let mut changes = own.changes_since(other);
-                changes.retain(|it| harm(it).is_some() && !is_accepted(it, accepted, other));
-                for change in changes {
-                    let mut topics = topics.clone();
-                    if let Some((.., Coordinator(topic))) = setting(&change.key) {
-                        topics.retain(|it| it == topic);
-                    } else if change.key == MIN_ISR {
-                        topics =
-                            &topics & &unwritable_topics(admin, view, broker, &change, role).await;
-                    }
-                    differences.push((broker, leader, change, topics));
+            let (Ok(own), Ok(other)) = (&profiles[&broker], &profiles[&leader]) else {
+                continue;
+            };
+            for change in own.changes_since(other) {
+                if harm(&change).is_none() || is_accepted(&change, &policy.accepted.keys, other) {
+                    continue;
                 }
+
+                let mut topics = topics.clone();
+                if let Some((.., Coordinator(internal))) = setting(&change.key) {
+                    topics.retain(|topic| topic == internal);
+                } else if change.key == MIN_ISR {
+                    let unwritable = unwritable_topics(admin, view, broker, &change, role).await;
+                    topics.retain(|topic| unwritable.contains(topic));
+                }
+                differences.push(Difference {
+                    broker,
+                    leader,
+                    change,
+                    topics,
+                });
             }
         }
     }
-    let topics = differences.iter().flat_map(|(.., topics)| topics.iter());
-    let overrides = match policy.reads_topic_configs(admin, view) {
-        true => read_overrides(admin, topics.cloned().collect()).await,
-        false => Overrides::new(),
-    };
-    for (broker, leader, change, topics) in differences {
-        let inherits = |name: &&SmallString| {
-            (overrides.get(*name)).is_none_or(|own| applies(&change.key, own))
-        };
-        if let Some((topic, harm)) = topics.iter().find(inherits).zip(harm(&change)) {
-            let Change {
-                key, before, after, ..
-            } = &change;
-            let victims = match setting(key) {
-                Some((_, Max | Min, Coordinator(_))) => "requests as the coordinator on",
-                _ => "records of",
-            };
-            let mut detail = format!(
-                "broker {broker} would {harm} {victims} {topic}: its {key} is {after}, and that \
-                 of broker {leader} is {before}"
-            );
-            if is_retention(key) {
-                *comparison.deleting.entry(broker).or_default() |= change.enables_compaction();
-            }
-            if key == MIN_ISR {
-                detail += "; the topic has fewer replicas, so every write with acks=all would fail";
-            }
-            if topic_key(key).is_some() && !overrides.contains_key(topic) {
-                detail += "; klamm has not read whether the topic sets its own value";
-            }
-            comparison.object(broker, AdmissionStep::Settings, key, detail);
-        }
+
+    let mut overrides = Overrides::new();
+    if policy.reads_topic_configs(admin, view) {
+        let topics = differences
+            .iter()
+            .flat_map(|difference| &difference.topics)
+            .cloned()
+            .collect();
+        overrides = read_overrides(admin, topics).await;
+    }
+    for difference in &differences {
+        object(difference, &overrides, comparison);
     }
 }
 
-/// An expected value does not excuse a shorter retention than the `leader` has with that value. Such
-/// a roll is the repair of that very broker.
+/// Objects to `difference`, unless each of its topics is known to set its own value.
+fn object(difference: &Difference, overrides: &Overrides, comparison: &mut Comparison) {
+    let &Difference { broker, leader, .. } = difference;
+    let change = &difference.change;
+    let Change {
+        key, before, after, ..
+    } = change;
+
+    // A topic whose configs have not been read may use the broker's default.
+    let inherits = |topic: &&SmallString| overrides.get(*topic).is_none_or(|own| applies(key, own));
+    let (Some(topic), Some(harm)) = (difference.topics.iter().find(inherits), harm(change)) else {
+        return;
+    };
+
+    let victims = match setting(key) {
+        Some((_, Max | Min, Coordinator(_))) => "requests as the coordinator on",
+        _ => "records of",
+    };
+    let mut detail = format!(
+        "broker {broker} would {harm} {victims} {topic}: its {key} is {after}, and that of broker \
+         {leader} is {before}"
+    );
+    if key == MIN_ISR {
+        detail += "; the topic has fewer replicas, so every write with acks=all would fail";
+    }
+    if topic_key(key).is_some() && !overrides.contains_key(topic) {
+        detail += "; klamm has not read whether the topic sets its own value";
+    }
+
+    if is_retention(key) {
+        *comparison.deleting.entry(broker).or_default() |= change.enables_compaction();
+    }
+    comparison.object(broker, AdmissionStep::Settings, key, detail);
+}
+
+/// An expected value does not excuse a shorter retention than the `leader` has with that value.
+/// Such a roll is the repair of that very broker.
 fn is_accepted(change: &Change, accepted: &Expectations, leader: &NodeProfile) -> bool {
     accepted.iter().any(|expectation| {
         let single = Expectations::from_iter([expectation.clone()]);
@@ -153,7 +188,9 @@ fn harm(change: &Change) -> Option<&'static str> {
     if !matches!(change.kind, ChangeKind::Setting | ChangeKind::Dynamic) {
         return None;
     }
-    let [before, after] = [&change.before, &change.after].map(|it| it.parse::<u64>().ok());
+
+    let before = change.before.parse::<u64>().ok();
+    let after = change.after.parse::<u64>().ok();
     match setting(&change.key)?.1 {
         Retention => (change.hazard() == Some(Hazard::ShorterRetention)).then_some("delete"),
         Expiry => (after? < before?).then_some("delete"),
@@ -179,36 +216,47 @@ async fn unwritable_topics(
     {
         return BTreeSet::new();
     }
-    let lists = match role {
-        Role::Replica(plan) => {
-            Vec::from_iter(plan.assignments().map(|it| (&it.partition.0, &it.replicas)))
-        }
-        _ => Vec::from_iter(
-            view.cluster
-                .partitions()
-                .map(|(name, _, it)| (name, &it.replicas)),
-        ),
+
+    let lists: Vec<_> = match role {
+        Role::Replica(plan) => plan
+            .assignments()
+            .map(|assignment| (&assignment.partition.0, &assignment.replicas))
+            .collect(),
+        Role::Leader => view
+            .cluster
+            .partitions()
+            .map(|(topic, _, partition)| (topic, &partition.replicas))
+            .collect(),
     };
-    let is_too_short =
-        |list: &[BrokerId]| list.contains(&broker) && (before..after).contains(&list.len());
-    let too_short = lists.into_iter().filter(|(_, list)| is_too_short(list));
-    too_short.map(|(name, _)| name.clone()).collect()
+    lists
+        .into_iter()
+        .filter(|(_, replicas)| {
+            replicas.contains(&broker) && (before..after).contains(&replicas.len())
+        })
+        .map(|(topic, _)| topic.clone())
+        .collect()
 }
 
 /// Whether the broker's `key` applies to a topic that sets the `own` configs.
 fn applies(key: &str, own: &BTreeMap<&str, String>) -> bool {
-    let is_only_compacted = own.get(POLICY).is_some_and(|it| !it.contains("delete"));
-    let is_overridden = topic_key(key).is_some_and(|it| own.contains_key(it));
-    !(is_overridden || is_only_compacted && key.starts_with("log.retention."))
+    let is_overridden = topic_key(key).is_some_and(|config| own.contains_key(config));
+
+    // Retention does not apply to a topic that is only compacted.
+    let is_only_compacted = own
+        .get(POLICY)
+        .is_some_and(|policy| !policy.contains("delete"));
+    let is_irrelevant = is_only_compacted && key.starts_with("log.retention.");
+
+    !is_overridden && !is_irrelevant
 }
 
 fn setting(key: &str) -> Option<(&'static str, Limit, Scope)> {
-    SETTINGS.into_iter().find(|it| it.0 == key)
+    SETTINGS.into_iter().find(|&(name, ..)| name == key)
 }
 
 /// Returns `name` if it is the key of a compared setting.
 pub(super) fn key(name: &str) -> Option<&'static str> {
-    setting(name).map(|it| it.0)
+    setting(name).map(|(key, ..)| key)
 }
 
 /// Whether a stricter value of `key` deletes records, instead of rejecting them.
@@ -228,28 +276,29 @@ fn topic_key(key: &str) -> Option<&'static str> {
 }
 
 async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrides {
-    let keys = || SETTINGS.into_iter().filter_map(|it| topic_key(it.0));
+    let keys = || SETTINGS.into_iter().filter_map(|(key, ..)| topic_key(key));
     let options = DescribeConfigsOptions {
         keys: Some(keys().map(Into::into).collect()),
         ..Default::default()
     };
-    let resources = Vec::from_iter(topics.into_iter().map(ConfigResource::topic));
+    let resources: Vec<_> = topics.into_iter().map(ConfigResource::topic).collect();
     let described = forwarder(admin)
         .poll_topic_configs(&resources, &options)
         .await;
-    let readable = described
-        .into_iter()
-        .flatten()
-        .filter_map(|(topic, configs)| {
-            let configs = configs.ok()?;
-            let own = keys().filter_map(|key| {
-                let entry = configs.get(key)?;
-                let value = entry.value.as_deref()?.to_owned();
-                (entry.source == ConfigSource::DynamicTopic).then_some((key, value))
-            });
-            Some((topic.name, own.collect()))
+
+    let mut overrides = Overrides::new();
+    for (topic, configs) in described.into_iter().flatten() {
+        let Ok(configs) = configs else {
+            continue;
+        };
+        let own = keys().filter_map(|key| {
+            let entry = configs.get(key)?;
+            let value = entry.value.as_deref()?.to_owned();
+            (entry.source == ConfigSource::DynamicTopic).then_some((key, value))
         });
-    readable.collect()
+        overrides.insert(topic.name, own.collect());
+    }
+    overrides
 }
 
 #[cfg(test)]
@@ -259,7 +308,8 @@ mod tests {
     use super::*;
 
     fn harm_of(source: SettingSource, key: &str, leader: &str, own: &str) -> Option<&'static str> {
-        let [leader, own] = [leader, own].map(|it| NodeProfile::new([(source, key, Some(it))]));
+        let [leader, own] =
+            [leader, own].map(|value| NodeProfile::new([(source, key, Some(value))]));
         own.changes_since(&leader).iter().find_map(harm)
     }
 

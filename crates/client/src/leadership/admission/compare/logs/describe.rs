@@ -28,9 +28,11 @@ pub(super) fn tolerated(broker: BrokerId, report: &LogReport) -> Option<String> 
     if report.gaps.is_empty() {
         return None;
     }
-    let excuse = match report.gaps.iter().any(|gap| gap.is_wide) {
-        true => "the present leader is faulty",
-        false => "a raised retention also leaves such a narrow gap",
+
+    let excuse = if report.gaps.iter().any(|gap| gap.is_wide) {
+        "the present leader is faulty"
+    } else {
+        "a raised retention also leaves such a narrow gap"
     };
     Some(format!(
         "electing broker {broker} deletes {}, that it lacks in {}; this is no refusal, because \
@@ -52,9 +54,10 @@ pub(super) fn compacted(broker: BrokerId, replicas: &BTreeSet<TopicPartition>) -
 
 fn assumption(report: &LogReport) -> &'static str {
     let is_assumed = |gap: &Gap| report.assumed.contains(&gap.partition.0);
-    match report.gaps.iter().any(is_assumed) {
-        true => "; klamm has not read whether the topics set their own retention",
-        false => "",
+    if report.gaps.iter().any(is_assumed) {
+        "; klamm has not read whether the topics set their own retention"
+    } else {
+        ""
     }
 }
 
