@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Partition, StalledLink, Unverified, View};
+use klamm_plan::{Cluster, Partition, StalledLink, Unverified, View};
 use klamm_protocol::SmallString;
 
 use super::read::coordinators::{OFFSETS_TOPIC, find_dead_coordinators};
@@ -15,17 +15,19 @@ use crate::{Admin, BrokerId, TopicPartition};
 /// The min ISR of a topic for which neither its own value nor the brokers' default can be read.
 const ASSUMED_MIN_ISR: usize = 2;
 
-/// Fails if a partition that `counts` cannot commit behind a stalled link, or has a dead coordinator.
+/// Fails if a partition that `counts` cannot commit behind a stalled link, or has a dead
+/// coordinator.
 /// `view` must have measured replication since the last election.
 ///
-/// Returns the other stalled links and the coordinators that could not be tested. They are warnings,
-/// even for a strict run.
+/// Returns the other stalled links and the coordinators that could not be tested. They are
+/// warnings, even for a strict run.
 pub(super) async fn verify(
     admin: &Admin,
     view: &View,
     counts: impl Fn(&SmallString, &Partition) -> bool,
 ) -> Result<Vec<Unverified>, LeadershipError> {
-    let mut warnings = Vec::from_iter(require_commits(admin, view, &counts).await?);
+    let mut warnings = Vec::new();
+    warnings.extend(require_commits(admin, view, &counts).await?);
     warnings.extend(require_coordinators(admin, view, &counts).await?);
     warnings.extend(view.stalled_links.iter().map(warning));
     Ok(warnings)
@@ -37,90 +39,137 @@ async fn require_coordinators(
     view: &View,
     counts: impl Fn(&SmallString, &Partition) -> bool,
 ) -> Result<Vec<Unverified>, LeadershipError> {
-    let partition = |index| view.cluster.partition(OFFSETS_TOPIC, index);
-    let counts = |index| partition(index).is_some_and(|it| counts(&OFFSETS_TOPIC.into(), it));
+    let offsets_partition = |index| view.cluster.partition(OFFSETS_TOPIC, index);
+    let is_counted = |index| {
+        offsets_partition(index).is_some_and(|partition| counts(&OFFSETS_TOPIC.into(), partition))
+    };
     let window = view.stall_window(evidence_timeout(admin));
-    let coordinators = find_dead_coordinators(admin, view, counts, window).await;
-    let dead = (coordinators.dead.iter()).find_map(|&it| Some((it, partition(it)?.leader?)));
-    dead.map_or(Ok(coordinators.notes), |(index, broker)| {
-        let cause = format!(
-            "it returns NOT_COORDINATOR for the groups of {OFFSETS_TOPIC}-{index}, which it has \
-             probably failed to load"
-        );
-        Err(LeadershipError::NotServing { broker, cause })
-    })
+    let coordinators = find_dead_coordinators(admin, view, is_counted, window).await;
+
+    for &index in &coordinators.dead {
+        if let Some(broker) = offsets_partition(index).and_then(|partition| partition.leader) {
+            let cause = format!(
+                "it returns NOT_COORDINATOR for the groups of {OFFSETS_TOPIC}-{index}, which it \
+                 has probably failed to load"
+            );
+            return Err(LeadershipError::NotServing { broker, cause });
+        }
+    }
+    Ok(coordinators.notes)
 }
 
-/// Fails if a partition that `counts` cannot commit behind a stalled link. Returns one that waits for
-/// a faulty or throttled follower, whose link no sample can test.
+/// Fails if a partition that `counts` cannot commit behind a stalled link. Returns a warning
+/// about one that waits for a faulty or throttled follower, whose link no sample can test.
 pub(super) async fn require_commits(
     admin: &Admin,
     view: &View,
     counts: impl Fn(&SmallString, &Partition) -> bool,
 ) -> Result<Option<Unverified>, LeadershipError> {
-    // Only these topics need their min ISRs.
-    let at_risk = view.cluster.partitions().filter(|&(name, _, it)| {
-        let is_blocked = view.blocking_link(name, it, usize::MAX).is_some();
-        (is_blocked || awaited_follower(view, it, usize::MAX).is_some()) && counts(name, it)
-    });
-    let topics = BTreeSet::from_iter(at_risk.map(|(name, ..)| name.as_str()));
+    // Only the topics that are at risk need their min ISRs.
+    let topics: BTreeSet<_> = view
+        .cluster
+        .partitions()
+        .filter(|&(name, _, partition)| {
+            is_at_risk(view, name, partition) && counts(name, partition)
+        })
+        .map(|(name, ..)| name.as_str())
+        .collect();
     if topics.is_empty() {
         return Ok(None);
     }
-    let (view, mut warning) = (with_min_isrs(admin, view, &topics).await, None);
-    for (name, topic, it) in (view.cluster.partitions()).filter(|(name, _, it)| counts(name, it)) {
-        let min_isr = view.cluster.min_isr(topic, it, it.leader);
-        let partition = TopicPartition::new(name.clone(), it.index);
-        if let Some(link) = view.blocking_link(name, it, min_isr) {
+    let cluster = with_min_isrs(admin, view, &topics).await;
+
+    let mut warning = None;
+    for (name, topic, partition) in cluster.partitions() {
+        if !counts(name, partition) {
+            continue;
+        }
+
+        let id = TopicPartition::new(name.clone(), partition.index);
+        let min_isr = cluster.min_isr(topic, partition, partition.leader);
+        if let Some(link) = view.blocking_link(name, partition, min_isr) {
             return Err(LeadershipError::Stalled {
-                partition,
+                partition: id,
                 leader: link.leader,
                 follower: link.follower,
                 waited: view.stall_window(evidence_timeout(admin)),
             });
         }
-        if let Some(id) = awaited_follower(&view, it, min_isr) {
-            let subject = format!("that {partition} commits records");
-            let reason = format!("it waits for broker {id}, which is faulty or throttled");
-            warning.get_or_insert(Unverified::new(Some(id), subject, reason));
+
+        if let Some(follower) = awaited_follower(view, partition, min_isr) {
+            let subject = format!("that {id} commits records");
+            let reason = format!("it waits for broker {follower}, which is faulty or throttled");
+            warning.get_or_insert(Unverified::new(Some(follower), subject, reason));
         }
     }
     Ok(warning)
 }
 
+/// Whether `partition` could not commit if its min ISR needed every replica.
+fn is_at_risk(view: &View, topic: &SmallString, partition: &Partition) -> bool {
+    view.blocking_link(topic, partition, usize::MAX).is_some()
+        || awaited_follower(view, partition, usize::MAX).is_some()
+}
+
+/// Returns a faulty or throttled follower without which `partition` cannot commit.
 fn awaited_follower(view: &View, partition: &Partition, min_isr: usize) -> Option<BrokerId> {
-    let (leader, isr) = (partition.leader?, &partition.reported_isr);
-    let mut followers = partition
+    let leader = partition.leader?;
+    let isr = &partition.reported_isr;
+    let is_awaited = |id: BrokerId| {
+        let Some(follower) = view.brokers.get(&id) else {
+            return false;
+        };
+
+        // The high watermark waits for every member of the ISR.
+        if isr.contains(&id) {
+            return !follower.status.is_usable();
+        }
+
+        // Below the min ISR, it also waits for another replica to catch up.
+        follower.is_throttled && isr.len() < min_isr
+    };
+    partition
         .replicas
         .iter()
         .copied()
-        .filter(|&id| id != leader);
-    followers.find(|id| {
-        view.brokers
-            .get(id)
-            .is_some_and(|it| match isr.contains(id) {
-                true => !it.status.is_usable(),
-                false => it.is_throttled && isr.len() < min_isr,
-            })
-    })
+        .find(|&id| id != leader && is_awaited(id))
 }
 
-/// Returns the part of `view` with `topics`. In ZooKeeper mode, a request for their configurations
-/// could block a request handler, so they get the brokers' default.
-async fn with_min_isrs(admin: &Admin, view: &View, topics: &BTreeSet<&str>) -> View {
-    let mut view = view.clone();
-    view.retain_topics(|name| topics.contains(name));
-    // A faulty broker would only delay the read.
-    (view.cluster.addresses)
-        .retain(|id, _| view.brokers.get(id).is_some_and(|it| it.status.responds()));
-    if view.uses_zookeeper || read_min_isr(admin, &mut view.cluster).await.is_err() {
-        let defaults = view.brokers.values().filter_map(|it| it.default_min_isr);
-        let default = defaults.max().unwrap_or(ASSUMED_MIN_ISR);
-        for topic in view.cluster.topics.values_mut() {
-            topic.min_isr = topic.min_isr.max(default);
+/// Returns the metadata of `topics`, with their min ISRs.
+async fn with_min_isrs(admin: &Admin, view: &View, topics: &BTreeSet<&str>) -> Cluster {
+    let mut cluster = Cluster::new(view.cluster.id.clone());
+    cluster.brokers = view.cluster.brokers.clone();
+    cluster.uncapped_min_isr = view.cluster.uncapped_min_isr.clone();
+    for (name, topic) in &view.cluster.topics {
+        if topics.contains(name.as_str()) {
+            cluster.topics.insert(name.clone(), topic.clone());
         }
     }
-    view
+
+    // A faulty broker would only delay the read.
+    let responds = |id: &BrokerId| {
+        view.brokers
+            .get(id)
+            .is_some_and(|broker| broker.status.responds())
+    };
+    cluster.addresses = view.cluster.addresses.clone();
+    cluster.addresses.retain(|id, _| responds(id));
+
+    // In ZooKeeper mode, a request for topic configs could block a request handler.
+    if !view.uses_zookeeper && read_min_isr(admin, &mut cluster).await.is_ok() {
+        return cluster;
+    }
+
+    let default = view
+        .brokers
+        .values()
+        .filter_map(|broker| broker.default_min_isr)
+        .max()
+        .unwrap_or(ASSUMED_MIN_ISR);
+    for topic in cluster.topics.values_mut() {
+        topic.min_isr = topic.min_isr.max(default);
+    }
+    cluster
 }
 
 fn warning(link: &StalledLink) -> Unverified {
