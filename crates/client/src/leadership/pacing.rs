@@ -11,7 +11,8 @@
 //! time to apply them stays below the backoff.
 //!
 //! That applies to written partitions. No request waits for a quiet one, so those move in rounds of
-//! their own, whatever the backoff. These rounds are short, because a record can arrive at any time.
+//! their own, whatever the backoff. These rounds are short, because a record can arrive at any
+//! time.
 //!
 //! Every kind of round is sized by the measured duration of the previous one.
 
@@ -35,6 +36,7 @@ pub(super) const SMALL_MOVE: usize = 100;
 pub(crate) const ROUND_TIME: Duration = Duration::from_millis(700);
 /// Like [`ROUND_TIME`], for quiet partitions.
 pub(super) const QUIET_ROUND_TIME: Duration = Duration::from_millis(200);
+/// The largest factor by which a round exceeds the previous one.
 const MAX_GROWTH: f64 = 4.0;
 
 /// The minimum pause after a request, in which the leader and the followers fsync the new epoch.
@@ -67,14 +69,20 @@ impl Pacing {
 
     /// Returns the pacing for the brokers of `view`.
     pub fn of(view: &View) -> Self {
-        let followers = view.brokers.values().filter(|it| it.status.is_usable());
-        let mut values = followers.map(|it| it.fetch_backoff);
-        let largest = values.clone().map(|it| it.unwrap_or(DEFAULT_BACKOFF)).max();
-        let backoff = largest.unwrap_or(DEFAULT_BACKOFF);
-        let is_assumed = !values.any(|it| it == Some(backoff));
+        let backoffs: Vec<_> = view
+            .brokers
+            .values()
+            .filter(|broker| broker.status.is_usable())
+            .map(|broker| broker.fetch_backoff)
+            .collect();
+        let backoff = backoffs
+            .iter()
+            .map(|backoff| backoff.unwrap_or(DEFAULT_BACKOFF))
+            .max()
+            .unwrap_or(DEFAULT_BACKOFF);
         Self {
             backoff,
-            is_assumed,
+            is_assumed: !backoffs.contains(&Some(backoff)),
         }
     }
 
@@ -109,8 +117,8 @@ struct RoundSize {
     current: usize,
     min: usize,
     max: usize,
-    /// The intended time until the leaders serve a round. It counts from the request or, for a small
-    /// round, from the response, because the controller's delay would hide a slow broker.
+    /// The intended time until the leaders serve a round. It counts from the request or, for a
+    /// small round, from the response, because the controller's delay would hide a slow broker.
     target: Duration,
 }
 
@@ -206,10 +214,13 @@ impl Rounds {
         } else {
             self.bulk
         };
+        let whole = rounds * size.current;
+
         // A small remainder is not worth another round.
-        match rounds * size.current {
-            whole if whole + size.min <= remaining => whole,
-            _ => remaining,
+        if whole + size.min <= remaining {
+            whole
+        } else {
+            remaining
         }
     }
 
@@ -224,18 +235,25 @@ impl Rounds {
     ) -> Vec<LeaderChange> {
         // The leaders take turns, so that they share an old leader's limit.
         let mut turns = BTreeMap::new();
-        open.sort_by_cached_key(|it| *turns.entry(it.to).and_modify(|n| *n += 1).or_insert(0));
-        let remaining = count(open.iter().map(|it| it.to));
-        let (mut gained, mut lost) = (BTreeMap::new(), BTreeMap::new());
-        let fits = |it: &mut LeaderChange| {
-            let gained = gained.entry(it.to).or_insert(0);
-            let lost = lost.entry(it.from).or_insert(0);
-            let is_limited = self.are_small(pacing) && it.from.is_some() && *gained > 0;
-            if *gained == self.take(pacing, 1, remaining[&it.to])
-                || is_limited && *lost >= self.small.current
-            {
+        open.sort_by_cached_key(|change| {
+            let turn = turns.entry(change.to).or_insert(0);
+            *turn += 1;
+            *turn
+        });
+
+        let remaining = count(open.iter().map(|change| change.to));
+        let mut gained = BTreeMap::new();
+        let mut lost = BTreeMap::new();
+        let fits = |change: &mut LeaderChange| {
+            let gained = gained.entry(change.to).or_insert(0);
+            let lost = lost.entry(change.from).or_insert(0);
+            let is_new_leader_full = *gained == self.take(pacing, 1, remaining[&change.to]);
+            let limits_old_leader = self.are_small(pacing) && change.from.is_some() && *gained > 0;
+            let is_old_leader_full = limits_old_leader && *lost >= self.small.current;
+            if is_new_leader_full || is_old_leader_full {
                 return false;
             }
+
             *gained += 1;
             *lost += 1;
             true
@@ -253,6 +271,7 @@ impl Rounds {
     ) -> Duration {
         // Fast brokers get the rest of the gap. Beyond it, followers need as long as the leaders.
         let pause = time.abs_diff(MIN_GAP);
+
         // An old leader with many successors gets the time of several rounds.
         let excess = most_changes(round).saturating_sub(self.small.current);
         let further =
@@ -266,15 +285,16 @@ impl Rounds {
             let partitions = most_changes(round).min(self.small.current);
             self.small.adapt(partitions, time);
         } else {
-            self.bulk.adapt(most(round.iter().map(|it| it.to)), time);
+            self.bulk
+                .adapt(most(round.iter().map(|change| change.to)), time);
         }
     }
 
     /// Counts the elections that are still to be requested.
     pub(super) fn count_open(&mut self, changes: &[&LeaderChange]) {
         self.open = changes.len();
-        self.most_gained = most(changes.iter().map(|it| it.to));
-        self.most_lost = most(changes.iter().map(|it| it.from));
+        self.most_gained = most(changes.iter().map(|change| change.to));
+        self.most_lost = most(changes.iter().map(|change| change.from));
     }
 
     /// Records a round that took `time` with its pause.
@@ -303,6 +323,7 @@ impl Rounds {
         if self.elected > 0 {
             return self.elapsed.mul_f64(self.open as f64 / self.elected as f64);
         }
+
         match self.activity {
             Activity::Quiet => times(self.most_gained, QUIET_TIME),
             Activity::Written if pacing.has_large_rounds() => {
@@ -323,7 +344,8 @@ impl Rounds {
 
 /// Returns the most partitions of `round` that one broker gains, or loses.
 fn most_changes(round: &[LeaderChange]) -> usize {
-    most(round.iter().map(|it| it.to)).max(most(round.iter().filter_map(|it| it.from)))
+    most(round.iter().map(|change| change.to))
+        .max(most(round.iter().filter_map(|change| change.from)))
 }
 
 /// Returns how often the most frequent item occurs.
@@ -333,6 +355,8 @@ fn most<T: Ord>(items: impl Iterator<Item = T>) -> usize {
 
 pub(super) fn count<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
     let mut counts = BTreeMap::new();
-    items.for_each(|item| *counts.entry(item).or_default() += 1);
+    for item in items {
+        *counts.entry(item).or_default() += 1;
+    }
     counts
 }

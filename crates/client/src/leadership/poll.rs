@@ -32,7 +32,8 @@ impl Poller {
     }
 
     /// Delays the next poll by at least `pause`, but not beyond the deadline. A caller that
-    /// thus limits its own load sleeps at most a second for a slow poll, which may only have waited.
+    /// thus limits its own load sleeps at most a second for a slow poll, which may only have
+    /// waited.
     pub fn postpone(&mut self, pause: Duration) {
         self.not_before = self.deadline.within(pause);
         self.last_poll += self.last_poll.elapsed().saturating_sub(Self::MAX_INTERVAL);
@@ -43,6 +44,7 @@ impl Poller {
         if self.deadline.is_over() {
             return false;
         }
+
         let interval = (self.deadline.elapsed() / 4).clamp(Self::MIN_INTERVAL, Self::MAX_INTERVAL);
         let due = self.deadline.within(interval.max(self.last_poll.elapsed()));
         sleep_until(due.max(self.not_before)).await;

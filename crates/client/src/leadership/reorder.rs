@@ -32,13 +32,17 @@ impl Rejections {
     pub(crate) async fn read_registrations(&mut self, admin: &Admin, cluster: &Cluster) {
         let mut down = &cluster.broker_ids() - &cluster.unlisted_brokers();
         down.retain(|id| !cluster.brokers.contains_key(id));
+
         let options = DescribeClusterOptions {
             include_fenced: true,
             ..Default::default()
         };
         if !down.is_empty()
             && let Ok(described) = admin.describe_cluster(options).await
-            && described.brokers.iter().any(|b| b.fenced.is_some())
+            && described
+                .brokers
+                .iter()
+                .any(|broker| broker.fenced.is_some())
         {
             down.retain(|id| described.brokers.iter().all(|broker| broker.id != *id));
             self.unregistered = down;
@@ -75,6 +79,7 @@ pub(crate) async fn reorder(
     outcomes: &mut BTreeMap<TopicPartition, Outcome>,
 ) -> Result<(), ClientError> {
     outcomes.extend(orders.keys().map(|id| (id.clone(), Outcome::Unknown)));
+
     // Where the controller supports it, this rejects a stale list of a different length.
     let guarded = AlterReassignmentsOptions {
         allow_replication_factor_change: removes_replicas,
@@ -86,6 +91,7 @@ pub(crate) async fn reorder(
             .alter_partition_reassignments(orders, Default::default())
             .await;
     }
+
     if let Err(ClientError::NotAuthorized { code, message, .. }) = &mut result {
         // Apache Kafka's message is a dump of the request.
         *message = None;
@@ -95,6 +101,7 @@ pub(crate) async fn reorder(
         });
         outcomes.extend(orders.keys().map(|id| (id.clone(), denied.clone())));
     }
+
     let results = result?.into_iter();
     outcomes.extend(results.map(|(id, result)| (id, Outcome::of(result))));
     Ok(())

@@ -98,6 +98,7 @@ pub(crate) async fn elect(
         outcomes,
         undecided: Some((Outcome::Unknown, in_flight)),
     };
+
     let result = call.handle.finished().await;
     call.undecided = match &result {
         Err(error) if error.may_have_taken_effect() => Some((undecided_by(error), usize::MAX)),
@@ -134,6 +135,7 @@ impl Drop for Call<'_> {
         let decided = self.handle.stop().into_iter();
         self.outcomes
             .extend(decided.map(|(id, result)| (id, Outcome::of(result))));
+
         if let Some((outcome, count)) = &self.undecided {
             let is_open = |id: &&TopicPartition| {
                 matches!(self.outcomes.get(*id), None | Some(Outcome::Pending))

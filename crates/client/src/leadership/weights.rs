@@ -48,7 +48,11 @@ fn set_weights(
     weigh: impl Fn(&TopicPartition) -> Option<i64>,
 ) -> Result<(), LeadershipError> {
     for (name, topic) in &mut cluster.topics {
-        for partition in topic.partitions.iter_mut().filter(|p| p.leader.is_some()) {
+        for partition in topic
+            .partitions
+            .iter_mut()
+            .filter(|state| state.leader.is_some())
+        {
             let id = TopicPartition::new(name.clone(), partition.index);
             let missing = || {
                 LeadershipError::unreadable(
@@ -80,12 +84,14 @@ where
                 .push(TopicPartition::new(name.clone(), partition.index));
         }
     }
+
     let queries = led.into_iter().map(|(leader, partitions)| {
         let call = Call::new(Route::Node(leader), Effect::Read, admin.deadline(None));
         query(admin.clone(), call, partitions)
     });
+
     let mut samples = Samples::new();
-    for result in JoinSet::from_iter(queries).join_all().await {
+    for result in queries.collect::<JoinSet<_>>().join_all().await {
         samples.extend(result?);
     }
     Ok(samples)
@@ -114,6 +120,7 @@ pub(super) async fn log_sizes(
         })
         .await?;
     ClientError::check::<DescribeLogDirsRequest>(&reply.server, reply.response.error_code, None)?;
+
     let mut sizes = Samples::new();
     for topic in reply.response.results.iter().flat_map(|dir| &dir.topics) {
         for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
@@ -151,6 +158,7 @@ async fn end_offsets(
             ..Default::default()
         }
     };
+
     // A new leader returns retriable errors until its high watermark has caught up.
     let reply = call.make(&admin.client, request, |_version, response| {
         let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
@@ -158,6 +166,7 @@ async fn end_offsets(
             .find(|result| result.error_code != 0)
             .map_or(Verdict::Take, |result| Verdict::of(result.error_code))
     });
+
     let mut offsets = Samples::new();
     for topic in reply.await?.response.topics {
         for result in topic.partitions {

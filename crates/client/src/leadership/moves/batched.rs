@@ -44,7 +44,8 @@ pub struct WaveOptions {
     /// [`Admission`](crate::leadership::Admission).
     pub excluded_listeners: BTreeSet<String>,
     /// Whether the last check of a strict election covers only its own partitions. By default it
-    /// covers all, because a selection of the whole cluster omits those that an earlier run elected.
+    /// covers all, because a selection of the whole cluster omits those that an earlier run
+    /// elected.
     pub checks_only_selected: bool,
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]

@@ -10,6 +10,7 @@ use klamm_plan::{
     BrokerStatus, Cluster, Obstacle, Partition, PartitionId, Plan, Refusals, Unverified, View,
     forecast_preferred, forecast_unclean,
 };
+use klamm_protocol::SmallString;
 
 pub use self::selection::{Selected, Selection, WholeCluster};
 use super::batched::{WaveOptions, Work, run_waves};
@@ -128,7 +129,8 @@ impl<'a> Election<'a> {
         let incoming = incoming(view, elections);
         let policy = Policy::new(options.pace, options.strict, options.clock);
 
-        // Responses are ordered, so a cancelled comparison must not share the election's connections.
+        // Responses are ordered, so a cancelled comparison must not share the election's
+        // connections.
         let client = self.admin.client.with_own_pool();
         screen(
             &Admin { client },
@@ -142,9 +144,9 @@ impl<'a> Election<'a> {
 
     /// Elects leaders for `partitions`, in sorted order. An empty list checks authorization.
     ///
-    /// A paced run fails if a partition that it or its plan has elected cannot commit in the end, or
-    /// has a dead group coordinator. For a strict run, that holds for every selected partition, and
-    /// no faulty broker may lead one.
+    /// A paced run fails if a partition that it or its plan has elected cannot commit in the end,
+    /// or has a dead group coordinator. For a strict run, that holds for every selected partition,
+    /// and no faulty broker may lead one.
     pub async fn run(
         &mut self,
         partitions: &[TopicPartition],
@@ -157,7 +159,9 @@ impl<'a> Election<'a> {
             let refusal = |id| Admission::new(id, AdmissionResult::Drained, detail);
             self.admissions = self.drained().into_iter().map(refusal).collect();
         }
-        let (is_paced, is_strict) = (options.pace, options.strict);
+
+        let is_paced = options.pace;
+        let is_strict = options.strict;
         let counts_all = is_strict && !options.checks_only_selected;
         self.elect_in_waves(partitions, options, notify).await?;
         require_admitted(&self.admissions)?;
@@ -167,6 +171,8 @@ impl<'a> Election<'a> {
         Ok(())
     }
 
+    /// Tests the postcondition on the partitions that this run or its plan has elected. A strict
+    /// run counts all selected partitions, and with `counts_all` the whole cluster.
     async fn verify_result(
         &mut self,
         is_strict: bool,
@@ -178,19 +184,21 @@ impl<'a> Election<'a> {
         if is_strict {
             self.require_working_leaders()?;
         }
-        let mut elected = BTreeSet::new();
-        if let Some(plan) = self.plan_file.as_ref().and_then(PlanFile::plan) {
-            elected = plan.elected(&self.view().cluster);
+
+        let mut counted = match self.plan() {
+            Some(plan) => plan.elected(&self.view().cluster),
+            None => BTreeSet::new(),
+        };
+        for id in self.outcomes.keys() {
+            if is_strict || self.is_elected(id) {
+                counted.insert(Self::partition(id));
+            }
         }
-        let changed = self
-            .outcomes
-            .keys()
-            .filter(|id| is_strict || self.is_elected(id));
-        elected.extend(changed.map(Self::partition));
-        let warnings = postcondition::verify(self.admin, self.view(), |name, it| {
-            counts_all || elected.contains(&(name.clone(), it.index))
-        });
-        let warnings = warnings.await?;
+
+        let counts = |topic: &SmallString, partition: &Partition| {
+            counts_all || counted.contains(&(topic.clone(), partition.index))
+        };
+        let warnings = postcondition::verify(self.admin, self.view(), counts).await?;
         self.view_mut().unverified.extend(warnings);
         Ok(())
     }
@@ -215,26 +223,37 @@ impl<'a> Election<'a> {
         options: WaveOptions,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let mut sorted = Vec::from_iter(BTreeSet::from_iter(partitions));
+        let mut sorted: Vec<_> = partitions.iter().collect();
+        sorted.sort();
+        sorted.dedup();
+
         self.outcomes = sorted
             .iter()
             .map(|&id| (id.clone(), Outcome::Pending))
             .collect();
         self.view = None;
         self.lagging_leaders.clear();
+
+        // An election of no partitions checks the authorization.
         if sorted.is_empty() {
             return self.apply(&[]).await.map(drop);
         }
-        let empty = || options.strict.then(|| Cluster::new(""));
-        let health = options.baseline.or_else(empty).map(|cluster| HealthCheck {
-            baseline: without_evidence(cluster),
-            ignored: BTreeSet::new(),
-            strict: options.strict,
-            recovery_wait: RECOVERY_WAIT,
-        });
+
+        // A strict election has the health check even without a baseline.
+        let empty_baseline = || options.strict.then(|| Cluster::new(""));
+        let health = options
+            .baseline
+            .or_else(empty_baseline)
+            .map(|cluster| HealthCheck {
+                baseline: without_evidence(cluster),
+                ignored: BTreeSet::new(),
+                strict: options.strict,
+                recovery_wait: RECOVERY_WAIT,
+            });
         self.stops_at_fault = health.is_some();
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
         let gate = Gate::new(health, wait);
+
         let waves = (options.batch_size, options.pause);
         let mut policy = Policy::new(options.pace, options.strict, options.clock);
         policy.accepted.listeners = options.excluded_listeners;
@@ -244,16 +263,16 @@ impl<'a> Election<'a> {
                 may_reorder: self.plan_file.is_some(),
                 ..Default::default()
             };
-            Box::pin(run_paced(self, &sorted, waves, gate, terms, notify)).await
-        } else {
-            if options.strict && self.election_type == ElectionType::Preferred {
-                self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
-                screen_unpaced(self, &policy, &mut sorted, &mut notify).await?;
-                // The first wave needs a view with the offsets.
-                self.view = None;
-            }
-            run_waves(self, &sorted, waves, gate, notify).await
+            return Box::pin(run_paced(self, &sorted, waves, gate, terms, notify)).await;
         }
+
+        if options.strict && self.election_type == ElectionType::Preferred {
+            self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
+            screen_unpaced(self, &policy, &mut sorted, &mut notify).await?;
+            // The first wave needs a view with the offsets.
+            self.view = None;
+        }
+        run_waves(self, &sorted, waves, gate, notify).await
     }
 
     /// Elects leaders for the whole cluster at once, including topics that the user cannot
@@ -291,6 +310,7 @@ impl<'a> Election<'a> {
         if self.outcomes.iter().all(is_unchanged) {
             return Ok(before.clone());
         }
+
         let mut poller = Poller::new(REPORT_TIMEOUT);
         loop {
             let after = observe(self.admin, topics).await?;
@@ -308,7 +328,7 @@ impl<'a> Election<'a> {
     /// Whether every partition has its leader, and every new leader was admitted. The election has
     /// succeeded if this holds, and the run returned no error.
     pub fn is_complete(&self) -> bool {
-        let is_done = |it: &Outcome| matches!(it, Outcome::Changed | Outcome::NotNeeded);
+        let is_done = |outcome: &Outcome| matches!(outcome, Outcome::Changed | Outcome::NotNeeded);
         self.outcomes.values().all(is_done) && self.admissions.iter().all(Admission::is_admitted)
     }
 
@@ -363,6 +383,7 @@ impl<'a> Election<'a> {
             if self.is_elected(id) {
                 continue;
             }
+
             let outcome = match self.obstacle(id) {
                 Some(obstacle @ Obstacle::Faulty(broker, _)) => {
                     let fault = self.view.as_ref().and_then(|view| view.fault(broker));
@@ -401,6 +422,7 @@ impl<'a> Election<'a> {
     fn obstacle(&self, id: &TopicPartition) -> Option<Obstacle> {
         let view = self.view.as_ref()?;
         let partition = find(&view.cluster, id)?;
+
         let forecast = match self.election_type {
             ElectionType::Preferred => forecast_preferred,
             ElectionType::Unclean => forecast_unclean,
@@ -413,8 +435,10 @@ impl<'a> Election<'a> {
             }
             Err(_) => return None,
         };
-        // A leaderless partition can get its leader from outside the ISR.
-        (partition.leader.is_some() || matches!(obstacle, Obstacle::Faulty(..))).then_some(obstacle)
+
+        // A leaderless partition can get its leader from outside the ISR, so only a fault counts.
+        let applies = partition.leader.is_some() || matches!(obstacle, Obstacle::Faulty(..));
+        applies.then_some(obstacle)
     }
 
     fn has_propagated(&self, before: &Cluster, after: &Cluster) -> bool {
@@ -471,8 +495,11 @@ impl Work for Election<'_> {
         if self.is_elected(id) {
             return None;
         }
-        let obstacle = self.obstacle(id).filter(|it| it.is_overridable());
+        let obstacle = self
+            .obstacle(id)
+            .filter(|obstacle| obstacle.is_overridable());
         let outcome = obstacle.map_or(Outcome::Pending, Outcome::Skipped);
+
         // The request of an abandoned wave may have taken effect.
         if self.outcomes.get(id) != Some(&Outcome::Unknown) {
             self.outcomes.insert(id.clone(), outcome);
@@ -490,6 +517,7 @@ impl Work for Election<'_> {
             &mut self.outcomes,
         )
         .await?;
+
         let outcomes = wave.iter().filter_map(|id| self.outcomes.get(*id));
         Ok(outcomes
             .filter(|outcome| matches!(outcome, Outcome::Failed(_)))
@@ -532,12 +560,14 @@ impl PacedWork for Election<'_> {
     }
 
     fn is_blocked(&self, id: &TopicPartition) -> bool {
-        self.obstacle(id).is_some_and(|it| !it.is_overridable())
+        self.obstacle(id)
+            .is_some_and(|obstacle| !obstacle.is_overridable())
     }
 
     fn must_wait(&self, id: &TopicPartition) -> bool {
         let Some(view) = &self.view else { return true };
-        self.elects(id) && find(&view.cluster, id).is_none_or(|it| view.has_working_leader(it))
+        self.elects(id)
+            && find(&view.cluster, id).is_none_or(|partition| view.has_working_leader(partition))
     }
 
     fn elects(&self, id: &TopicPartition) -> bool {

@@ -15,8 +15,8 @@ use crate::{Admin, BrokerId, ReplicaOffsetKind, TopicPartition};
 
 type Epochs = BTreeMap<TopicPartition, Option<LeaderEpoch>>;
 
-/// Waits up to [`ROUND_TIME`] until the brokers that lead `partitions` in `view` have a later leader
-/// epoch for each. Returns false if one of them cannot report its epochs.
+/// Waits up to [`ROUND_TIME`] until the brokers that lead `partitions` in `view` have a later
+/// leader epoch for each. Returns false if one of them cannot report its epochs.
 pub(crate) async fn wait_for_new_epochs(
     admin: &Admin,
     view: &View,

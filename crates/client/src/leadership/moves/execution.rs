@@ -63,7 +63,10 @@ impl Execution {
             Operation::Drain(brokers) if !self.plan.is_restore() => self.view.leaderships(brokers),
             _ => Vec::new(),
         };
-        led.retain(|it| is_selected(&it.partition.0, it.partition.1));
+        led.retain(|leadership| {
+            let (topic, index) = &leadership.partition;
+            is_selected(topic, *index)
+        });
         led
     }
 }

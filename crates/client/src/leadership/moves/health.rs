@@ -64,22 +64,33 @@ impl HealthCheck {
             }
             notify(Event::Degraded { kind: finding.kind });
             sleep(RECOVERY_INTERVAL.min(deadline.left())).await;
-            let mut partitions = partitions_where(&reading.view.cluster, |name, new| {
-                self.baseline
-                    .cluster
-                    .partition(name, new.index)
-                    .is_some_and(|old| {
-                        new.leader.is_none() || old.isr.iter().any(|id| !new.isr.contains(id))
-                    })
-            });
-            partitions.extend(wave.iter().copied().map(W::partition));
-            let mut focus = Focus::from(Scope::Partitions(partitions));
-            focus.watched.clone_from(&self.ignored);
-            let faulty = reading.view.faulty_brokers().map(|(id, _)| id);
-            focus.retested = faulty.filter(|&id| self.baseline.is_usable(id)).collect();
+
+            let next = wave.iter().copied().map(W::partition).collect();
+            let focus = self.focus_on_regression(&reading.view, next);
             reading = observe(work, stage, &focus, notify).await?;
         }
         Ok(reading)
+    }
+
+    /// Limits a read to `wave`, and to the partitions and brokers that have got worse in `view`.
+    fn focus_on_regression(&self, view: &View, wave: Vec<PartitionId>) -> Focus {
+        let mut partitions = partitions_where(&view.cluster, |name, new| {
+            let Some(old) = self.baseline.cluster.partition(name, new.index) else {
+                return false;
+            };
+            let has_lost_replica = old.isr.iter().any(|id| !new.isr.contains(id));
+            new.leader.is_none() || has_lost_replica
+        });
+        partitions.extend(wave);
+
+        let mut focus = Focus::from(Scope::Partitions(partitions));
+        focus.watched.clone_from(&self.ignored);
+        focus.retested = view
+            .faulty_brokers()
+            .map(|(id, _)| id)
+            .filter(|&id| self.baseline.is_usable(id))
+            .collect();
+        focus
     }
 
     /// Makes `reading` the baseline, unless it lacks evidence that a strict run requires.
@@ -141,7 +152,7 @@ impl Gate {
         }
     }
 
-    /// Whether the gate admits everything, and therefore needs no view.
+    /// Whether the gate passes every change, and therefore needs no view.
     pub(super) fn is_open(&self) -> bool {
         self.health.is_none() && self.wait.is_none()
     }
@@ -159,8 +170,8 @@ impl Gate {
     /// Reads what `wave` depends on, and the effect of the last wave. Without a next wave, this
     /// reads everything.
     ///
-    /// A broker is stale for as long as it applies a large change, such as another tool's new topic.
-    /// The `leaders` that the run has elected get time to finish that.
+    /// A broker is stale for as long as it applies a large change, such as another tool's new
+    /// topic. The `leaders` that the run has elected get time to finish that.
     pub(super) async fn read<W: Work>(
         &self,
         work: &mut W,
@@ -173,17 +184,18 @@ impl Gate {
             [] => Scope::Everything,
             _ => Scope::Partitions(&partitions.collect() | &self.last_wave),
         };
-        let (mut focus, deadline) = (Focus::from(scope), Deadline::after(RECOVERY_WAIT));
+        let mut focus = Focus::from(scope);
+
+        let deadline = Deadline::after(RECOVERY_WAIT);
         loop {
             let timeout = Deadline::after(work.admin().client.config().request_timeout);
             let mut reading = observe(work, Stage::BeforeWave, &focus, notify).await?;
             if timeout.is_over() && !reading.is_partial() {
                 reading.coverage = Coverage::Lengthy;
             }
-            focus.retested.clone_from(leaders);
-            focus
-                .retested
-                .retain(|&id| reading.view.status(id) == Some(BrokerStatus::Stale));
+
+            let is_stale = |id: &BrokerId| reading.view.status(*id) == Some(BrokerStatus::Stale);
+            focus.retested = leaders.iter().copied().filter(is_stale).collect();
             if focus.retested.is_empty() || deadline.is_over() {
                 return Ok(reading);
             }
@@ -210,6 +222,7 @@ impl Gate {
         wave: &[&W::Change],
     ) -> Result<Option<usize>, LeadershipError> {
         self.begin::<W>(wave);
+
         let timeout = work.admin().client.config().request_timeout;
         let may_abandon = self.wait.is_some() && !self.has_timed_out;
         let failed = tokio::select! {
@@ -223,9 +236,6 @@ impl Gate {
 
     /// Removes the changes that can be made now from `open`, and returns them. If there are none,
     /// this pauses until the next view is due, or empties `open` once the wait is over.
-    ///
-    /// A follower that is backing off lags for a moment, so a change is given up only after two
-    /// views that are two backoffs apart, however short the wait is.
     pub(super) async fn take_ready<'c, W: Work>(
         &mut self,
         work: &mut W,
@@ -238,6 +248,7 @@ impl Gate {
                 health.wait_for_recovery(work, Stage::BeforeWave, reading, open, notify);
             reading = recovered.await?;
         }
+
         // A reorder from an old view could revert a reassignment that has completed since. A second
         // lengthy view in a row is accepted, so that the run always advances.
         self.was_outdated = reading.coverage == Coverage::Lengthy && !self.was_outdated;
@@ -247,40 +258,63 @@ impl Gate {
             }
             return Ok(Vec::new());
         }
-        let paused_for = self.paused_at.take().map(|it| it.elapsed());
-        self.wait = (self.wait).map(|it| it.saturating_sub(paused_for.unwrap_or_default()));
-        let (mut ready, mut obstacles) = (Vec::new(), Vec::new());
+
+        // Only the time since a pause for held changes counts against the wait.
+        let paused_for = self.paused_at.take().map(|paused_at| paused_at.elapsed());
+        if let (Some(wait), Some(paused_for)) = (&mut self.wait, paused_for) {
+            *wait = wait.saturating_sub(paused_for);
+        }
+
+        let mut ready = Vec::new();
+        let mut obstacles = Vec::new();
         for change in std::mem::take(open) {
-            match self.wait.and_then(|_| work.hold(change)) {
-                None => ready.push(change),
-                Some(obstacle) => {
-                    open.push(change);
-                    obstacles.push(obstacle);
-                }
+            if self.wait.is_some()
+                && let Some(obstacle) = work.hold(change)
+            {
+                open.push(change);
+                obstacles.push(obstacle);
+            } else {
+                ready.push(change);
             }
         }
-        // A bad address is missing evidence too, without which a strict run changes nothing.
-        let is_strict = self.health.as_ref().is_some_and(|it| it.strict);
-        let holds_all =
-            |it: &&Obstacle| ready.is_empty() || is_strict && matches!(it, Obstacle::BadAddress(_));
-        if let Some(&obstacle) = obstacles.iter().find(holds_all) {
-            if paused_for.is_none() || self.wait > Some(Duration::ZERO) {
+
+        if let Some(obstacle) = self.reason_to_pause(&obstacles, !ready.is_empty()) {
+            // A follower that is backing off lags for a moment, so a change is given up only after
+            // two views that are two backoffs apart, however short the wait is.
+            let has_time_left = self.wait > Some(Duration::ZERO);
+            if paused_for.is_none() || has_time_left {
                 open.append(&mut ready);
-                let partitions = open.len();
                 notify(Event::Held {
-                    partitions,
+                    partitions: open.len(),
                     obstacle,
                 });
                 self.paused_at = Some(Instant::now());
                 sleep(MIN_SAMPLE_INTERVAL.max(2 * Pacing::of(&reading.view).backoff)).await;
                 return Ok(Vec::new());
             }
+
+            // The wait is over. Each held change keeps its obstacle as its outcome.
             open.clear();
         }
+
         if let Some(health) = &mut self.health {
             health.accept(reading)?;
         }
         Ok(ready)
+    }
+
+    /// Returns the first of `obstacles` for which the whole run waits.
+    fn reason_to_pause(&self, obstacles: &[Obstacle], has_ready: bool) -> Option<Obstacle> {
+        if !has_ready {
+            return obstacles.first().copied();
+        }
+
+        // A bad address is missing evidence too, without which a strict run changes nothing.
+        let is_strict = self.health.as_ref().is_some_and(|health| health.strict);
+        obstacles
+            .iter()
+            .copied()
+            .find(|obstacle| is_strict && matches!(obstacle, Obstacle::BadAddress(_)))
     }
 
     /// Runs the health check after the last wave.
@@ -289,9 +323,13 @@ impl Gate {
         work: &mut impl Work,
         notify: &mut impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let (Some(mut health), true) = (self.health, self.checks_result) else {
+        let Some(mut health) = self.health else {
             return Ok(());
         };
+        if !self.checks_result {
+            return Ok(());
+        }
+
         let everything = Scope::Everything.into();
         let mut reading = observe(work, Stage::Final, &everything, notify).await?;
         reading = health
@@ -309,15 +347,15 @@ impl Gate {
 }
 
 /// Adds the evidence that `previous` lacked to that which `view` lacks, because the earlier waves
-/// were made without it. The repair of a bad address or a stale broker is the end of a wait instead.
+/// were made without it. The repair of a bad address or a stale broker is the end of a wait
+/// instead.
 pub(crate) fn keep_unverified(view: &mut View, previous: &View) {
     for old in &previous.unverified {
         let is_repaired = old.broker.is_some_and(|id| {
-            previous
-                .brokers
-                .get(&id)
-                .is_some_and(|it| it.has_bad_address() || it.status == BrokerStatus::Stale)
-                && view.status(id) == Some(BrokerStatus::Responding)
+            let was_awaited = previous.brokers.get(&id).is_some_and(|broker| {
+                broker.has_bad_address() || broker.status == BrokerStatus::Stale
+            });
+            was_awaited && view.status(id) == Some(BrokerStatus::Responding)
         });
         if !is_repaired && view.unverified.iter().all(|new| new.subject != old.subject) {
             view.unverified.push(old.clone());

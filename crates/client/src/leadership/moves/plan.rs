@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals, State, Step,
-    View,
+    BrokerStatus, Cluster, Move, Obstacle, Operation, Partition, PartitionId, Plan, Refusals,
+    State, Step, View,
 };
+use klamm_protocol::SmallString;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -173,23 +174,17 @@ impl<'a> Executor<'a> {
     /// would wait are shown as skipped.
     pub fn forecast_with(&self, options: ExecuteOptions) -> Execution {
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
-        let (cluster, mut after) = (&self.view.cluster, self.view.clone());
+        let cluster = &self.view.cluster;
+        let mut after = self.view.clone();
         after.cluster = self.plan.forecast(cluster);
-        let (mut unchanged, mut lagging_leaders) = (BTreeMap::new(), BTreeSet::new());
+
+        let mut unchanged = BTreeMap::new();
+        let mut lagging_leaders = BTreeSet::new();
         for change in self.plan.moves() {
             let Step::Change { reorder, elect } = self.step(change) else {
                 continue;
             };
-            let held = wait.and_then(|_| self.plan.reason_to_wait(change, cluster));
-            let leader = self.plan.goal(change)[0];
-            let is_refused = is_screened(self, change)
-                && (self.admissions.iter()).any(|it| it.broker == leader && !it.is_admitted());
-            let held = is_refused.then_some(Obstacle::NotAdmitted(leader)).or(held);
-            let rejected = match reorder {
-                true => self.rejections.predict(self.plan.goal(change)),
-                false => None,
-            };
-            if let Some(outcome) = held.map(Outcome::Skipped).or(rejected.map(Outcome::Failed))
+            if let Some(outcome) = self.predict_failure(change, reorder, wait.is_some())
                 && let Some(old) = cluster.partition(&change.topic, change.partition)
                 && let Some(new) = after.cluster.partition_mut(&change.topic, change.partition)
             {
@@ -205,6 +200,33 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// Returns the outcome of `change` if a run would skip it, or the controller reject it.
+    fn predict_failure(
+        &self,
+        change: &Move,
+        reorders: bool,
+        waits_for_leaders: bool,
+    ) -> Option<Outcome> {
+        let goal = self.plan.goal(change);
+        let leader = goal[0];
+        let refuses_leader =
+            |admission: &Admission| admission.broker == leader && !admission.is_admitted();
+        if is_screened(self, change) && self.admissions.iter().any(refuses_leader) {
+            return Some(Outcome::Skipped(Obstacle::NotAdmitted(leader)));
+        }
+
+        if waits_for_leaders
+            && let Some(obstacle) = self.plan.reason_to_wait(change, &self.view.cluster)
+        {
+            return Some(Outcome::Skipped(obstacle));
+        }
+
+        if !reorders {
+            return None;
+        }
+        self.rejections.predict(goal).map(Outcome::Failed)
+    }
+
     /// Looks for unregistered brokers in the replica lists, so that the forecast shows the changes
     /// that the controller will reject. Sends a request only if a replica's broker is not live.
     pub async fn read_registrations(&mut self) {
@@ -218,7 +240,8 @@ impl<'a> Executor<'a> {
     /// the cluster.
     pub async fn compare_leaders(&mut self, options: ExecuteOptions) {
         let policy = Policy::new(options.pace, options.strict, options.clock);
-        let (incoming, refusals) = (incoming_of(&self.plan, &self.view), &mut self.refusals);
+        let incoming = incoming_of(&self.plan, &self.view);
+        let refusals = &mut self.refusals;
         self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
     }
 
@@ -333,21 +356,25 @@ impl<'a> Executor<'a> {
             .collect()
     }
 
-    /// A strict run answers for all partitions of its plan. The plan of a repeated balance is empty,
-    /// so that answers for the whole cluster.
+    /// Tests the postcondition on the partitions whose leader the plan has changed. A strict run
+    /// counts all partitions of its plan.
     async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
         let mut counted = self.plan.elected(&self.view.cluster);
         for change in self.plan.moves() {
-            let leader = |it: &Cluster| it.partition(&change.topic, change.partition)?.leader;
+            let leader =
+                |cluster: &Cluster| cluster.partition(&change.topic, change.partition)?.leader;
             if is_strict || leader(&self.before) != leader(&self.view.cluster) {
                 counted.insert(Self::partition(change));
             }
         }
+
+        // The plan of a repeated balance is empty, so a strict balance counts the whole cluster.
         let counts_all = is_strict && *self.plan.operation() == Operation::Balance;
-        let warnings = postcondition::verify(self.admin, &self.view, |name, it| {
-            counts_all || counted.contains(&(name.clone(), it.index))
-        });
-        let warnings = warnings.await?;
+        let counts = |topic: &SmallString, partition: &Partition| {
+            counts_all || counted.contains(&(topic.clone(), partition.index))
+        };
+        let warnings = postcondition::verify(self.admin, &self.view, counts).await?;
+
         self.view.unverified.extend(warnings);
         self.awaits_postcondition = false;
         Ok(())
@@ -362,28 +389,24 @@ impl<'a> Executor<'a> {
 
     fn execution(&self, view: View, requested: &BTreeMap<TopicPartition, Outcome>) -> Execution {
         let after = view.cluster.clone();
-        let outcome = |change| match (self.plan.step(change, &after), requested.get(&id(change))) {
-            (Step::Done, _) if self.plan.step(change, &self.before) == Step::Done => {
-                Outcome::NotNeeded
-            }
-            (Step::Done, _) => Outcome::Changed,
-            (Step::Blocked(obstacle), _) => Outcome::Skipped(obstacle),
-            (Step::Change { .. }, Some(known @ (Outcome::Failed(_) | Outcome::Skipped(_)))) => {
-                known.clone()
-            }
-            (Step::Change { .. }, Some(_)) => Outcome::Unknown,
-            (Step::Change { .. }, None) => Outcome::Pending,
-        };
-        let outcomes = self.plan.moves().iter().map(outcome).collect();
+        let outcomes = self
+            .plan
+            .moves()
+            .iter()
+            .map(|change| self.outcome(change, &after, requested.get(&id(change))))
+            .collect();
+
         let mut plan = Plan::clone(&self.plan);
         if self.is_verified {
             plan.record(&after);
         }
+
         // A finished restore does not run again, so its repetition would succeed during the outage.
         if self.awaits_postcondition && plan.state() == State::Restored {
             plan = Plan::clone(&self.plan);
         }
         plan.set_refusals(self.refusals());
+
         Execution {
             plan,
             before: self.before.clone(),
@@ -395,21 +418,37 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// The state of the cluster `after` the run decides. The `requested` outcome only explains a
+    /// change that has not happened.
+    fn outcome(&self, change: &Move, after: &Cluster, requested: Option<&Outcome>) -> Outcome {
+        match self.plan.step(change, after) {
+            Step::Done if self.plan.step(change, &self.before) == Step::Done => Outcome::NotNeeded,
+            Step::Done => Outcome::Changed,
+            Step::Blocked(obstacle) => Outcome::Skipped(obstacle),
+            Step::Change { .. } => match requested {
+                Some(known @ (Outcome::Failed(_) | Outcome::Skipped(_))) => known.clone(),
+                Some(_) => Outcome::Unknown,
+                None => Outcome::Pending,
+            },
+        }
+    }
+
     fn step(&self, change: &Move) -> Step {
         self.plan.step(change, &self.view.cluster)
     }
 
     /// Returns whether a partition needs a reorder and whether it needs an election, if it needs
-    /// either and is not blocked. An obstacle is recorded, because it may be gone in the final view.
+    /// either and is not blocked. An obstacle is recorded, because it may be gone in the final
+    /// view.
     fn next_change(&mut self, change: &Move) -> Option<(bool, bool)> {
         match self.step(change) {
-            Step::Change { reorder, elect } => return Some((reorder, elect)),
-            Step::Blocked(obstacle) => self
-                .requested
-                .insert(id(change), Outcome::Skipped(obstacle)),
+            Step::Change { reorder, elect } => Some((reorder, elect)),
+            Step::Blocked(obstacle) => {
+                self.skip(change, obstacle);
+                None
+            }
             Step::Done => None,
-        };
-        None
+        }
     }
 
     /// Returns the broker that `change` elects, if its replica lags.
@@ -445,6 +484,7 @@ impl<'a> Executor<'a> {
     /// requested by name, which returns an authorization error if access is denied.
     async fn verify(&self, cluster: &Cluster) -> Result<(), LeadershipError> {
         self.plan.verify_cluster(cluster)?;
+
         let topics = self.plan.moves().chunk_by(|a, b| a.topic == b.topic);
         let names = topics.map(|moves| &moves[0].topic);
         let missing: BTreeSet<_> = names
@@ -465,11 +505,13 @@ impl<'a> Executor<'a> {
     /// Updates the view, and returns `reading` as it is used for moves.
     async fn adopt(&mut self, mut reading: Reading) -> Result<Reading, LeadershipError> {
         reading.view = reading.view.for_moves();
-        match reading.is_partial() {
+        if reading.is_partial() {
             // Its topics were requested by name.
-            true => self.plan.verify_cluster(&reading.view.cluster)?,
-            false => self.verify(&reading.view.cluster).await?,
+            self.plan.verify_cluster(&reading.view.cluster)?;
+        } else {
+            self.verify(&reading.view.cluster).await?;
         }
+
         reading.clone().apply_to(&mut self.view);
         Ok(reading)
     }
@@ -484,7 +526,9 @@ impl<'a> Executor<'a> {
             let view = read_view(self.admin, Default::default()).await?;
             self.adopt(Reading::complete(view)).await?;
         }
-        let (mut poller, mut is_partial) = (Poller::new(timeout), false);
+
+        let mut poller = Poller::new(timeout);
+        let mut is_partial = false;
         loop {
             let lagging = self.plan.awaited(&self.view.cluster);
             poller.postpone(self.refresher.pause);
@@ -497,6 +541,7 @@ impl<'a> Executor<'a> {
             } else {
                 return Ok(());
             };
+
             let mut focus = Focus::from(scope);
             focus.retested.extend(self.view.brokers.keys());
             let reading = self
@@ -513,20 +558,26 @@ impl<'a> Executor<'a> {
         let mut doubtful = batch.to_vec();
         doubtful.retain(|change| {
             let partition = self.view.cluster.partition(&change.topic, change.partition);
-            partition.is_some_and(|it| it.reported_isr.len() < it.replicas.len())
+            let has_replica_out_of_sync =
+                partition.is_some_and(|state| state.reported_isr.len() < state.replicas.len());
+            has_replica_out_of_sync
                 && matches!(self.step(change), Step::Change { reorder: true, .. })
         });
         if doubtful.is_empty() {
             return Ok(());
         }
+
         let seen = self.read_topics(&doubtful).await?;
-        for Move {
-            topic, partition, ..
-        } in doubtful
-        {
-            if let Some(new) = seen.partition(topic, *partition)
-                && let Some(old) = self.view.cluster.partition_mut(topic, *partition)
-                && BTreeSet::from_iter(&old.replicas) != BTreeSet::from_iter(&new.replicas)
+        let replicas = |partition: &Partition| -> BTreeSet<BrokerId> {
+            partition.replicas.iter().copied().collect()
+        };
+        for change in doubtful {
+            if let Some(new) = seen.partition(&change.topic, change.partition)
+                && let Some(old) = self
+                    .view
+                    .cluster
+                    .partition_mut(&change.topic, change.partition)
+                && replicas(old) != replicas(new)
             {
                 old.clone_from(new);
             }
@@ -541,7 +592,7 @@ impl<'a> Executor<'a> {
             .drained()
             .pop_first()
             .map_or(Route::Discovery, Route::Avoiding);
-        let names = BTreeSet::from_iter(changes.iter().map(|change| change.topic.clone()));
+        let names: BTreeSet<_> = changes.iter().map(|change| change.topic.clone()).collect();
         read_metadata(self.admin, route, &TopicSelection::named(names)).await
     }
 
@@ -551,20 +602,32 @@ impl<'a> Executor<'a> {
         batch: &[&Move],
     ) -> Result<BTreeSet<TopicPartition>, LeadershipError> {
         self.reread_replicas(batch).await?;
-        let (mut orders, mut elections) = (BTreeMap::new(), BTreeSet::new());
+
+        let mut orders = BTreeMap::new();
+        let mut elections = BTreeSet::new();
         for change in batch {
-            if let Some((reorder, elect)) = self.next_change(change) {
-                self.requested.remove(&id(change));
-                orders.extend(reorder.then(|| (id(change), Some(self.plan.goal(change).to_vec()))));
-                elections.extend(elect.then(|| id(change)));
+            let Some((reorder, elect)) = self.next_change(change) else {
+                continue;
+            };
+            self.requested.remove(&id(change));
+            if reorder {
+                orders.insert(id(change), Some(self.plan.goal(change).to_vec()));
+            }
+            if elect {
+                elections.insert(id(change));
             }
         }
+
         if !orders.is_empty() {
             reorder(self.admin, &orders, false, &mut self.requested).await?;
         }
+
         // After a failed reorder, an election would choose the old preferred replica.
         elections.retain(|id| !orders.contains_key(id) || self.was_accepted(id));
-        for change in batch.iter().filter(|it| elections.contains(&id(it))) {
+        for change in batch
+            .iter()
+            .filter(|change| elections.contains(&id(change)))
+        {
             self.lagging_leaders.extend(self.lagging_leader(change));
         }
         Ok(elections)
@@ -573,27 +636,10 @@ impl<'a> Executor<'a> {
     async fn execute(&mut self, batch: &[&Move]) -> Result<(), LeadershipError> {
         let elections = self.reorder(batch).await?;
         if !elections.is_empty() {
-            let partitions = Vec::from_iter(elections.iter().cloned());
-            let preferred = ElectionType::Preferred;
-            let result = elect(
-                self.admin,
-                preferred,
-                &partitions,
-                false,
-                &mut self.requested,
-            )
-            .await;
-            if let Err(ElectLeadersError::NotAuthorized { code, .. }) = result {
-                let denied = Outcome::Failed(PartitionError {
-                    code,
-                    message: None,
-                });
-                self.requested
-                    .extend(partitions.into_iter().map(|id| (id, denied.clone())));
-            }
-            result?;
+            self.elect_unpaced(&elections).await?;
         }
         self.confirm(batch, &elections).await?;
+
         // Elections are the last records of a wave, so prefer one as the marker.
         let done = batch
             .iter()
@@ -604,6 +650,31 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
+    async fn elect_unpaced(
+        &mut self,
+        elections: &BTreeSet<TopicPartition>,
+    ) -> Result<(), ElectLeadersError> {
+        let partitions: Vec<_> = elections.iter().cloned().collect();
+        let outcomes = &mut self.requested;
+        let result = elect(
+            self.admin,
+            ElectionType::Preferred,
+            &partitions,
+            false,
+            outcomes,
+        )
+        .await;
+
+        if let Err(ElectLeadersError::NotAuthorized { code, .. }) = result {
+            let denied = Outcome::Failed(PartitionError {
+                code,
+                message: None,
+            });
+            outcomes.extend(partitions.into_iter().map(|id| (id, denied.clone())));
+        }
+        result
+    }
+
     /// Waits until a broker's metadata shows the accepted changes.
     async fn confirm(
         &mut self,
@@ -612,6 +683,7 @@ impl<'a> Executor<'a> {
     ) -> Result<(), LeadershipError> {
         let timeout = self.admin.deadline(None).total();
         let mut poller = Poller::new(timeout);
+
         let mut unconfirmed = batch.to_vec();
         unconfirmed.retain(|change| self.was_accepted(&id(change)));
         while !unconfirmed.is_empty() {
@@ -637,9 +709,9 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Waits until the metadata of every responding broker shows a wave's last change. Brokers apply
-    /// changes in order, so they then have the earlier ones too. This keeps the next view from
-    /// mistaking a busy broker for a stale one.
+    /// Waits until the metadata of every responding broker shows a wave's last change. Brokers
+    /// apply changes in order, so they then have the earlier ones too. This keeps the next view
+    /// from mistaking a busy broker for a stale one.
     ///
     /// A timeout is ignored, because the controller has already committed the changes.
     async fn wait_for_propagation(&self, last: &Move) {
@@ -647,14 +719,17 @@ impl<'a> Executor<'a> {
         let is_responding =
             |id: &&BrokerId| self.view.status(**id) == Some(BrokerStatus::Responding);
         for &broker in self.view.brokers.keys().filter(is_responding) {
-            let (admin, plan, last) = (self.admin.clone(), Arc::clone(&self.plan), last.clone());
+            let admin = self.admin.clone();
+            let plan = Arc::clone(&self.plan);
+            let last = last.clone();
             brokers.spawn(async move {
                 let topic = TopicSelection::named([last.topic.clone()]);
                 let mut poller = Poller::new(PROPAGATION_TIMEOUT);
-                while let Ok(seen) = read_metadata(&admin, Route::Node(broker), &topic).await
-                    && plan.step(&last, &seen) != Step::Done
-                    && poller.tick().await
-                {}
+                while let Ok(seen) = read_metadata(&admin, Route::Node(broker), &topic).await {
+                    if plan.step(&last, &seen) == Step::Done || !poller.tick().await {
+                        break;
+                    }
+                }
             });
         }
         let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, brokers.join_all()).await;
@@ -676,13 +751,18 @@ impl Work for Executor<'_> {
         let is_fresh = self
             .read_at
             .take()
-            .is_some_and(|it| it.elapsed() < MAX_VIEW_AGE);
+            .is_some_and(|read_at| read_at.elapsed() < MAX_VIEW_AGE);
         // In a large cluster, the metadata is old by the time that all offsets have been read.
-        let took_long =
-            self.refresher.is_large() && self.view.brokers.values().any(|it| it.lag.is_some());
+        let took_long = self.refresher.is_large()
+            && self
+                .view
+                .brokers
+                .values()
+                .any(|broker| broker.lag.is_some());
         if stage == Stage::BeforeWave && is_fresh && !took_long {
             return Ok(Reading::complete(self.view.clone()));
         }
+
         let options = ViewOptions {
             // In the end, only the goal of a drain depends on them: they show hidden partitions.
             log_dirs: stage == Stage::BeforeWave || !self.drained().is_empty(),
@@ -700,19 +780,25 @@ impl Work for Executor<'_> {
     }
 
     fn hold(&mut self, change: &Move) -> Option<Obstacle> {
-        let obstacle = self.plan.reason_to_wait(change, &self.view.cluster);
-        let obstacle = obstacle.filter(|it| match it {
+        let applies = |obstacle: &Obstacle| match obstacle {
+            // A firewall explains a refused connection, but not a response from another server.
             Obstacle::BadAddress(id) if self.firewalled.contains(id) => {
                 self.view.brokers[id].is_misdirected
             }
             Obstacle::LinkStalled { .. } => !self.is_take_back,
             _ => true,
-        });
-        match obstacle {
-            Some(it) => self.requested.insert(id(change), Outcome::Skipped(it)),
-            None => self.requested.remove(&id(change)),
         };
-        obstacle
+        let Some(obstacle) = self
+            .plan
+            .reason_to_wait(change, &self.view.cluster)
+            .filter(applies)
+        else {
+            self.requested.remove(&id(change));
+            return None;
+        };
+
+        self.skip(change, obstacle);
+        Some(obstacle)
     }
 
     async fn apply(&mut self, wave: &[&Move]) -> Result<usize, LeadershipError> {
@@ -761,7 +847,7 @@ impl PacedWork for Executor<'_> {
 
     fn must_wait(&self, change: &Move) -> bool {
         let partition = self.view.cluster.partition(&change.topic, change.partition);
-        self.elects(change) && partition.is_some_and(|it| self.view.has_working_leader(it))
+        self.elects(change) && partition.is_some_and(|state| self.view.has_working_leader(state))
     }
 
     fn elects(&self, change: &Move) -> bool {
@@ -781,17 +867,20 @@ impl PacedWork for Executor<'_> {
         let elections = self.reorder(wave).await?;
         // The pacer finds the new preferred leaders in the view.
         self.confirm(wave, &BTreeSet::new()).await?;
+
         let mut wave = wave.to_vec();
-        wave.retain(|it| elections.contains(&id(it)) && self.next_change(it).is_some());
-        let partitions = Vec::from_iter(wave.iter().copied().map(id));
+        wave.retain(|change| elections.contains(&id(change)) && self.next_change(change).is_some());
+        let partitions: Vec<_> = wave.iter().copied().map(id).collect();
         for id in &partitions {
             // Until its turn, a partition is pending rather than unknown.
             self.requested.remove(id);
         }
-        let (view, outcomes) = (&mut self.view, &mut self.requested);
+        let view = &mut self.view;
+        let outcomes = &mut self.requested;
         let open = pacer
             .elect(self.admin, view, partitions, outcomes, notify)
             .await?;
+
         // Only the metadata can confirm the leaders that could not be probed.
         let mut unprobed = wave.clone();
         unprobed.retain(|change| {
@@ -799,6 +888,7 @@ impl PacedWork for Executor<'_> {
                 && self.step(change) != Step::Done
         });
         self.confirm(&unprobed, &elections).await?;
+
         wave.retain(|change| open.contains(&id(change)));
         Ok(wave)
     }

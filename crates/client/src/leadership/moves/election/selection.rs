@@ -42,7 +42,8 @@ impl Selection for WholeCluster {
             ElectionType::Preferred => !partition.is_led_by_preferred(),
             ElectionType::Unclean => partition.leader.is_none(),
         };
-        (cluster.partitions())
+        cluster
+            .partitions()
             .filter(|(.., partition)| applies(partition))
             .map(|(name, _, partition)| TopicPartition::new(name.clone(), partition.index))
             .collect()
@@ -72,6 +73,7 @@ impl Election<'_> {
     ) -> Result<Selected, ClientError> {
         let read = self.read_selection(selection, options);
         let selected = report_download(self.admin, read, &mut notify).await?;
+
         let is_awaited = |id: &TopicPartition, cluster: &Cluster| {
             let Some(partition) = find(cluster, id) else {
                 return false;
@@ -82,47 +84,58 @@ impl Election<'_> {
                 !partition.isr.contains(&broker) && (can_catch_up || selection.is_named(&id.topic))
             })
         };
+
         let mut awaited = selected.partitions.clone();
         awaited.retain(|id| is_awaited(id, &selected.cluster));
         if awaited.is_empty() || options.wait.is_zero() {
             return Ok(selected);
         }
+
         drop(selected);
         let mut poller = Poller::new(options.wait);
         while !awaited.is_empty() && poller.tick().await {
             notify(Event::Waiting(awaited.len()));
+
             // A few topics suffice to see that the wait is not over.
             let mut rest = awaited.split_off(awaited.len().min(POLLED_PARTITIONS));
-            let names = BTreeSet::from_iter(awaited.iter().map(|it| it.topic.clone()));
+            let names: BTreeSet<_> = awaited.iter().map(|id| id.topic.clone()).collect();
             let (polled, _) = self.read(&TopicSelection::named(names), options).await?;
             awaited.retain(|id| is_awaited(id, &polled));
             awaited.append(&mut rest);
         }
+
         self.read_selection(selection, options).await
     }
 
     /// Returns the [result](Self::observe_result) of a run, and the selected topics that were
-    /// deleted since `before`. Their failures are removed from the outcomes, unless they were named.
+    /// deleted since `before`. Their failures are removed from the outcomes, unless they were
+    /// named.
     pub async fn conclude(
         &mut self,
         selection: &impl Selection,
         before: &Cluster,
     ) -> Result<(Cluster, BTreeSet<SmallString>), ClientError> {
         let after = self.observe_result(&selection.topics(), before).await?;
+
         let mut deleted = BTreeSet::new();
-        self.outcomes
-            .retain(|TopicPartition { topic, .. }, outcome| {
-                let topic_id = |cluster: &Cluster| cluster.topics.get(topic).map(|it| it.id);
-                let is_deleted = match outcome {
-                    Outcome::Changed | Outcome::NotNeeded => false,
-                    Outcome::Failed(it) if it.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => true,
-                    _ => topic_id(&after) != topic_id(before),
-                };
-                let is_omitted =
-                    is_deleted && topic_id(before).is_some() && !selection.is_named(topic);
-                deleted.extend(is_omitted.then(|| topic.clone()));
-                !is_omitted
-            });
+        self.outcomes.retain(|id, outcome| {
+            let topic = &id.topic;
+            let topic_id = |cluster: &Cluster| cluster.topics.get(topic).map(|known| known.id);
+            let is_deleted = match outcome {
+                Outcome::Changed | Outcome::NotNeeded => false,
+                Outcome::Failed(error) if error.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                    true
+                }
+                _ => topic_id(&after) != topic_id(before),
+            };
+
+            let has_existed = topic_id(before).is_some();
+            let is_omitted = is_deleted && has_existed && !selection.is_named(topic);
+            if is_omitted {
+                deleted.insert(topic.clone());
+            }
+            !is_omitted
+        });
         Ok((after, deleted))
     }
 
@@ -144,10 +157,10 @@ impl Election<'_> {
         topics: &TopicSelection,
         options: &WaveOptions,
     ) -> Result<(Cluster, Vec<Unverified>), ClientError> {
-        match options.pace || options.strict {
-            // One stale broker could hide the partitions that need an election.
-            true => observe_merged(self.admin, topics).await,
-            false => Ok((observe(self.admin, topics).await?, Vec::new())),
+        // One stale broker could hide the partitions that need an election.
+        if options.pace || options.strict {
+            return observe_merged(self.admin, topics).await;
         }
+        Ok((observe(self.admin, topics).await?, Vec::new()))
     }
 }

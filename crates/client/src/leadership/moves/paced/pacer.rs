@@ -260,7 +260,8 @@ impl Pacer {
         sleep(backoff).await;
         wait_for_followers(admin, view, round).await;
 
-        // Clients catch up only afterwards, and a retry that met the next round would wait for both.
+        // Clients catch up only afterwards, and a retry that met the next round would wait for
+        // both.
         let is_last = self.done + round.len() >= self.total;
         if !is_last {
             sleep(2 * backoff).await;

@@ -47,8 +47,8 @@ pub(super) async fn find_quiet(
         .collect()
 }
 
-/// Returns those of `names` whose log does not grow. A failed read is not repeated, because requests
-/// could pile up on a broker with a hung disk.
+/// Returns those of `names` whose log does not grow. A failed read is not repeated, because
+/// requests could pile up on a broker with a hung disk.
 async fn sample(
     pinned: Admin,
     broker: BrokerId,
