@@ -54,7 +54,6 @@ pub(super) use self::terms::{Policy, Replicas, Strictness, Terms, replicas_of};
 use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
 use crate::leadership::LeadershipError;
-pub(super) use crate::leadership::moves::evacuation::Evacuation;
 use crate::{Admin, BrokerId, TopicPartition};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

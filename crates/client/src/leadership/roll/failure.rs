@@ -11,7 +11,8 @@ use klamm_protocol::BrokerId;
 use super::leaders::is_drained;
 use super::run::Run;
 use super::{RollEvent, RollWait, StopCause, WaitReason};
-use crate::leadership::admission::{DrainRecord, Evacuation};
+use crate::leadership::admission::DrainRecord;
+use crate::leadership::moves::evacuation::Evacuation;
 use crate::leadership::{Admission, AdmissionResult, AdmissionStep, LeadershipError};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
