@@ -143,10 +143,12 @@ pub fn plan_recovery(
     options: &RecoveryOptions,
     journal: Option<&JournalEntry>,
 ) -> RecoveryPlan {
-    let replicas = partition.replicas.iter();
-    let replicas = replicas.map(|&broker| describe(view, partition, logs, broker));
     let mut plan = RecoveryPlan {
-        replicas: replicas.collect(),
+        replicas: partition
+            .replicas
+            .iter()
+            .map(|&broker| describe(view, partition, logs, broker))
+            .collect(),
         kafka_choice: forecast_unclean(&view.cluster, partition).ok(),
         election: Err(RecoveryObstacle::HasLeader),
     };
@@ -175,22 +177,23 @@ fn describe(
         _ if partition.offline.contains(&broker) => ReplicaState::LogDirOffline,
         None => ReplicaState::Unreadable("not read".to_owned()),
         Some(Ok(leader)) => {
-            discards = logs.values().flatten().try_fold(0, |most: u64, log| {
-                Some(most.max(log.discarded_by(leader).ok()?))
-            });
+            discards = most_discarded(logs, leader);
             ReplicaState::Online(leader.position())
         }
     };
+
     let clean_candidates = match &partition.elr {
         Some(elr) if partition.reported_isr.is_empty() => elr,
         _ => &partition.reported_isr,
     };
+    let is_last_known_leader =
+        clean_candidates.is_empty() && partition.last_known_elr.as_deref() == Some(&[broker]);
+
     RecoveryReplica {
         broker,
         state,
         is_clean_candidate: clean_candidates.contains(&broker),
-        is_last_known_leader: clean_candidates.is_empty()
-            && partition.last_known_elr.as_deref() == Some(&[broker]),
+        is_last_known_leader,
         discards,
         is_throttled: false,
         is_isolated: false,
@@ -198,19 +201,34 @@ fn describe(
     }
 }
 
+/// Returns the most offsets that a readable replica would truncate to follow `leader`, or `None` if
+/// a log cannot be compared with it.
+fn most_discarded(logs: &ReplicaLogs, leader: &LogHistory) -> Option<u64> {
+    let mut most = 0;
+    for log in logs.values().flatten() {
+        most = most.max(log.discarded_by(leader).ok()?);
+    }
+    Some(most)
+}
+
 impl RecoveryPlan {
     /// Looks up a replica.
     pub fn replica(&self, broker: BrokerId) -> Option<&RecoveryReplica> {
-        self.replicas.iter().find(|it| it.broker == broker)
+        self.replicas
+            .iter()
+            .find(|replica| replica.broker == broker)
     }
 
     /// Returns the readable replicas from the best log to the worst.
     pub fn ranking(&self) -> Vec<BrokerId> {
-        let replicas = self.replicas.iter();
-        let mut logs: Vec<_> = replicas
-            .filter_map(|it| Some((it.broker, it.state.position()?)))
+        let mut logs: Vec<_> = self
+            .replicas
+            .iter()
+            .filter_map(|replica| Some((replica.broker, replica.state.position()?)))
             .collect();
+        // Among equal logs the first one wins, and that should be Kafka's own choice.
         logs.sort_by_key(|&(broker, _)| Some(broker) != self.kafka_choice);
+
         let mut ranking = Vec::new();
         while let Some(best) = LogPosition::best(logs.iter().copied()) {
             logs.retain(|&(broker, _)| broker != best);
@@ -226,39 +244,25 @@ impl RecoveryPlan {
         options: &RecoveryOptions,
         journal: Option<&JournalEntry>,
     ) -> Result<RecoveryElection, RecoveryObstacle> {
-        for replica in &self.replicas {
-            let broker = replica.broker;
-            match &replica.state {
-                _ if options.to.is_some_and(|to| to != broker) => {}
-                ReplicaState::Unreadable(reason) => {
-                    let reason = reason.clone();
-                    return Err(RecoveryObstacle::Unreadable { broker, reason });
-                }
-                ReplicaState::BrokerStarting => return Err(RecoveryObstacle::Starting(broker)),
-                _ => {}
-            }
-        }
+        self.require_readable(options.to)?;
+
         let ranking = self.ranking();
         let leader = match options.to {
             Some(to) if ranking.contains(&to) => to,
             Some(to) => return Err(RecoveryObstacle::NotALiveReplica(to)),
             None => *ranking.first().ok_or(RecoveryObstacle::NoLiveReplica)?,
         };
+
         // No new order is possible during a reassignment, so `to` accepts the present one.
         let accepts_order = partition.reassigning && options.to.is_some();
-        let mut earlier = self.replicas.iter().take_while(|it| it.broker != leader);
-        let is_preceded = earlier.any(|it| match it.state {
-            // Unlike the controller, the forecast omits a broker that lacks the client's listener.
-            ReplicaState::Unreadable(_) => true,
-            // These win in any order.
-            _ if it.is_clean_candidate || it.is_last_known_leader => false,
-            // A replica that returns just before the election would win, whatever its log holds.
-            _ => !accepts_order,
-        });
+        let wins_in_present_order =
+            self.kafka_choice == Some(leader) && !self.has_earlier_rival(leader, accepts_order);
         // After an interrupted run, the metadata may not show the current order yet.
-        if self.kafka_choice == Some(leader) && !is_preceded && journal.is_none() {
-            let order = None;
-            return Ok(RecoveryElection { leader, order });
+        if wins_in_present_order && journal.is_none() {
+            return Ok(RecoveryElection {
+                leader,
+                order: None,
+            });
         }
 
         let mut reordered = partition.clone();
@@ -271,19 +275,68 @@ impl RecoveryPlan {
         {
             return Err(RecoveryObstacle::Overruled(winner));
         }
+        // With a journal entry, the reassignment is an interrupted recovery's own removal.
         if partition.reassigning && journal.is_none() {
             return Err(RecoveryObstacle::Reassigning);
         }
+
         let mut order = reordered.replicas;
         order.retain(|&id| {
             let is_removed = options.remove.contains(&id)
                 || journal.is_some_and(|entry| !entry.original.contains(&id));
             // A broker that has returned since an interrupted removal may have the best log.
-            let is_down = (self.replica(id)).is_some_and(|it| it.state == ReplicaState::BrokerDown);
+            let is_down = self
+                .replica(id)
+                .is_some_and(|replica| replica.state == ReplicaState::BrokerDown);
             !(is_removed && is_down)
         });
-        let order = Some(order);
-        Ok(RecoveryElection { leader, order })
+        Ok(RecoveryElection {
+            leader,
+            order: Some(order),
+        })
+    }
+
+    /// Fails if a running broker's log is unknown, because it may be the best one. If the operator
+    /// has chosen the replica `to`, only that one counts.
+    fn require_readable(&self, to: Option<BrokerId>) -> Result<(), RecoveryObstacle> {
+        for replica in &self.replicas {
+            let broker = replica.broker;
+            if to.is_some_and(|to| to != broker) {
+                continue;
+            }
+
+            match &replica.state {
+                ReplicaState::Unreadable(reason) => {
+                    let reason = reason.clone();
+                    return Err(RecoveryObstacle::Unreadable { broker, reason });
+                }
+                ReplicaState::BrokerStarting => return Err(RecoveryObstacle::Starting(broker)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a replica could win instead of `leader`, because it comes earlier in the assignment.
+    fn has_earlier_rival(&self, leader: BrokerId, accepts_order: bool) -> bool {
+        let mut earlier = self
+            .replicas
+            .iter()
+            .take_while(|replica| replica.broker != leader);
+        earlier.any(|replica| {
+            // Unlike the controller, the forecast omits a broker that lacks the client's listener.
+            if matches!(replica.state, ReplicaState::Unreadable(_)) {
+                return true;
+            }
+
+            // These win in any order.
+            if replica.is_clean_candidate || replica.is_last_known_leader {
+                return false;
+            }
+
+            // A replica that returns just before the election would win, whatever its log holds.
+            !accepts_order
+        })
     }
 }
 

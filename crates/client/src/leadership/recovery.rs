@@ -118,33 +118,40 @@ impl<'a> Recovery<'a> {
         options: RecoveryOptions,
         journal: JournalFile,
     ) -> Result<Self, LeadershipError> {
-        let (cluster, stored) = (&view.cluster, journal.journal());
+        let cluster = &view.cluster;
+        let stored = journal.journal();
         if !stored.entries.is_empty() && stored.cluster_id != cluster.id {
             return Err(LeadershipError::Plan(PlanError::ForeignCluster {
                 planned: stored.cluster_id.clone(),
                 actual: cluster.id.clone(),
             }));
         }
-        let selected = cluster.partitions().filter_map(|(name, _, partition)| {
+
+        let mut selected = Vec::new();
+        for (name, _, partition) in cluster.partitions() {
             let id = (name.clone(), partition.index);
-            let is_open = partition.is_offline() || stored.entry(cluster, &id).is_some();
-            (is_open && select(name, partition.index)).then_some(id)
-        });
-        let selected: Vec<_> = selected.collect();
+            let needs_recovery = partition.is_offline() || stored.entry(cluster, &id).is_some();
+            if needs_recovery && select(name, partition.index) {
+                selected.push(id);
+            }
+        }
+
         read_elr(admin, &mut view.cluster, &selected).await?;
         let fenced = FencedBrokers::probe(admin, &view.cluster, &selected).await;
         let plans = plan_all(admin, &view, &selected, &fenced, &options, stored).await;
         view.unverified.extend(unverified_stops(plans.values()));
-        let partitions = plans.into_iter();
+        let rejections = read_rejections(admin, &view).await;
+
         Ok(Self {
-            rejections: read_rejections(admin, &view).await,
             admin,
             options,
             file: journal,
-            strict: false,
             view,
             fenced,
-            partitions: partitions
+            rejections,
+            strict: false,
+            partitions: plans
+                .into_iter()
                 .map(|(id, plan)| (id, PartitionRecovery::new(plan)))
                 .collect(),
         })
@@ -160,28 +167,38 @@ impl<'a> Recovery<'a> {
         let ids: Vec<_> = self.partitions.keys().cloned().collect();
         let mut poller = Poller::new(timeout);
         loop {
-            let is_incomplete = |plan: &&RecoveryPlan| {
-                plan.election != Err(RecoveryObstacle::HasLeader)
-                    && plan.replicas.iter().any(|replica| {
-                        replica.state.position().is_none()
-                            && !self.options.remove.contains(&replica.broker)
-                    })
-            };
-            let plans = self.partitions.values().map(|partition| &partition.plan);
-            let incomplete = plans.filter(is_incomplete).count();
+            let incomplete = self
+                .partitions
+                .values()
+                .filter(|partition| self.awaits_replica(&partition.plan))
+                .count();
             if incomplete == 0 || timeout.is_zero() {
                 return Ok(());
             }
+
             notify(Event::Waiting(incomplete));
             if !poller.tick().await {
                 return Ok(());
             }
-            let plans = self.plan_again(&ids).await?.into_iter();
+
+            let plans = self.plan_again(&ids).await?;
             self.partitions = plans
+                .into_iter()
                 .map(|(id, plan)| (id, PartitionRecovery::new(plan)))
                 .collect();
             self.rejections = read_rejections(self.admin, &self.view).await;
         }
+    }
+
+    /// Whether a partition is offline, and a replica that it keeps has not been read.
+    fn awaits_replica(&self, plan: &RecoveryPlan) -> bool {
+        if plan.election == Err(RecoveryObstacle::HasLeader) {
+            return false;
+        }
+        plan.replicas
+            .iter()
+            .filter(|replica| !self.options.remove.contains(&replica.broker))
+            .any(|replica| replica.state.position().is_none())
     }
 
     /// Returns the error with which the controller is expected to reject a partition's new order,
@@ -194,17 +211,24 @@ impl<'a> Recovery<'a> {
     /// Returns the fenced brokers that may still acknowledge writes, which the elections discard.
     /// They fail a strict run. The [view](Self::view) lists those of the latest wave too.
     pub fn unverified_stops(&self) -> Vec<Unverified> {
-        let partitions = self.partitions.values();
-        let unclean = partitions.filter(|it| !matches!(it.outcome, RecoveryOutcome::HasLeader(_)));
-        unverified_stops(unclean.map(|it| &it.plan))
+        let unclean = self
+            .partitions
+            .values()
+            .filter(|partition| !matches!(partition.outcome, RecoveryOutcome::HasLeader(_)))
+            .map(|partition| &partition.plan);
+        unverified_stops(unclean)
     }
 
     /// Finds the consumer groups whose committed offsets lie beyond the logs of the planned
     /// leaders.
     pub async fn groups_beyond_end(&self) -> GroupsBeyondEnd {
-        let ends = self.partitions.iter();
-        let ends = ends.filter_map(|(id, it)| Some((id.clone(), it.unclean_leader()?.1)));
-        groups::groups_beyond(self.admin, &self.view, &ends.collect()).await
+        let mut ends = BTreeMap::new();
+        for (id, partition) in &self.partitions {
+            if let Some((_, end)) = partition.unclean_leader() {
+                ends.insert(id.clone(), end);
+            }
+        }
+        groups::groups_beyond(self.admin, &self.view, &ends).await
     }
 
     /// Runs the planned elections. A partition whose best replica has changed since the plan is
@@ -215,9 +239,14 @@ impl<'a> Recovery<'a> {
         options: WaveOptions,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let partitions = self.partitions.iter();
-        let pending = partitions.filter(|(_, it)| it.outcome == RecoveryOutcome::Pending);
-        let pending: Vec<_> = pending.map(|(id, _)| id.clone()).collect();
+        let pending: Vec<_> = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.outcome == RecoveryOutcome::Pending)
+            .map(|(id, _)| id.clone())
+            .collect();
+        let pending: Vec<_> = pending.iter().collect();
+
         self.strict = options.strict;
         let health = options.baseline.map(|cluster| HealthCheck {
             baseline: without_evidence(cluster),
@@ -227,7 +256,7 @@ impl<'a> Recovery<'a> {
         });
         let waves = (options.batch_size, options.pause);
         let gate = Gate::new(health, None);
-        run_waves(self, &Vec::from_iter(&pending), waves, gate, notify).await
+        run_waves(self, &pending, waves, gate, notify).await
     }
 
     /// Each partition's plan and outcome.
@@ -241,14 +270,14 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the selected partitions that the plan lacks, but that may need a recovery according
-    /// to the last view: they have gone offline since, or their leader does not work. Only once that
-    /// broker is fenced does the metadata show whether they have another leader. A recovery is
+    /// to the last view: they have gone offline since, or their leader does not work. Only once
+    /// that broker is fenced does the metadata show whether they have another leader. A recovery is
     /// incomplete while there are any.
     pub fn unplanned(&self, select: impl Fn(&str, i32) -> bool) -> Vec<PartitionId> {
         let partitions = self.view.cluster.partitions();
         partitions
-            .filter(|(.., it)| !self.view.has_working_leader(it))
-            .map(|(name, _, it)| (name.clone(), it.index))
+            .filter(|(.., partition)| !self.view.has_working_leader(partition))
+            .map(|(name, _, partition)| (name.clone(), partition.index))
             .filter(|id| select(&id.0, id.1) && !self.partitions.contains_key(id))
             .collect()
     }
@@ -272,12 +301,24 @@ impl<'a> Recovery<'a> {
                 actual: view.cluster.id,
             }));
         }
+
         read_elr(self.admin, &mut view.cluster, ids).await?;
         self.fenced.update(fenced, &view.cluster);
         self.view = view;
-        let (fenced, journal) = (&self.fenced, self.file.journal());
-        let plans = plan_all(self.admin, &self.view, ids, fenced, &self.options, journal).await;
-        (self.view.unverified).extend(unverified_stops(plans.values()));
+
+        let journal = self.file.journal();
+        let plans = plan_all(
+            self.admin,
+            &self.view,
+            ids,
+            &self.fenced,
+            &self.options,
+            journal,
+        )
+        .await;
+        self.view
+            .unverified
+            .extend(unverified_stops(plans.values()));
         Ok(plans)
     }
 }
@@ -313,12 +354,13 @@ pub async fn compare_replicas(
     view: &View,
     partitions: &[PartitionId],
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
-    let (options, journal) = Default::default();
+    let options = RecoveryOptions::default();
+    let journal = RecoveryJournal::default();
     let fenced = FencedBrokers::probe(admin, &view.cluster, partitions).await;
     plan_all(admin, view, partitions, &fenced, &options, &journal).await
 }
 
-/// Omits the partitions that no longer exist.
+/// Reads the replicas of `ids`, and plans each recovery. Omits the partitions that no longer exist.
 async fn plan_all(
     admin: &Admin,
     view: &View,
@@ -327,28 +369,36 @@ async fn plan_all(
     options: &RecoveryOptions,
     journal: &RecoveryJournal,
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
-    let partitions = find_all(&view.cluster, ids);
-    let offline: Vec<_> = partitions.clone().filter(|it| it.1.is_offline()).collect();
+    let offline: Vec<_> = find_all(&view.cluster, ids)
+        .filter(|(_, partition)| partition.is_offline())
+        .collect();
     let (mut logs, throttled) = logs::read_logs(admin, view, &offline, fenced).await;
-    let plans = partitions.map(|(id, partition)| {
+
+    let mut plans = BTreeMap::new();
+    for (id, partition) in find_all(&view.cluster, ids) {
         let logs = logs.remove(id).unwrap_or_default();
         let entry = journal.entry(&view.cluster, id);
         let mut plan = plan_recovery(view, partition, &logs, options, entry);
+
         for replica in &mut plan.replicas {
             replica.is_throttled = throttled.contains(&(id.clone(), replica.broker));
             replica.is_isolated = fenced.is_serving(replica.broker);
         }
         fenced.mark_unverified_stops(view, &mut plan);
-        (id.clone(), plan)
-    });
-    plans.collect()
+        plans.insert(id.clone(), plan);
+    }
+    plans
 }
 
-/// Returns one item for each broker.
+/// Returns one item for each fenced broker that may still act as a leader.
 fn unverified_stops<'a>(plans: impl Iterator<Item = &'a RecoveryPlan>) -> Vec<Unverified> {
-    let replicas = plans.flat_map(|it| &it.replicas);
-    let stops = replicas.filter_map(|it| Some((it.broker, it.unverified_stop.as_ref()?)));
-    BTreeMap::from_iter(stops).into_values().cloned().collect()
+    let mut stops = BTreeMap::new();
+    for replica in plans.flat_map(|plan| &plan.replicas) {
+        if let Some(stop) = &replica.unverified_stop {
+            stops.insert(replica.broker, stop);
+        }
+    }
+    stops.into_values().cloned().collect()
 }
 
 async fn read_rejections(admin: &Admin, view: &View) -> Rejections {
@@ -363,11 +413,14 @@ async fn read_elr(
     cluster: &mut Cluster,
     ids: &[PartitionId],
 ) -> Result<(), LeadershipError> {
-    let without_isr = find_all(cluster, ids).filter(|(_, it)| it.reported_isr.is_empty());
-    let topics: BTreeSet<_> = without_isr.map(|(id, _)| id.0.clone()).collect();
+    let topics: BTreeSet<_> = find_all(cluster, ids)
+        .filter(|(_, partition)| partition.reported_isr.is_empty())
+        .map(|((name, _), _)| name.clone())
+        .collect();
     if topics.is_empty() {
         return Ok(());
     }
+
     let described = observe_with_elr(admin, &TopicSelection::named(topics)).await?;
     for (name, _, new) in described.partitions() {
         if let Some(partition) = cluster.partition_mut(name, new.index)
@@ -383,7 +436,7 @@ async fn read_elr(
 fn find_all<'a>(
     cluster: &'a Cluster,
     ids: &'a [PartitionId],
-) -> impl Iterator<Item = (&'a PartitionId, &'a Partition)> + Clone {
+) -> impl Iterator<Item = (&'a PartitionId, &'a Partition)> {
     ids.iter()
         .filter_map(|id| Some((id, cluster.partition(&id.0, id.1)?)))
 }

@@ -37,15 +37,17 @@ impl RecoveryJournal {
     pub fn entry(&self, cluster: &Cluster, id: &PartitionId) -> Option<&JournalEntry> {
         let entry = self.entries.get(id)?;
         let partition = cluster.partition(&id.0, id.1)?;
+
+        let is_same_topic = entry.topic_id == topic_id(cluster, id);
+        let has_expected_list = entry.expected.contains(&partition.replicas);
         // Removing a replica is the only reassignment that a recovery starts.
         let is_removal = entry
             .expected
             .iter()
-            .any(|it| it.len() > entry.original.len());
-        (entry.topic_id == topic_id(cluster, id)
-            && entry.expected.contains(&partition.replicas)
-            && (is_removal || !partition.reassigning))
-            .then_some(entry)
+            .any(|list| list.len() > entry.original.len());
+        let has_foreign_reassignment = partition.reassigning && !is_removal;
+
+        (is_same_topic && has_expected_list && !has_foreign_reassignment).then_some(entry)
     }
 
     /// Returns the replica list that a partition must get back, if it has an [entry](Self::entry).
@@ -53,9 +55,14 @@ impl RecoveryJournal {
     pub fn order_to_restore(&self, cluster: &Cluster, id: &PartitionId) -> Option<Vec<BrokerId>> {
         let original = &self.entry(cluster, id)?.original;
         let partition = cluster.partition(&id.0, id.1)?;
-        let returned = partition.replicas.iter().filter(|id| {
-            !partition.reassigning && !original.contains(id) && cluster.brokers.contains_key(id)
-        });
+        if partition.reassigning {
+            return Some(original.clone());
+        }
+
+        let returned = partition
+            .replicas
+            .iter()
+            .filter(|id| !original.contains(id) && cluster.brokers.contains_key(id));
         Some(original.iter().chain(returned).copied().collect())
     }
 
@@ -70,6 +77,7 @@ impl RecoveryJournal {
             expected: vec![partition.replicas.clone()],
         });
         entry.original.retain(|id| order.contains(id));
+
         // Until a removal completes, Kafka lists the removed replicas last, by id.
         let mut removing = partition.replicas.clone();
         removing.retain(|id| !order.contains(id));
@@ -80,6 +88,7 @@ impl RecoveryJournal {
         }
         entry.expected.sort();
         entry.expected.dedup();
+
         self.cluster_id.clone_from(&cluster.id);
         self.entries.insert(id.clone(), entry);
     }
@@ -110,6 +119,7 @@ impl RecoveryJournal {
         if document.klamm_recovery_version != VERSION {
             return Err(FormatError::Version(document.klamm_recovery_version));
         }
+
         let ids = |numbers: Vec<i32>| numbers.into_iter().map(BrokerId).collect();
         let mut entries = BTreeMap::new();
         for stored in document.partitions {

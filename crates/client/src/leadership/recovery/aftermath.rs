@@ -2,8 +2,9 @@
 //! minimum, a transaction whose marker was lost, and committed offsets beyond the log end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use klamm_plan::{Cluster, PartitionId, TemporaryConfig, Unverified};
+use klamm_plan::{Cluster, ConfigValues, PartitionId, TemporaryConfig, Unverified};
 use klamm_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use klamm_protocol::{BrokerId, Offset, SmallString};
 
@@ -13,7 +14,7 @@ use crate::call::{Call, Effect};
 use crate::client::Route;
 use crate::leadership::read::view::evidence_timeout;
 use crate::leadership::reassign::configs;
-use crate::leadership::{Poller, observe, read_min_isr};
+use crate::leadership::{LeadershipError, Poller, observe, read_min_isr};
 use crate::types::by_topic;
 use crate::{ClientError, TopicSelection};
 
@@ -62,7 +63,7 @@ impl PartitionAftermath {
     /// Whether writes with `acks=all` fail. The high watermark does not advance either, so
     /// consumers may see no records.
     pub fn is_below_min_isr(&self) -> bool {
-        Some(self.in_sync) < self.min_isr
+        self.min_isr.is_some_and(|min_isr| self.in_sync < min_isr)
     }
 
     /// Whether nothing was found that applications would notice.
@@ -74,11 +75,18 @@ impl PartitionAftermath {
 impl Recovery<'_> {
     /// Predicts the aftermath of the planned elections. This only reads.
     pub async fn forecast_aftermath(&self) -> Aftermath {
-        let planned = self.partitions.iter();
-        let planned = planned.filter_map(|(id, it)| Some((id.clone(), it.unclean_leader()?.0)));
-        let mut aftermath = self.inspect(&planned.collect()).await;
+        let mut leaders = BTreeMap::new();
+        for (id, partition) in &self.partitions {
+            if let Some((leader, _)) = partition.unclean_leader() {
+                leaders.insert(id.clone(), leader);
+            }
+        }
+
+        let mut aftermath = self.inspect(&leaders).await;
         aftermath.add_groups(self.groups_beyond_end().await);
-        (aftermath.partitions.values_mut()).for_each(|it| it.is_topic_offline = true);
+        for partition in aftermath.partitions.values_mut() {
+            partition.is_topic_offline = true;
+        }
         aftermath
     }
 
@@ -86,35 +94,49 @@ impl Recovery<'_> {
     /// it lacks are read again, because a consumer that has resumed would seem to be beyond the log
     /// end.
     pub async fn aftermath(&self, forecast: &Aftermath) -> Aftermath {
-        let led = self
-            .partitions
-            .iter()
-            .filter_map(|(id, it)| match it.outcome {
-                RecoveryOutcome::Recovered(leader)
-                | RecoveryOutcome::HasLeader(leader)
-                | RecoveryOutcome::OtherLeader(leader) => Some((id.clone(), leader)),
-                _ => None,
-            });
-        let mut aftermath = self.inspect(&led.collect()).await;
-        self.wait_for_isrs(&mut aftermath).await;
-        let is_as_forecast = |id: &PartitionId| {
-            let end = |of: &Aftermath| of.partitions.get(id)?.end_offset;
-            end(&aftermath).is_none() || end(&aftermath) == end(forecast)
-        };
-        let earlier = &forecast.groups;
-        let can_learn_more = earlier.unverified.iter().any(|it| it.broker.is_some())
-            || (aftermath.partitions.keys()).any(|id| id.0 == OFFSETS_TOPIC || !is_as_forecast(id));
-        let mut groups = earlier.clone();
-        if can_learn_more {
-            groups = self.read_groups_again(&aftermath).await;
-            for id in aftermath.partitions.keys().filter(|id| is_as_forecast(id)) {
-                let offsets = groups.offsets.entry(id.clone()).or_default();
-                offsets.retain(|group, _| !earlier.read.contains(group));
-                offsets.extend(earlier.offsets.get(id).cloned().unwrap_or_default());
+        let mut leaders = BTreeMap::new();
+        for (id, partition) in &self.partitions {
+            if let RecoveryOutcome::Recovered(leader)
+            | RecoveryOutcome::HasLeader(leader)
+            | RecoveryOutcome::OtherLeader(leader) = partition.outcome
+            {
+                leaders.insert(id.clone(), leader);
             }
         }
+
+        let mut aftermath = self.inspect(&leaders).await;
+        self.wait_for_isrs(&mut aftermath).await;
+        let groups = self.complete_groups(&aftermath, forecast).await;
         aftermath.add_groups(groups);
         aftermath
+    }
+
+    /// Returns the groups of `forecast`, with those that it could not read or could not judge.
+    async fn complete_groups(
+        &self,
+        aftermath: &Aftermath,
+        forecast: &Aftermath,
+    ) -> GroupsBeyondEnd {
+        let is_as_forecast = |id: &PartitionId| {
+            let end = aftermath.end_offset(id);
+            end.is_none() || end == forecast.end_offset(id)
+        };
+        let earlier = &forecast.groups;
+        let missed_coordinator = earlier.unverified.iter().any(|item| item.broker.is_some());
+        let has_recovered_offsets = aftermath.partitions.keys().any(|id| id.0 == OFFSETS_TOPIC);
+        let has_other_end = !aftermath.partitions.keys().all(is_as_forecast);
+        if !missed_coordinator && !has_recovered_offsets && !has_other_end {
+            return earlier.clone();
+        }
+
+        let mut groups = self.read_groups_again(aftermath).await;
+        // A consumer may have resumed since the election, so the earlier read of its group counts.
+        for id in aftermath.partitions.keys().filter(|id| is_as_forecast(id)) {
+            let offsets = groups.offsets.entry(id.clone()).or_default();
+            offsets.retain(|group, _| !earlier.read.contains(group));
+            offsets.extend(earlier.offsets.get(id).cloned().unwrap_or_default());
+        }
+        groups
     }
 
     /// Reads the min ISR of partitions with these `leaders`, and their open transactions.
@@ -123,62 +145,106 @@ impl Recovery<'_> {
         if leaders.is_empty() {
             return aftermath;
         }
+
         let topics: BTreeSet<_> = leaders.keys().map(|(name, _)| name).collect();
         let mut cluster = self.view.cluster.clone();
         cluster.topics.retain(|name, _| topics.contains(name));
-        (cluster.addresses).retain(|&id, _| self.view.is_usable(id));
-        let config = |name: &SmallString| TemporaryConfig::MinIsr(name.to_string());
-        let own_values = match read_min_isr(self.admin, &mut cluster).await {
-            Ok(()) => {
-                configs::describe(self.admin, &Vec::from_iter(topics.into_iter().map(config))).await
+        cluster.addresses.retain(|&id, _| self.view.is_usable(id));
+
+        let own_values = match self.read_min_isrs(&mut cluster, &topics).await {
+            Ok(values) => Some(values),
+            Err(error) => {
+                let subject = "that the partitions reach their min ISR";
+                aftermath
+                    .unverified
+                    .push(Unverified::new(None, subject, error));
+                None
             }
-            Err(error) => Err(error),
         };
-        if let Err(error) = &own_values {
-            let subject = "that the partitions reach their min ISR";
-            (aftermath.unverified).push(Unverified::new(None, subject, error));
+
+        let mut offline_topics = BTreeSet::new();
+        for (name, _, partition) in cluster.partitions() {
+            if partition.is_offline() && !leaders.contains_key(&(name.clone(), partition.index)) {
+                offline_topics.insert(name);
+            }
         }
-        let offline = cluster.partitions().filter(|&(name, _, partition)| {
-            partition.is_offline() && !leaders.contains_key(&(name.clone(), partition.index))
-        });
-        let offline = BTreeSet::from_iter(offline.map(|(name, ..)| name));
+
         let mut elected: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
         for (id, &leader) in leaders {
-            let Some(partition) = cluster.partition(&id.0, id.1) else {
+            let (name, index) = id;
+            let Some(partition) = cluster.partition(name, *index) else {
                 continue;
             };
-            let topic = &cluster.topics[&id.0];
-            let state = PartitionAftermath {
+
+            let online = online_replicas(&cluster, id);
+            let mut state = PartitionAftermath {
                 end_offset: self.partitions[id].unclean_leader().map(|(_, end)| end),
-                in_sync: online_replicas(&cluster, id),
-                online: online_replicas(&cluster, id),
-                is_topic_offline: offline.contains(&id.0),
-                own_min_isr: (own_values.as_ref().ok())
-                    .and_then(|values| values.get(&config(&id.0))?.parse().ok()),
-                min_isr: (own_values.is_ok())
-                    .then(|| cluster.min_isr(topic, partition, Some(leader))),
+                in_sync: online,
+                online,
+                is_topic_offline: offline_topics.contains(name),
                 ..Default::default()
             };
+            if let Some(values) = &own_values {
+                let own_value = values.get(&TemporaryConfig::MinIsr(name.to_string()));
+                state.own_min_isr = own_value.and_then(|value| value.parse().ok());
+                state.min_isr =
+                    Some(cluster.min_isr(&cluster.topics[name], partition, Some(leader)));
+            }
+
             if state.end_offset.is_some() {
                 elected.entry(leader).or_default().push(id);
             }
             aftermath.partitions.insert(id.clone(), state);
         }
-        if (elected.values().flatten()).any(|id| id.0 == TRANSACTIONS_TOPIC) {
+
+        self.add_transactions(elected, &mut aftermath).await;
+        aftermath
+    }
+
+    /// Adds the min ISRs to `cluster`, and returns those that `topics` have set for themselves.
+    async fn read_min_isrs(
+        &self,
+        cluster: &mut Cluster,
+        topics: &BTreeSet<&SmallString>,
+    ) -> Result<ConfigValues, LeadershipError> {
+        read_min_isr(self.admin, cluster).await?;
+
+        let min_isrs: Vec<_> = topics
+            .iter()
+            .map(|name| TemporaryConfig::MinIsr(name.to_string()))
+            .collect();
+        configs::describe(self.admin, &min_isrs).await
+    }
+
+    /// Adds the open transactions of the partitions that each broker wins in an unclean election.
+    async fn add_transactions(
+        &self,
+        elected: BTreeMap<BrokerId, Vec<&PartitionId>>,
+        aftermath: &mut Aftermath,
+    ) {
+        if elected
+            .values()
+            .flatten()
+            .any(|id| id.0 == TRANSACTIONS_TOPIC)
+        {
             let subject = "that no topic has a hanging transaction";
             let reason = format!(
                 "{TRANSACTIONS_TOPIC} can lose records in the election; afterwards, run \
                  'kafka-transactions.sh find-hanging --broker-id ID' for every broker"
             );
-            (aftermath.unverified).push(Unverified::new(None, subject, reason));
+            aftermath
+                .unverified
+                .push(Unverified::new(None, subject, reason));
         }
+
         for (broker, ids) in elected {
-            if let Err(error) = self.read_transactions(broker, &ids, &mut aftermath).await {
+            if let Err(error) = self.read_transactions(broker, &ids, aftermath).await {
                 let subject = format!("that the logs on broker {broker} have no open transaction");
-                (aftermath.unverified).push(Unverified::new(Some(broker), subject, error));
+                aftermath
+                    .unverified
+                    .push(Unverified::new(Some(broker), subject, error));
             }
         }
-        aftermath
     }
 
     /// Any replica serves DescribeProducers, even if its partition has no leader.
@@ -199,23 +265,33 @@ impl Recovery<'_> {
             topics: topics.collect(),
             ..Default::default()
         };
+
         let call = Call::new(Route::Node(broker), Effect::Read, self.admin.deadline(None));
-        let (client, mut failed) = (&self.admin.client, Vec::new());
-        let reply = call.once(client, &mut failed, |_, _| request).await?;
+        let reply = call
+            .once(&self.admin.client, &mut Vec::new(), |_, _| request)
+            .await?;
+
         let mut result = Ok(());
         for topic in reply.response.topics {
             for found in topic.partitions {
-                let (server, code) = (&reply.server, found.error_code);
-                result = result.and(ClientError::check::<DescribeProducersRequest>(
-                    server, code, None,
-                ));
+                let checked = ClientError::check::<DescribeProducersRequest>(
+                    &reply.server,
+                    found.error_code,
+                    None,
+                );
+                result = result.and(checked);
+
                 let id = (topic.name.clone(), found.partition_index);
-                if let Some(partition) = aftermath.partitions.get_mut(&id) {
-                    let end = partition.end_offset;
-                    let producers = found.active_producers.iter();
-                    let starts = producers.map(|it| Offset(it.current_txn_start_offset));
-                    let open = starts.filter(|&start| start.0 >= 0 && Some(start) < end);
-                    partition.open_transactions.extend(open);
+                let Some(partition) = aftermath.partitions.get_mut(&id) else {
+                    continue;
+                };
+                for producer in &found.active_producers {
+                    let start = Offset(producer.current_txn_start_offset);
+                    let has_transaction = start.0 >= 0;
+                    // A transaction that began after the election cannot have lost its marker.
+                    if has_transaction && partition.end_offset.is_some_and(|end| start < end) {
+                        partition.open_transactions.insert(start);
+                    }
                 }
             }
         }
@@ -224,21 +300,25 @@ impl Recovery<'_> {
 
     /// Gives the followers a moment to join the ISRs, and records the ISRs' sizes.
     async fn wait_for_isrs(&self, aftermath: &mut Aftermath) {
-        let names = BTreeSet::from_iter(aftermath.partitions.keys().map(|id| id.0.clone()));
+        let names: BTreeSet<_> = aftermath.partitions.keys().map(|id| id.0.clone()).collect();
         let topics = TopicSelection::named(names);
         let mut poller = Poller::new(evidence_timeout(self.admin));
+
         let mut is_growing = !aftermath.partitions.is_empty();
         while is_growing && poller.tick().await {
             let cluster = match observe(self.admin, &topics).await {
                 Ok(cluster) => cluster,
                 Err(error) => {
                     let item = Unverified::new(None, "the ISRs of the new leaders", error);
-                    return aftermath.unverified.push(item);
+                    aftermath.unverified.push(item);
+                    return;
                 }
             };
             is_growing = false;
             for (id, state) in &mut aftermath.partitions {
-                state.in_sync = cluster.partition(&id.0, id.1).map_or(0, |it| it.isr.len());
+                state.in_sync = cluster
+                    .partition(&id.0, id.1)
+                    .map_or(0, |partition| partition.isr.len());
                 state.online = online_replicas(&cluster, id);
                 is_growing |= state.is_below_min_isr() && state.in_sync < state.online;
             }
@@ -247,25 +327,41 @@ impl Recovery<'_> {
 
     /// Waits for the coordinators to load the partitions of `__consumer_offsets` that are back.
     async fn read_groups_again(&self, aftermath: &Aftermath) -> GroupsBeyondEnd {
-        let ends = aftermath.partitions.iter();
-        let ends =
-            BTreeMap::from_iter(ends.filter_map(|(id, it)| Some((id.clone(), it.end_offset?))));
-        let offsets = aftermath.partitions.iter();
-        let mut offsets = offsets.filter(|(id, _)| id.0 == OFFSETS_TOPIC).peekable();
+        let ends: BTreeMap<_, _> = aftermath
+            .partitions
+            .iter()
+            .filter_map(|(id, partition)| Some((id.clone(), partition.end_offset?)))
+            .collect();
+        let offsets_partitions: Vec<_> = aftermath
+            .partitions
+            .iter()
+            .filter(|(id, _)| id.0 == OFFSETS_TOPIC)
+            .map(|(_, partition)| partition)
+            .collect();
+        let loading_time = if offsets_partitions.is_empty() {
+            Duration::ZERO
+        } else {
+            evidence_timeout(self.admin) * 2
+        };
+
         let mut view = self.view.clone();
-        let is_loading = offsets.peek().is_some();
-        let mut poller = Poller::new(evidence_timeout(self.admin) * 2 * u32::from(is_loading));
+        let mut poller = Poller::new(loading_time);
         let topic = TopicSelection::named([SmallString::from(OFFSETS_TOPIC)]);
         let mut groups = loop {
             if let Ok(cluster) = observe(self.admin, &topic).await {
                 view.cluster.topics.extend(cluster.topics);
             }
             let groups = groups_beyond(self.admin, &view, &ends).await;
-            if groups.unverified.iter().all(|it| it.broker.is_none()) || !poller.tick().await {
+            let missed_coordinator = groups.unverified.iter().any(|item| item.broker.is_some());
+            if !missed_coordinator || !poller.tick().await {
                 break groups;
             }
         };
-        if offsets.any(|(_, partition)| partition.is_below_min_isr()) {
+
+        if offsets_partitions
+            .iter()
+            .any(|partition| partition.is_below_min_isr())
+        {
             let reason = format!("{OFFSETS_TOPIC} is below its min ISR");
             let item = Unverified::new(None, "the latest offsets of some consumer groups", reason);
             groups.unverified.push(item);
@@ -275,6 +371,10 @@ impl Recovery<'_> {
 }
 
 impl Aftermath {
+    fn end_offset(&self, id: &PartitionId) -> Option<Offset> {
+        self.partitions.get(id)?.end_offset
+    }
+
     fn add_groups(&mut self, groups: GroupsBeyondEnd) {
         for (id, partition) in &mut self.partitions {
             if partition.end_offset.is_some() {
@@ -282,7 +382,12 @@ impl Aftermath {
                 partition.has_unread_groups = !groups.unverified.is_empty();
             }
         }
-        if self.partitions.values().any(|it| it.end_offset.is_some()) {
+
+        let has_unclean_election = self
+            .partitions
+            .values()
+            .any(|partition| partition.end_offset.is_some());
+        if has_unclean_election {
             self.unverified.extend_from_slice(&groups.unverified);
             if groups.has_share_group {
                 let subject = "the start offsets of the share groups";
@@ -295,10 +400,14 @@ impl Aftermath {
 }
 
 fn online_replicas(cluster: &Cluster, (name, index): &PartitionId) -> usize {
-    cluster.partition(name, *index).map_or(0, |partition| {
-        let replicas = partition.replicas.iter();
-        (replicas.filter(|&&id| cluster.is_online(partition, id))).count()
-    })
+    let Some(partition) = cluster.partition(name, *index) else {
+        return 0;
+    };
+    partition
+        .replicas
+        .iter()
+        .filter(|&&id| cluster.is_online(partition, id))
+        .count()
 }
 
 #[cfg(test)]

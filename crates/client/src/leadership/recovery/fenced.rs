@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::find_all;
 use crate::leadership::read::view::{failure_reason, forwarder, list_brokers, pinned};
 use crate::metadata::address;
-use crate::{Admin, BrokerId, ClientError, DescribeClusterOptions};
+use crate::{Admin, BrokerId, ClientError, ClusterDescription, DescribeClusterOptions};
 
 /// A host that is down delays each wave of a recovery by this much.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,8 +24,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct FencedBrokers(BTreeMap<BrokerId, Process>);
 
+/// What a probe shows of a fenced broker's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Process {
+    /// The broker's address refuses connections.
     Stopped,
     /// The broker's own metadata lists it as live.
     Serving,
@@ -36,41 +38,45 @@ enum Process {
 impl FencedBrokers {
     /// Connects to the fenced brokers of the offline partitions in `ids`.
     pub(super) async fn probe(admin: &Admin, cluster: &Cluster, ids: &[PartitionId]) -> Self {
-        let offline = find_all(cluster, ids).filter(|(_, it)| it.is_offline());
-        let mut fenced = BTreeSet::from_iter(offline.flat_map(|(_, it)| it.replicas.clone()));
-        fenced.retain(|id| !cluster.brokers.contains_key(id));
+        let fenced: BTreeSet<_> = find_all(cluster, ids)
+            .filter(|(_, partition)| partition.is_offline())
+            .flat_map(|(_, partition)| partition.replicas.iter().copied())
+            .filter(|id| !cluster.brokers.contains_key(id))
+            .collect();
         if fenced.is_empty() {
             return Self::default();
         }
+
         let options = DescribeClusterOptions {
             include_fenced: true,
             ..Default::default()
         };
         let described = forwarder(admin).describe_cluster(options).await;
-        let no_address = Process::Unknown(match &described {
-            Ok(it) if it.brokers.iter().any(|it| it.fenced.is_some()) => {
-                "it is not registered with this listener, so its address is unknown".to_owned()
-            }
-            Ok(_) => "only Kafka 4.0 and later report the address of a fenced broker".to_owned(),
-            Err(error) => format!(
-                "failed to read its address with DescribeCluster: {}",
-                failure_reason(error)
-            ),
-        });
-        let mut processes = BTreeMap::from_iter(fenced.iter().map(|&id| (id, no_address.clone())));
-        let probes = (described.into_iter().flat_map(|it| it.brokers))
-            .filter(|it| fenced.contains(&it.id))
-            .filter_map(|it| address(it.id.0, &it.host, it.port))
+
+        // The probes replace this for each broker whose address is known.
+        let no_address = Process::Unknown(reason_for_missing_address(&described));
+        let mut processes: BTreeMap<_, _> =
+            fenced.iter().map(|&id| (id, no_address.clone())).collect();
+
+        let probes: JoinSet<_> = described
+            .into_iter()
+            .flat_map(|description| description.brokers)
+            .filter(|broker| fenced.contains(&broker.id))
+            .filter_map(|broker| address(broker.id.0, &broker.host, broker.port))
             .map(|(id, address)| {
                 // Its outdated metadata must not direct any other request.
                 let client = admin.client.with_own_pool();
                 let broker = pinned(&Admin { client }, address, TIMEOUT);
                 async move { (id, list_brokers(&broker).await) }
-            });
-        for (id, response) in JoinSet::from_iter(probes).join_all().await {
+            })
+            .collect();
+
+        for (id, response) in probes.join_all().await {
             let process = match response {
                 // Another broker, even one of another cluster, may have taken over the address.
-                Ok(it) if it.id == cluster.id && it.brokers.contains_key(&id) => Process::Serving,
+                Ok(seen) if seen.id == cluster.id && seen.brokers.contains_key(&id) => {
+                    Process::Serving
+                }
                 Ok(_) => Process::Unknown("a broker still responds at its address".to_owned()),
                 Err(error) if is_refused(&error) => Process::Stopped,
                 Err(error) => Process::Unknown(failure_reason(&error)),
@@ -80,9 +86,12 @@ impl FencedBrokers {
         Self(processes)
     }
 
-    /// Adopts a `later` probe. A broker that has served is not given up for a missed response.
+    /// Adopts a `later` probe. A missed response proves nothing, so a broker that was serving keeps
+    /// that state until it refuses a connection or is unfenced.
     pub(super) fn update(&mut self, later: Self, cluster: &Cluster) {
-        (self.0).retain(|id, it| *it == Process::Serving && !cluster.brokers.contains_key(id));
+        self.0.retain(|id, process| {
+            *process == Process::Serving && !cluster.brokers.contains_key(id)
+        });
         for (id, process) in later.0 {
             if process == Process::Stopped || !self.is_serving(id) {
                 self.0.insert(id, process);
@@ -100,24 +109,48 @@ impl FencedBrokers {
         if plan.election.is_err() {
             return;
         }
-        let may_have_led = |it: &RecoveryReplica| it.is_clean_candidate || it.is_last_known_leader;
-        let is_leader_unknown = !plan.replicas.iter().any(may_have_led);
+
+        let may_have_led =
+            |replica: &RecoveryReplica| replica.is_clean_candidate || replica.is_last_known_leader;
+        let is_leader_known = plan.replicas.iter().any(may_have_led);
+
         for replica in &mut plan.replicas {
             let id = replica.broker;
-            // Such a broker fetches the metadata log, so it knows that it does not lead.
+            // A live or starting broker fetches the metadata log, so it knows that it is not the
+            // leader.
             if view.cluster.brokers.contains_key(&id) || view.starting.contains(&id) {
                 continue;
             }
+
             let reason = match self.0.get(&id) {
                 Some(Process::Stopped) => continue,
                 Some(Process::Serving) => "it is fenced, but still serves clients",
-                _ if !may_have_led(replica) && !is_leader_unknown => continue,
+                // Only the former leader can acknowledge writes.
+                _ if is_leader_known && !may_have_led(replica) => continue,
                 Some(Process::Unknown(reason)) => reason,
                 None => "it was fenced during this command",
             };
             let subject = format!("that broker {id} has stopped");
             replica.unverified_stop = Some(Unverified::new(Some(id), subject, reason));
         }
+    }
+}
+
+/// Explains why a DescribeCluster response lacks the address of a fenced broker.
+fn reason_for_missing_address(described: &Result<ClusterDescription, ClientError>) -> String {
+    let brokers = match described {
+        Ok(description) => &description.brokers,
+        Err(error) => {
+            let reason = failure_reason(error);
+            return format!("failed to read its address with DescribeCluster: {reason}");
+        }
+    };
+
+    let reports_fenced_brokers = brokers.iter().any(|broker| broker.fenced.is_some());
+    if reports_fenced_brokers {
+        "it is not registered with this listener, so its address is unknown".to_owned()
+    } else {
+        "only Kafka 4.0 and later report the address of a fenced broker".to_owned()
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{BrokerStatus, PartitionId, Unverified, View};
 use klamm_protocol::messages::list_groups::ListGroupsRequest;
-use klamm_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use klamm_protocol::messages::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
+};
 use klamm_protocol::{BrokerId, ErrorCode, Offset, SmallString};
 
 use crate::call::{Call, Effect};
@@ -48,16 +50,12 @@ pub(super) async fn groups_beyond(
     if ends.is_empty() {
         return groups;
     }
-    let reason = match view.cluster.topics.get(OFFSETS_TOPIC) {
-        Some(topic) => (topic.partitions.iter().any(|p| p.leader.is_none()))
-            .then(|| format!("{OFFSETS_TOPIC} has offline partitions")),
-        None => (view.topic_names().any(|name| name == OFFSETS_TOPIC))
-            .then(|| format!("{OFFSETS_TOPIC} is hidden from this user, and may be offline")),
-    };
-    if let Some(reason) = reason {
+
+    if let Some(reason) = reason_for_missing_coordinators(view) {
         let unverified = Unverified::new(None, "the offsets of some consumer groups", reason);
         groups.unverified.push(unverified);
     }
+
     for (&broker, state) in &view.brokers {
         let result = match state.status {
             BrokerStatus::Responding | BrokerStatus::Slow => {
@@ -72,6 +70,7 @@ pub(super) async fn groups_beyond(
             groups.unverified.push(unverified);
         }
     }
+
     if groups.denied > 0 {
         let subject = format!("the offsets of {} of the consumer groups", groups.denied);
         let reason = "this user lacks DESCRIBE on them";
@@ -82,6 +81,23 @@ pub(super) async fn groups_beyond(
     groups
 }
 
+/// Explains why some groups may have no coordinator, so that no broker lists them.
+fn reason_for_missing_coordinators(view: &View) -> Option<String> {
+    let Some(topic) = view.cluster.topics.get(OFFSETS_TOPIC) else {
+        let exists = view.topic_names().any(|name| name == OFFSETS_TOPIC);
+        return exists
+            .then(|| format!("{OFFSETS_TOPIC} is hidden from this user, and may be offline"));
+    };
+
+    let has_offline_partition = topic
+        .partitions
+        .iter()
+        .any(|partition| partition.leader.is_none());
+    has_offline_partition.then(|| format!("{OFFSETS_TOPIC} has offline partitions"))
+}
+
+/// Adds the groups that `broker` coordinates to `beyond`.
+///
 /// Never retries: a coordinator that is still loading must not delay a recovery.
 async fn read_coordinator(
     admin: &Admin,
@@ -95,7 +111,7 @@ async fn read_coordinator(
     ClientError::check::<ListGroupsRequest>(&listed.server, listed.response.error_code, None)?;
 
     let mut types = listed.response.groups.iter().map(|group| &group.group_type);
-    beyond.has_share_group |= types.any(|it| it.eq_ignore_ascii_case("share"));
+    beyond.has_share_group |= types.any(|group_type| group_type.eq_ignore_ascii_case("share"));
 
     call = call.needing(FIRST_VERSION, "the offsets of several groups");
     call.needed.max = LAST_VERSION;
@@ -111,9 +127,12 @@ async fn read_coordinator(
             ..Default::default()
         };
         let reply = call.once(&admin.client, &mut Vec::new(), request).await?;
+
         for group in reply.response.groups {
             match ErrorCode(group.error_code) {
-                ErrorCode::NONE => drop(beyond.read.insert(group.group_id.clone())),
+                ErrorCode::NONE => {
+                    beyond.read.insert(group.group_id.clone());
+                }
                 // Share groups are listed too, but have no committed offsets.
                 ErrorCode::GROUP_ID_NOT_FOUND => {}
                 code if is_authorization(code) => beyond.denied += 1,
@@ -123,17 +142,28 @@ async fn read_coordinator(
                     result = result.and(checked);
                 }
             }
-            for topic in group.topics {
-                for partition in topic.partitions {
-                    let id = (topic.name.clone(), partition.partition_index);
-                    let committed = Offset(partition.committed_offset);
-                    if ends.get(&id).is_some_and(|&end| committed > end) {
-                        let offsets = beyond.offsets.entry(id).or_default();
-                        offsets.insert(group.group_id.clone(), committed);
-                    }
+            beyond.add_offsets(group, ends);
+        }
+    }
+    result
+}
+
+impl GroupsBeyondEnd {
+    /// Records the committed offsets of `group` that lie beyond the log end offsets in `ends`.
+    fn add_offsets(
+        &mut self,
+        group: OffsetFetchResponseGroup,
+        ends: &BTreeMap<PartitionId, Offset>,
+    ) {
+        for topic in group.topics {
+            for partition in topic.partitions {
+                let id = (topic.name.clone(), partition.partition_index);
+                let committed = Offset(partition.committed_offset);
+                if ends.get(&id).is_some_and(|&end| committed > end) {
+                    let offsets = self.offsets.entry(id).or_default();
+                    offsets.insert(group.group_id.clone(), committed);
                 }
             }
         }
     }
-    result
 }

@@ -38,10 +38,13 @@ pub(super) async fn read_logs(
     let unlisted = view.cluster.unlisted_brokers();
     for &(id, partition) in partitions {
         for &broker in &partition.replicas {
-            let reason = if view.cluster.is_online(partition, broker) {
+            if view.cluster.is_online(partition, broker) {
                 hosted.entry(broker).or_default().push(topic_partition(id));
                 continue;
-            } else if unlisted.contains(&broker) {
+            }
+
+            // These brokers are running and may have the best log, so they must not count as down.
+            let reason = if unlisted.contains(&broker) {
                 "the broker lacks the listener to which this client is connected"
             } else if fenced.is_serving(broker) {
                 "the broker is fenced, but still serves clients"
@@ -52,6 +55,7 @@ pub(super) async fn read_logs(
             replicas.insert(broker, Err(reason.to_owned()));
         }
     }
+
     let mut reads = JoinSet::new();
     for (broker, partitions) in hosted {
         let admin = admin.clone();
@@ -70,12 +74,14 @@ pub(super) async fn read_logs(
             (broker, logs)
         });
     }
+
     let mut throttled = BTreeSet::new();
     for (broker, results) in reads.join_all().await {
         for (id, result) in results {
             let partition = view.cluster.partition(&id.topic, id.partition.0);
             let known_epoch = partition.and_then(|partition| partition.leader_epoch);
             let id = (id.topic, id.partition.0);
+
             if result.as_ref().is_err_and(ReadError::is_throttled) {
                 throttled.insert((id.clone(), broker));
             }
@@ -85,6 +91,7 @@ pub(super) async fn read_logs(
             logs.entry(id).or_default().insert(broker, history);
         }
     }
+
     look_up_epochs(admin, &mut logs).await;
     (logs, throttled)
 }
@@ -112,6 +119,7 @@ impl ReadError {
     }
 }
 
+/// Reads one broker's replicas, and retries the retriable errors for [`RETRY_TIMEOUT`].
 async fn read_broker(
     admin: &Admin,
     broker: BrokerId,
@@ -125,23 +133,25 @@ async fn read_broker(
             Ok(results) => {
                 unread.clear();
                 for (id, result) in results {
-                    if result.as_ref().is_err_and(|it| it.code.is_retriable()) {
+                    if result
+                        .as_ref()
+                        .is_err_and(|error| error.code.is_retriable())
+                    {
                         unread.push(id.clone());
                     }
                     logs.insert(id, result.map_err(ReadError::Partition));
                 }
             }
             Err(error) => {
-                logs.extend(
-                    unread
-                        .iter()
-                        .map(|id| (id.clone(), Err(ReadError::Request(error.clone())))),
-                );
+                for id in &unread {
+                    logs.insert(id.clone(), Err(ReadError::Request(error.clone())));
+                }
                 if !error.is_retriable() {
                     return logs;
                 }
             }
         }
+
         if unread.is_empty() || !poller.tick().await {
             return logs;
         }
@@ -165,7 +175,8 @@ async fn look_up_epochs(admin: &Admin, logs: &mut BTreeMap<PartitionId, ReplicaL
         let mut lookups: BTreeMap<BrokerId, BTreeMap<_, _>> = BTreeMap::new();
         for (id, replicas) in &*logs {
             for (broker, epoch) in missing_lookups(replicas) {
-                let (epochs, id) = (lookups.entry(broker).or_default(), topic_partition(id));
+                let epochs = lookups.entry(broker).or_default();
+                let id = topic_partition(id);
                 // A request can name a partition only once.
                 if !epochs.contains_key(&id) && requested.insert((broker, id.clone(), epoch)) {
                     epochs.insert(id, epoch);
@@ -176,14 +187,17 @@ async fn look_up_epochs(admin: &Admin, logs: &mut BTreeMap<PartitionId, ReplicaL
         if lookups.is_empty() {
             return;
         }
-        let requests = lookups.into_iter().map(|(broker, epochs)| {
+
+        let mut requests = JoinSet::new();
+        for (broker, epochs) in lookups {
             let admin = admin.clone();
-            async move {
+            requests.spawn(async move {
                 let ends = admin.replica_epoch_ends(broker, &epochs, timeout).await;
                 (broker, epochs, ends.unwrap_or_default())
-            }
-        });
-        for (broker, epochs, ends) in JoinSet::from_iter(requests).join_all().await {
+            });
+        }
+
+        for (broker, epochs, ends) in requests.join_all().await {
             for (id, epoch) in epochs {
                 if let Some(Ok(Some(end))) = ends.get(&id)
                     && let Some(replicas) = logs.get_mut(&(id.topic, id.partition.0))
@@ -196,9 +210,12 @@ async fn look_up_epochs(admin: &Admin, logs: &mut BTreeMap<PartitionId, ReplicaL
     }
 }
 
+/// Returns the epochs whose end offsets are needed next to compare every two readable logs.
 fn missing_lookups(replicas: &ReplicaLogs) -> Vec<(BrokerId, LeaderEpoch)> {
-    let logs = replicas.iter();
-    let logs = logs.filter_map(|(&broker, log)| Some((broker, log.as_ref().ok()?)));
+    let logs = replicas
+        .iter()
+        .filter_map(|(&broker, log)| Some((broker, log.as_ref().ok()?)));
+
     let mut missing = Vec::new();
     for (follower, follower_log) in logs.clone() {
         for (leader, leader_log) in logs.clone() {

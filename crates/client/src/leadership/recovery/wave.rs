@@ -20,7 +20,7 @@ use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{LeadershipError, Poller};
 use crate::{
     Admin, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, ReplicaOffsetKind,
-    TopicSelection,
+    TopicPartition, TopicSelection,
 };
 
 /// How long a wave waits for every broker's metadata to show its result.
@@ -51,23 +51,26 @@ impl Work for Recovery<'_> {
         for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
             let mut open: Vec<_> = batch.iter().copied().cloned().collect();
             self.check_plans(&mut open).await?;
+
             let checked_at = Instant::now();
             self.reorder(&mut open).await?;
             if checked_at.elapsed() > MAX_PLAN_AGE && !open.is_empty() {
                 self.check_plans(&mut open).await?;
             }
+
             self.elect(&mut open).await?;
-            let led = self.verify_leaders(open).await?;
-            self.restore_orders(&led).await?;
+            let with_leader = self.verify_leaders(open).await?;
+            self.restore_orders(&with_leader).await?;
         }
-        let outcomes = wave.iter().map(|&id| &self.partitions[id].outcome);
-        let is_failure = |it: &&_| {
+
+        let failures = wave.iter().filter(|&&id| {
+            let outcome = &self.partitions[id].outcome;
             !matches!(
-                it,
+                outcome,
                 RecoveryOutcome::Recovered(_) | RecoveryOutcome::HasLeader(_)
             )
-        };
-        Ok(outcomes.filter(is_failure).count())
+        });
+        Ok(failures.count())
     }
 }
 
@@ -81,15 +84,18 @@ impl Recovery<'_> {
         {
             return Err(LeadershipError::Unverified(item.clone()));
         }
+
         open.retain(|id| {
             let partition = self.partition_mut(id);
             let Some(plan) = plans.remove(id) else {
                 partition.outcome = RecoveryOutcome::Skipped(RecoveryObstacle::Changed);
                 return false;
             };
+
             match &plan.election {
                 // The old plan shows which logs were at stake.
                 Err(RecoveryObstacle::HasLeader) => {}
+                // The operator has not confirmed this election.
                 Ok(_) if !partition.covers(&plan) => {
                     partition.plan = plan;
                     partition.outcome = RecoveryOutcome::Skipped(RecoveryObstacle::Changed);
@@ -101,15 +107,20 @@ impl Recovery<'_> {
         Ok(())
     }
 
+    /// Moves each planned leader to the front of its replica list.
     async fn reorder(&mut self, open: &mut Vec<PartitionId>) -> Result<(), LeadershipError> {
-        let orders = self.offline(open).into_iter().filter_map(|id| {
-            let election = self.partitions[&id].plan.election.as_ref().ok()?;
-            Some((id, election.order.clone()?))
-        });
-        let orders: Orders = orders.collect();
+        let mut orders = Orders::new();
+        for id in self.offline(open) {
+            if let Ok(election) = &self.partitions[&id].plan.election
+                && let Some(order) = &election.order
+            {
+                orders.insert(id, order.clone());
+            }
+        }
         if orders.is_empty() {
             return Ok(());
         }
+
         let before = self.file.journal().clone();
         self.record(&orders)?;
         let errors = match self.set_orders(&orders).await {
@@ -120,33 +131,46 @@ impl Recovery<'_> {
             result => result?,
         };
         open.retain(|id| !errors.contains_key(id));
+
         let mut journal = self.file.journal().clone();
         for (id, error) in errors {
             // After other errors, such as a timeout, the order may have changed.
             if error.code == ErrorCode::INVALID_REPLICA_ASSIGNMENT {
-                journal.entries.remove(&id);
-                let earlier = before.entries.get(&id).cloned();
-                journal.entries.extend(earlier.map(|it| (id.clone(), it)));
+                match before.entries.get(&id) {
+                    Some(earlier) => journal.entries.insert(id.clone(), earlier.clone()),
+                    None => journal.entries.remove(&id),
+                };
             }
             self.partition_mut(&id).outcome = RecoveryOutcome::Failed(error);
         }
         self.save(journal)
     }
 
+    /// Requests an unclean election for the `open` partitions that are still offline.
     async fn elect(&mut self, open: &mut Vec<PartitionId>) -> Result<(), LeadershipError> {
         let offline = self.offline(open);
         if offline.is_empty() {
             return Ok(());
         }
+
+        // This outcome remains if the future is dropped during the request.
         for id in &offline {
             self.partition_mut(id).outcome = RecoveryOutcome::Unknown;
         }
+
         let partitions: Vec<_> = offline.iter().map(topic_partition).collect();
-        let (unclean, mut outcomes) = (ElectionType::Unclean, BTreeMap::new());
+        let mut outcomes = BTreeMap::new();
         // A request that has timed out is not repeated: the planned leader may have been fenced
         // since, and a worse replica would win.
         let admin = without_late_retries(self.admin);
-        let result = elect(&admin, unclean, &partitions, false, &mut outcomes).await;
+        let result = elect(
+            &admin,
+            ElectionType::Unclean,
+            &partitions,
+            false,
+            &mut outcomes,
+        )
+        .await;
         for (id, partition) in offline.iter().zip(&partitions) {
             self.partition_mut(id).outcome = match outcomes.remove(partition) {
                 Some(Outcome::Failed(error)) => RecoveryOutcome::Failed(error),
@@ -166,68 +190,107 @@ impl Recovery<'_> {
     ) -> Result<Vec<PartitionId>, LeadershipError> {
         let timeout = self.admin.deadline(None).total();
         let mut poller = Poller::new(timeout);
-        let mut led = BTreeSet::new();
+        let mut with_leader = BTreeSet::new();
+
         while !unverified.is_empty() && poller.tick().await {
-            let topics = BTreeSet::from_iter(unverified.iter().map(|id| id.0.clone()));
-            let topics = TopicSelection::named(topics);
+            let names: BTreeSet<_> = unverified.iter().map(|(name, _)| name.clone()).collect();
+            let topics = TopicSelection::named(names);
             let seen = read_metadata(self.admin, Route::Discovery, &topics).await?;
-            let mut claims: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
+
+            let mut by_leader: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
             for (id, partition) in find_all(&seen, &unverified) {
+                // Stale metadata may still show the leader from before the outage.
                 let known = self.view.cluster.partition(&id.0, id.1);
-                if let Some(leader) = partition.leader
-                    && known.is_some_and(|known| known.leader_epoch <= partition.leader_epoch)
-                {
-                    claims.entry(leader).or_default().push(topic_partition(id));
-                    led.insert(id.clone());
+                let is_current =
+                    known.is_some_and(|known| known.leader_epoch <= partition.leader_epoch);
+                if is_current && let Some(leader) = partition.leader {
+                    by_leader
+                        .entry(leader)
+                        .or_default()
+                        .push(topic_partition(id));
+                    with_leader.insert(id.clone());
                 }
             }
+
             let mut verified = BTreeSet::new();
-            for (leader, partitions) in claims {
-                let kind = ReplicaOffsetKind::HighWatermark;
-                let offsets = self
-                    .admin
-                    .replica_offsets(leader, &partitions, kind, timeout);
-                for (id, result) in offsets.await.unwrap_or_default() {
-                    // Below its min ISR, a new leader cannot advance the high watermark.
-                    let error = result.err().map(|error| error.code);
-                    if error.is_none_or(|code| code == ErrorCode::OFFSET_NOT_AVAILABLE) {
-                        let id = (id.topic, id.partition.0);
-                        self.partition_mut(&id).confirm(leader);
-                        verified.insert(id);
-                    }
-                }
+            for (leader, partitions) in by_leader {
+                verified.extend(self.confirm_leader(leader, &partitions, timeout).await);
             }
             unverified.retain(|id| !verified.contains(id));
         }
+
         for id in &unverified {
             self.partition_mut(id).outcome = RecoveryOutcome::Unknown;
         }
-        Ok(led.into_iter().collect())
+        Ok(with_leader.into_iter().collect())
     }
 
-    async fn restore_orders(&mut self, led: &[PartitionId]) -> Result<(), LeadershipError> {
-        let is_kept = |id: &BrokerId| {
-            !self.options.remove.contains(id) || self.view.cluster.brokers.contains_key(id)
-        };
-        let orders = led.iter().filter_map(|id| {
-            let order = (self.file.journal()).order_to_restore(&self.view.cluster, id)?;
-            Some((id.clone(), order.into_iter().filter(is_kept).collect()))
-        });
-        let mut orders: Orders = orders.collect();
+    /// Reads the high watermarks of `partitions` from `leader`. Records and returns the partitions
+    /// for which it responds as the leader.
+    async fn confirm_leader(
+        &mut self,
+        leader: BrokerId,
+        partitions: &[TopicPartition],
+        timeout: Duration,
+    ) -> Vec<PartitionId> {
+        let kind = ReplicaOffsetKind::HighWatermark;
+        let offsets = self
+            .admin
+            .replica_offsets(leader, partitions, kind, timeout)
+            .await;
+
+        let mut confirmed = Vec::new();
+        for (id, result) in offsets.unwrap_or_default() {
+            let is_leader = match result {
+                Ok(_) => true,
+                // Below its min ISR, a new leader cannot advance the high watermark.
+                Err(error) => error.code == ErrorCode::OFFSET_NOT_AVAILABLE,
+            };
+            if is_leader {
+                let id = (id.topic, id.partition.0);
+                self.partition_mut(&id).confirm(leader);
+                confirmed.push(id);
+            }
+        }
+        confirmed
+    }
+
+    /// Restores the original orders of partitions that have a leader, and then removes them from
+    /// the journal.
+    async fn restore_orders(&mut self, with_leader: &[PartitionId]) -> Result<(), LeadershipError> {
+        let cluster = &self.view.cluster;
+        // A broker to remove keeps its replica if it has returned.
+        let is_kept =
+            |id: &BrokerId| !self.options.remove.contains(id) || cluster.brokers.contains_key(id);
+        let mut orders = Orders::new();
+        for id in with_leader {
+            if let Some(mut order) = self.file.journal().order_to_restore(cluster, id) {
+                order.retain(is_kept);
+                orders.insert(id.clone(), order);
+            }
+        }
+
         self.record(&orders)?;
         let mut errors = self.set_orders(&orders).await?;
-        orders.retain(|id, _| {
-            let result = errors.remove(id).map_or(Ok(()), Err);
-            self.partition_mut(id).restore.insert(result).is_ok()
-        });
-        // A later run must not mistake a temporary order in stale metadata for the original one.
-        match (orders.last_key_value(), led.last()) {
-            (Some((id, order)), _) => self.wait_for_propagation(id, order).await,
-            (None, Some(id)) => self.wait_for_propagation(id, &[]).await,
-            (None, None) => {}
+
+        let mut restored = Orders::new();
+        for (id, order) in orders {
+            let result = errors.remove(&id).map_or(Ok(()), Err);
+            if result.is_ok() {
+                restored.insert(id.clone(), order);
+            }
+            self.partition_mut(&id).restore = Some(result);
         }
+
+        // A later run must not mistake a temporary order in stale metadata for the original one.
+        if let Some((id, order)) = restored.last_key_value() {
+            self.wait_for_propagation(id, order).await;
+        } else if let Some(id) = with_leader.last() {
+            self.wait_for_propagation(id, &[]).await;
+        }
+
         let mut journal = self.file.journal().clone();
-        journal.entries.retain(|id, _| !orders.contains_key(id));
+        journal.entries.retain(|id, _| !restored.contains_key(id));
         self.save(journal)
     }
 
@@ -237,17 +300,23 @@ impl Recovery<'_> {
     async fn wait_for_propagation(&self, (name, index): &PartitionId, order: &[BrokerId]) {
         let topic = TopicSelection::named([name.clone()]);
         let is_behind = |seen: Cluster| {
-            let partition = seen.partition(name, *index);
-            partition.is_some_and(|it| it.leader.is_none() || !it.replicas.starts_with(order))
+            seen.partition(name, *index).is_some_and(|partition| {
+                partition.leader.is_none() || !partition.replicas.starts_with(order)
+            })
         };
+
         let propagated = async {
             for (&broker, state) in &self.view.brokers {
+                if state.status != BrokerStatus::Responding {
+                    continue;
+                }
+
                 let mut poller = Poller::new(PROPAGATION_TIMEOUT);
-                while state.status == BrokerStatus::Responding
-                    && (read_metadata(self.admin, Route::Node(broker), &topic).await)
-                        .is_ok_and(is_behind)
-                    && poller.tick().await
-                {}
+                while let Ok(seen) = read_metadata(self.admin, Route::Node(broker), &topic).await {
+                    if !is_behind(seen) || !poller.tick().await {
+                        break;
+                    }
+                }
             }
         };
         let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, propagated).await;
@@ -261,21 +330,25 @@ impl Recovery<'_> {
         if orders.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let removes = orders.iter().any(|(id, order)| {
+
+        let removes_replica = orders.iter().any(|(id, order)| {
             let partition = self.view.cluster.partition(&id.0, id.1);
             partition.is_some_and(|partition| order.len() < partition.replicas.len())
         });
-        let lists = orders.iter();
-        let lists = lists.map(|(id, order)| (topic_partition(id), Some(order.clone())));
+        let lists = orders
+            .iter()
+            .map(|(id, order)| (topic_partition(id), Some(order.clone())))
+            .collect();
         let mut outcomes = BTreeMap::new();
-        reorder(self.admin, &lists.collect(), removes, &mut outcomes).await?;
-        let errors = orders
-            .keys()
-            .filter_map(|id| match outcomes.remove(&topic_partition(id)) {
-                Some(Outcome::Failed(error)) => Some((id.clone(), error)),
-                _ => None,
-            });
-        Ok(errors.collect())
+        reorder(self.admin, &lists, removes_replica, &mut outcomes).await?;
+
+        let mut errors = BTreeMap::new();
+        for id in orders.keys() {
+            if let Some(Outcome::Failed(error)) = outcomes.remove(&topic_partition(id)) {
+                errors.insert(id.clone(), error);
+            }
+        }
+        Ok(errors)
     }
 
     /// Makes the journal durable with `orders`, which may then be requested.
@@ -292,9 +365,10 @@ impl Recovery<'_> {
     }
 
     fn offline(&self, ids: &[PartitionId]) -> Vec<PartitionId> {
-        let partitions = find_all(&self.view.cluster, ids);
-        let offline = partitions.filter(|(_, partition)| partition.is_offline());
-        offline.map(|(id, _)| id.clone()).collect()
+        find_all(&self.view.cluster, ids)
+            .filter(|(_, partition)| partition.is_offline())
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     fn partition_mut(&mut self, id: &PartitionId) -> &mut PartitionRecovery {
@@ -311,15 +385,17 @@ impl PartitionRecovery {
     /// Whether the confirmation of this plan covers a `later` one: it has the same winner, and no
     /// further broker may still be running.
     fn covers(&self, later: &RecoveryPlan) -> bool {
-        let unverified = |plan: &RecoveryPlan| {
-            let replicas = plan
-                .replicas
+        let may_be_running = |plan: &RecoveryPlan| -> BTreeSet<BrokerId> {
+            plan.replicas
                 .iter()
-                .filter(|it| it.unverified_stop.is_some());
-            BTreeSet::from_iter(replicas.map(|it| it.broker))
+                .filter(|replica| replica.unverified_stop.is_some())
+                .map(|replica| replica.broker)
+                .collect()
         };
-        later.election.as_ref().ok().map(|it| it.leader) == self.planned_leader()
-            && unverified(later).is_subset(&unverified(&self.plan))
+        let later_leader = later.election.as_ref().ok().map(|election| election.leader);
+
+        later_leader == self.planned_leader()
+            && may_be_running(later).is_subset(&may_be_running(&self.plan))
     }
 
     /// Records that `leader` has confirmed its leadership.
