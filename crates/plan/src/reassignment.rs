@@ -30,12 +30,19 @@ impl Reassignment {
         if partition.is_offline() {
             return Some("the partition is offline".to_owned());
         }
+
+        let shrinks = self.adding.len() < self.removing.len();
         let is_awaited = |id: &BrokerId| {
-            let is_needed = self.adding.contains(id) || self.adding.len() < self.removing.len();
+            let is_needed = self.adding.contains(id) || shrinks;
             is_needed && !self.removing.contains(id) && !partition.reported_isr.contains(id)
         };
         let awaited = partition.replicas.iter().copied().filter(is_awaited);
-        (partition.leader.into_iter().chain(awaited)).find_map(|id| fault(view, partition, id))
+
+        partition
+            .leader
+            .into_iter()
+            .chain(awaited)
+            .find_map(|id| fault(view, partition, id))
     }
 
     /// Says why cancelling this reassignment of partition `id` is unsafe, if it is. If a new
@@ -48,40 +55,60 @@ impl Reassignment {
         let Some(partition) = view.cluster.partition(topic, *index) else {
             return Some("this user cannot describe the topic, so its ISR is unknown".into());
         };
+
+        let isr = &partition.reported_isr;
         let is_new = |id: &BrokerId| self.adding.contains(id);
-        let original = partition.replicas.iter().copied().filter(|id| !is_new(id));
-        let min_isr = (view.cluster.topics[topic].min_isr).min(original.clone().count());
-        let in_sync = original.filter(|id| partition.reported_isr.contains(id));
-        // A leader that the new replicas cannot reach counts as hung, but has the only whole log.
-        let is_cut_off = |id| {
-            partition.reported_isr == [id]
+        let original: Vec<_> = partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(|id| !is_new(id))
+            .collect();
+
+        // The fault of each original replica that is in sync, if it has one.
+        let mut faults = Vec::new();
+        for &id in original.iter().filter(|id| isr.contains(id)) {
+            // A leader that the new replicas cannot reach counts as hung, but has the only whole
+            // log.
+            let is_cut_off = *isr == [id]
                 && view
                     .brokers
                     .get(&id)
-                    .is_some_and(|it| it.serves_no_follower)
+                    .is_some_and(|broker| broker.serves_no_follower);
+            faults.push(fault(view, partition, id).filter(|_| !is_cut_off));
+        }
+
+        let Some(first_fault) = faults.first() else {
+            return Some("no original replica is in sync, so cancelling could lose records".into());
         };
-        let faults = Vec::from_iter(
-            in_sync.map(|id| fault(view, partition, id).filter(|_| !is_cut_off(id))),
-        );
-        let working = faults.iter().filter(|fault| fault.is_none()).count();
-        Some(match &faults[..] {
-            [] => "no original replica is in sync, so cancelling could lose records".into(),
-            _ if partition.is_offline() => {
+        if partition.is_offline() {
+            return Some(
                 "the partition is offline, so cancelling could lose records; run 'klamm recover'"
-                    .into()
-            }
+                    .into(),
+            );
+        }
+
+        let working = faults.iter().filter(|fault| fault.is_none()).count();
+        if let Some(fault) = first_fault {
             // The first of these replicas succeeds a leader that is removed.
-            [Some(fault), ..] if partition.leader.as_ref().is_some_and(is_new) => {
-                format!("{fault}, and would become the leader")
+            if partition.leader.as_ref().is_some_and(is_new) {
+                return Some(format!("{fault}, and would become the leader"));
             }
-            [Some(fault), ..] if working == 0 => {
-                format!("{fault}, and only new replicas may have a working copy of its records")
+            if working == 0 {
+                return Some(format!(
+                    "{fault}, and only new replicas may have a working copy of its records"
+                ));
             }
-            _ if working < min_isr && partition.reported_isr.iter().any(is_new) => {
-                format!("without the new replicas, the partition would be under min ISR {min_isr}")
-            }
-            _ => return None,
-        })
+        }
+
+        // Kafka caps the min ISR at the number of replicas.
+        let min_isr = view.cluster.topics[topic].min_isr.min(original.len());
+        if working < min_isr && isr.iter().any(is_new) {
+            return Some(format!(
+                "without the new replicas, the partition would be under min ISR {min_isr}"
+            ));
+        }
+        None
     }
 }
 

@@ -111,8 +111,8 @@ pub struct ReassignOptions {
     /// The goal from which the targets were generated. The run is not
     /// [complete](ReassignReport::is_complete) while a broker to remove has a selected replica.
     pub goal: ReassignmentGoal,
-    /// Whether to skip a target whose partition does not exist. Set this if the names have been valid
-    /// before. A topic that is deleted during the run is always skipped.
+    /// Whether to skip a target whose partition does not exist. Set this if the names have been
+    /// valid before. A topic that is deleted during the run is always skipped.
     pub skip_deleted: bool,
     /// The id that each topic had when the targets were chosen. A topic that has another one was
     /// recreated, possibly with another replication factor, and is skipped as deleted.
@@ -218,6 +218,7 @@ impl<'a> Reassigner<'a> {
     ) -> Result<Self, LeadershipError> {
         let view = read_view(admin, Default::default()).await?;
         file.journal().require_cluster(&view.cluster)?;
+
         let options = ReassignOptions {
             throttle: file.journal().throttle,
             command: file.journal().command.clone(),

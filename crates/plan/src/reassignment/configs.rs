@@ -86,8 +86,8 @@ impl TemporaryConfig {
         needed: &ConfigValues,
         current: &ConfigValues,
     ) -> bool {
-        let [applied, needed, current] = [applied, needed, current].map(|it| items(it.get(self)));
-        !(&applied & &needed).is_subset(&current)
+        let expected = &items(applied.get(self)) & &items(needed.get(self));
+        !expected.is_subset(&items(current.get(self)))
     }
 }
 
@@ -111,14 +111,21 @@ impl ReassignmentPlan {
 
         let mut values = ConfigValues::new();
         let mut lists: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for assignment in self.assignments().filter(|it| !it.adding.is_empty()) {
+        for assignment in self.assignments() {
+            if assignment.adding.is_empty() {
+                continue;
+            }
+
             let (name, index) = &assignment.partition;
             let now = view.cluster.partition(name, *index);
-            let replicas = now.iter().flat_map(|it| &it.replicas);
-            for &id in BTreeSet::from_iter(replicas.chain(&assignment.adding)) {
-                let (list, limit) = match assignment.adding.contains(&id) {
-                    true => (FollowerReplicas(name.to_string()), FollowerRate(id.0)),
-                    false => (LeaderReplicas(name.to_string()), LeaderRate(id.0)),
+            let present = now.iter().flat_map(|partition| &partition.replicas);
+            let replicas: BTreeSet<_> = present.chain(&assignment.adding).collect();
+
+            for &id in replicas {
+                let (list, limit) = if assignment.adding.contains(&id) {
+                    (FollowerReplicas(name.to_string()), FollowerRate(id.0))
+                } else {
+                    (LeaderReplicas(name.to_string()), LeaderRate(id.0))
                 };
                 lists.entry(list).or_default().push(format!("{index}:{id}"));
                 if view.is_configurable(id) {
@@ -126,6 +133,7 @@ impl ReassignmentPlan {
                 }
             }
         }
+
         for (list, items) in lists {
             values.insert(list, items.join(","));
         }
@@ -150,7 +158,7 @@ impl View {
         self.reassignments.iter().any(|((name, index), running)| {
             let partition = self.cluster.partition(name, *index);
             running.adding.contains(&broker)
-                || partition.is_none_or(|it| it.replicas.contains(&broker))
+                || partition.is_none_or(|partition| partition.replicas.contains(&broker))
         })
     }
 }

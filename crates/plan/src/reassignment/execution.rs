@@ -67,16 +67,19 @@ impl ReassignmentPlan {
                 obstacles.entry(obstacle).or_default().insert(id.clone());
             }
         }
+
+        // A new min ISR affects every partition of its topic, not only the reassigned ones.
         for (name, _, partition) in view.cluster.partitions() {
             if plan.min_isrs.contains_key(name) && !is_writable(&view.cluster, name, partition) {
                 let unwritable = obstacles.entry(PlacementObstacle::UnderMinIsr).or_default();
                 unwritable.insert((name.clone(), partition.index));
             }
         }
-        match obstacles.is_empty() {
-            true => Ok(plan),
-            false => Err(obstacles),
+
+        if !obstacles.is_empty() {
+            return Err(obstacles);
         }
+        Ok(plan)
     }
 
     /// Iterates over the pending and the started reassignments.
@@ -99,22 +102,32 @@ impl ReassignmentPlan {
             replicas: target.to_vec(),
             adding,
         };
-        if view.target_replicas(id).is_some_and(|it| it == target) {
-            let adding = view.reassignments.get(id).map(|it| it.adding.clone());
+
+        let is_started = view
+            .target_replicas(id)
+            .is_some_and(|replicas| replicas == target);
+        if is_started {
+            let adding = view
+                .reassignments
+                .get(id)
+                .map(|running| running.adding.clone());
             self.started.push(assignment(adding.unwrap_or_default()));
             return Ok(());
         }
+
         validate(view, now, target)?;
         require_successors(view, now, target)?;
         require_min_isr(cluster, name, now, target.len(), target)?;
-        let mut adding = target.to_vec();
-        adding.retain(|id| !now.replicas.contains(id));
+
+        // The new replicas can raise the effective min ISR before they are in sync.
+        let adding = without(target, &now.replicas);
         let mut copying = now.clone();
         copying.replicas.extend(&adding);
         if is_writable(cluster, name, now) && !is_writable(cluster, name, &copying) {
             let lowest = self.min_isrs.entry(name.clone()).or_insert(usize::MAX);
             *lowest = now.replicas.len().min(*lowest);
         }
+
         self.pending.push(assignment(adding));
         Ok(())
     }
@@ -127,11 +140,11 @@ impl Assignment {
     /// [failure](ReassignmentState::Failed) is certain only if it lasts.
     pub fn state(&self, view: &View) -> ReassignmentState {
         let id = &self.partition;
-        let Some((now, target)) =
-            (view.cluster.partition(&id.0, id.1)).zip(view.target_replicas(id))
-        else {
+        let now = view.cluster.partition(&id.0, id.1);
+        let Some((now, target)) = now.zip(view.target_replicas(id)) else {
             return ReassignmentState::Failed("the partition no longer exists".to_owned());
         };
+
         // A drain may have reordered the replicas since.
         if !is_same_set(&target, &self.replicas) {
             return ReassignmentState::Failed(overruled(&now.replicas));
@@ -140,6 +153,7 @@ impl Assignment {
             let obstacle = running.obstacle(view, id);
             return obstacle.map_or(ReassignmentState::Running, ReassignmentState::Stuck);
         }
+
         if !now.leader.is_some_and(|id| view.is_usable(id)) {
             return ReassignmentState::Failed("the partition has no working leader".into());
         }
@@ -155,6 +169,7 @@ impl Assignment {
         let (name, index) = &self.partition;
         let now = view.cluster.partition(name, *index)?;
         let removes_leader = now.leader.is_some_and(|id| !self.replicas.contains(&id));
+
         self.replicas.iter().find_map(|id| {
             let is_in_sync = now.reported_isr.contains(id);
             if removes_leader && is_in_sync && !view.is_usable(*id) {
@@ -187,17 +202,20 @@ impl View {
 
     /// Returns the replicas that a partition had before any running reassignment.
     pub(super) fn original_replicas(&self, id: &PartitionId) -> Option<Vec<BrokerId>> {
-        let adding = self.reassignments.get(id).map_or(&[][..], |it| &it.adding);
-        Some(without(
-            &self.cluster.partition(&id.0, id.1)?.replicas,
-            adding,
-        ))
+        let replicas = &self.cluster.partition(&id.0, id.1)?.replicas;
+        match self.reassignments.get(id) {
+            Some(running) => Some(without(replicas, &running.adding)),
+            None => Some(replicas.clone()),
+        }
     }
 
     /// Whether the metadata may lack a partition for another reason than its deletion.
     pub(super) fn hides(&self, id: &PartitionId) -> bool {
         self.cluster.topic_errors.contains_key(&id.0)
-            || self.brokers.values().any(|it| it.hidden.contains(id))
+            || self
+                .brokers
+                .values()
+                .any(|broker| broker.hidden.contains(id))
     }
 
     /// Returns a broker because of which Kafka 4.4 would reject a replica list.
@@ -206,12 +224,14 @@ impl View {
     }
 }
 
+/// Fails if `target` is no valid replica list, or one of its brokers cannot host the partition.
 pub(super) fn validate(
     view: &View,
     now: &Partition,
     target: &[BrokerId],
 ) -> Result<(), PlacementObstacle> {
-    if target.is_empty() || BTreeSet::from_iter(target).len() < target.len() {
+    let distinct: BTreeSet<_> = target.iter().collect();
+    if target.is_empty() || distinct.len() < target.len() {
         return Err(PlacementObstacle::InvalidReplicas);
     }
     require_source(view, now)?;
@@ -253,6 +273,7 @@ pub(crate) fn require_successors(
 ) -> Result<(), PlacementObstacle> {
     let shrinks = target.len() < now.replicas.len();
     let removes_leader = now.leader.is_some_and(|id| !target.contains(&id));
+
     for &id in target.iter().filter(|id| now.replicas.contains(id)) {
         let is_in_sync = now.reported_isr.contains(&id);
         if shrinks && !is_in_sync {

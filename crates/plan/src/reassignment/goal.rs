@@ -33,7 +33,8 @@ pub struct ReassignmentGoal {
     pub add_brokers: BTreeSet<BrokerId>,
     /// The minimum number of replicas.
     pub replication_factor: Option<usize>,
-    /// Whether a partition with more replicas than that [loses them](PlacementOptions::allow_lower).
+    /// Whether a partition with more replicas than that
+    /// [loses them](PlacementOptions::allow_lower).
     pub allow_lower: bool,
     /// The selected topics, as names or patterns with `*` and `?`. An empty list selects all.
     pub topics: Vec<String>,
@@ -46,7 +47,8 @@ pub struct ReassignmentGoal {
 impl ReassignmentGoal {
     /// Whether the goal applies to a partition.
     pub fn selects(&self, topic: &str, index: i32) -> bool {
-        let matches = |patterns: &[String]| patterns.iter().any(|it| matches_glob(it, topic));
+        let matches =
+            |patterns: &[String]| patterns.iter().any(|pattern| matches_glob(pattern, topic));
         (self.topics.is_empty() || matches(&self.topics))
             && !matches(&self.excluded_topics)
             && (self.partitions.is_empty() || self.partitions.contains(&index))
@@ -59,14 +61,22 @@ impl ReassignmentGoal {
     /// `journal` records keep their targets, and are part of the result. Any other partition with
     /// [extra replicas](PlacementObstacle::ExtraReplicas) moves only if the goal states its factor.
     pub fn place(&self, view: &View, journal: &ReassignmentJournal) -> Result<Filling, Obstacles> {
-        let underway = journal.relocations(view).filter(Relocation::is_underway);
-        let underway = Underway::from_iter(underway.map(|it| (it.id.clone(), it)));
+        let underway: Underway = journal
+            .relocations(view)
+            .filter(Relocation::is_underway)
+            .map(|relocation| (relocation.id.clone(), relocation))
+            .collect();
         let finished = with_targets(view, &underway);
         let (mut result, mut obstacles) = match self.place_around(&finished, &underway) {
             Ok(result) => (result, Obstacles::new()),
             Err(obstacles) => (Filling::default(), obstacles),
         };
-        let moved = BTreeSet::from_iter(result.assignments.iter().map(|it| &it.partition));
+
+        let moved: BTreeSet<_> = result
+            .assignments
+            .iter()
+            .map(|assignment| &assignment.partition)
+            .collect();
         let mut extra = self.with_extra_replicas(&finished, &moved);
         extra.retain(|id| !underway.contains_key(id));
         // The extra replicas may be the only reason why the brokers are too few.
@@ -76,39 +86,48 @@ impl ReassignmentGoal {
             }
         }
         obstacles.insert(PlacementObstacle::ExtraReplicas, extra);
+
+        // A partition that is underway must keep its recorded target.
         let diverted = underway.keys().filter(|id| moved.contains(id)).cloned();
-        (obstacles.entry(PlacementObstacle::Reassigning).or_default()).extend(diverted);
+        obstacles
+            .entry(PlacementObstacle::Reassigning)
+            .or_default()
+            .extend(diverted);
+
         obstacles.retain(|_, blocked| !blocked.is_empty());
         if !obstacles.is_empty() {
             return Err(obstacles);
         }
-        let continued = underway
-            .values()
-            .filter(|it| self.selects(&it.id.0, it.id.1));
-        (result.assignments).extend(continued.map(|it| it.assignment(view)));
+
+        for ((name, index), relocation) in &underway {
+            if self.selects(name, *index) {
+                result.assignments.push(relocation.assignment(view));
+            }
+        }
         Ok(result)
     }
 
     /// Returns the selected partitions that each of the brokers to remove still hosts, including
     /// hidden ones.
     pub fn remaining_replicas(&self, view: &View) -> BTreeMap<BrokerId, BTreeSet<PartitionId>> {
-        let remaining = self.remove_brokers.iter().filter_map(|&id| {
-            let listed = view
+        let mut remaining = BTreeMap::new();
+        for &id in &self.remove_brokers {
+            let mut hosted: BTreeSet<_> = view
                 .cluster
                 .partitions()
-                .filter(|(.., it)| it.replicas.contains(&id));
-            let mut hosted =
-                BTreeSet::from_iter(listed.map(|(name, _, it)| (name.clone(), it.index)));
-            hosted.extend(
-                view.brokers
-                    .get(&id)
-                    .iter()
-                    .flat_map(|it| it.hidden.clone()),
-            );
+                .filter(|(.., partition)| partition.replicas.contains(&id))
+                .map(|(name, _, partition)| (name.clone(), partition.index))
+                .collect();
+            if let Some(broker) = view.brokers.get(&id) {
+                hosted.extend(broker.hidden.iter().cloned());
+            }
+
             hosted.retain(|(name, index)| self.selects(name, *index));
-            (!hosted.is_empty()).then_some((id, hosted))
-        });
-        remaining.collect()
+            if !hosted.is_empty() {
+                remaining.insert(id, hosted);
+            }
+        }
+        remaining
     }
 
     fn place_around(&self, view: &View, underway: &Underway) -> Result<Filling, Obstacles> {
@@ -117,6 +136,7 @@ impl ReassignmentGoal {
             let pinned = underway.keys().cloned().collect();
             return fill_around(view, &self.add_brokers, &pinned, is_selected);
         }
+
         let options = PlacementOptions {
             replication_factor: self.replication_factor.unwrap_or_default(),
             remove: self.remove_brokers.clone(),
@@ -139,17 +159,22 @@ impl ReassignmentGoal {
         let mut extra = BTreeSet::new();
         for (name, counts) in view.uneven_topics() {
             for partition in &view.cluster.topics[name].partitions {
-                let (id, count) = ((name.clone(), partition.index), partition.replicas.len());
-                let is_stated =
-                    (self.replication_factor).is_some_and(|it| self.allow_lower || it >= count);
-                let is_affected =
-                    moved.contains(&id) || partition.replicas.iter().any(|it| brokers.contains(it));
-                if count > *counts.start()
-                    && !partition.reassigning
-                    && !is_stated
-                    && is_affected
-                    && self.selects(name, partition.index)
-                {
+                let count = partition.replicas.len();
+                let has_extra_replicas = count > *counts.start() && !partition.reassigning;
+                if !has_extra_replicas {
+                    continue;
+                }
+
+                let id = (name.clone(), partition.index);
+                let is_factor_stated = self
+                    .replication_factor
+                    .is_some_and(|factor| self.allow_lower || factor >= count);
+                let is_affected = moved.contains(&id)
+                    || partition
+                        .replicas
+                        .iter()
+                        .any(|broker| brokers.contains(broker));
+                if !is_factor_stated && is_affected && self.selects(name, partition.index) {
                     extra.insert(id);
                 }
             }
@@ -163,8 +188,11 @@ impl View {
     /// lowest and the highest number. Partitions that Kafka is reassigning do not count.
     pub fn uneven_topics(&self) -> impl Iterator<Item = (&SmallString, RangeInclusive<usize>)> {
         self.cluster.topics.iter().filter_map(|(name, topic)| {
-            let settled = topic.partitions.iter().filter(|it| !it.reassigning);
-            let counts = settled.map(|it| it.replicas.len());
+            let settled = topic
+                .partitions
+                .iter()
+                .filter(|partition| !partition.reassigning);
+            let counts = settled.map(|partition| partition.replicas.len());
             let (lowest, highest) = counts.clone().min().zip(counts.max())?;
             (lowest < highest).then_some((name, lowest..=highest))
         })

@@ -99,13 +99,22 @@ impl ReassignmentJournal {
     /// Returns the targets of the journal's unfinished partitions, and of the other running
     /// reassignments in its topics.
     pub fn running_targets(&self, view: &View) -> BTreeMap<PartitionId, Vec<BrokerId>> {
-        let topics = BTreeSet::from_iter(self.configs().filter_map(TemporaryConfig::topic));
-        let underway = self.relocations(view).filter(Relocation::is_underway);
-        (view.reassignments.keys())
-            .filter(|(name, _)| topics.contains(name.as_str()))
-            .filter_map(|id| Some((id.clone(), view.target_replicas(id)?)))
-            .chain(underway.map(|it| (it.id, it.target)))
-            .collect()
+        let topics: BTreeSet<_> = self.configs().filter_map(TemporaryConfig::topic).collect();
+
+        let mut targets = BTreeMap::new();
+        for id in view.reassignments.keys() {
+            if topics.contains(id.0.as_str())
+                && let Some(target) = view.target_replicas(id)
+            {
+                targets.insert(id.clone(), target);
+            }
+        }
+
+        // During a copy, Kafka's target still has the old replicas, so the journal's replaces it.
+        for relocation in self.relocations(view).filter(Relocation::is_underway) {
+            targets.insert(relocation.id, relocation.target);
+        }
+        targets
     }
 
     /// Records the `current` values, and returns the updates that put the `needed` ones into
@@ -117,20 +126,28 @@ impl ReassignmentJournal {
         current: &ConfigValues,
     ) -> ConfigUpdates {
         self.cluster_id.clone_from(&cluster.id);
+
         let mut updates = ConfigUpdates::new();
         for (config, value) in needed {
             let now = current.get(config);
             let present = items(now);
             let missing = &items(Some(value)) - &present;
-            let entry = self.entry_in_effect(cluster, config, now);
-            let is_foreign_rate = config.broker().is_some() && now.is_some() && entry.is_none();
-            if missing.is_empty() || present.contains("*") || is_foreign_rate {
+            // A wildcard already throttles every replica.
+            if missing.is_empty() || present.contains("*") {
                 continue;
             }
+
+            let entry = self.entry_in_effect(cluster, config, now);
+            let is_foreign_rate = config.broker().is_some() && now.is_some() && entry.is_none();
+            if is_foreign_rate {
+                continue;
+            }
+
             let mut entry = entry.map_or_else(|| Entry::new(cluster, config, now), Entry::clone);
-            let value = match config.is_list() {
-                true => join(&present | &missing),
-                false => value.clone(),
+            let value = if config.is_list() {
+                join(&present | &missing)
+            } else {
+                value.clone()
             };
             entry.written.extend(missing);
             self.entries.insert(config.clone(), entry);
@@ -149,10 +166,14 @@ impl ReassignmentJournal {
         if let Some(min_isr) = entry.min_isr {
             return min_isr_obstacle(view, topic, min_isr);
         }
+
+        // A list that also has items of finished copies can be restored in part.
         let in_use = entry.items_of(config, |id| view.reassignments.contains_key(id));
         if !in_use.is_empty() {
             return (in_use == entry.written).then(|| IN_USE.to_owned());
         }
+
+        // The list of throttled leaders is the cluster's only trace of a lowered min ISR.
         let min_isr = TemporaryConfig::MinIsr(topic.to_owned());
         let is_trace = matches!(config, TemporaryConfig::LeaderReplicas(_))
             && self.obstacle(view, &min_isr).is_some();
@@ -177,7 +198,11 @@ impl ReassignmentJournal {
     #[doc(hidden)]
     pub fn lists_any(&self, config: &TemporaryConfig, partitions: &BTreeSet<PartitionId>) -> bool {
         let entry = self.entries.get(config);
-        entry.is_some_and(|it| !it.items_of(config, |id| partitions.contains(id)).is_empty())
+        entry.is_some_and(|entry| {
+            !entry
+                .items_of(config, |id| partitions.contains(id))
+                .is_empty()
+        })
     }
 
     /// Like [`Self::restore`], but the lists also lose the running `unlisted` partitions.
@@ -198,14 +223,17 @@ impl ReassignmentJournal {
             let Some(mut entry) = entry else {
                 continue;
             };
+
             let in_use = entry.items_of(config, is_kept);
-            let remaining = &items(now) - &(&entry.written - &in_use);
+            let obsolete = &entry.written - &in_use;
+            let remaining = &items(now) - &obsolete;
             let value = if config.is_list() && remaining != items(entry.original.as_ref()) {
                 (!remaining.is_empty()).then(|| join(remaining))
             } else {
                 entry.original.clone()
             };
             updates.insert(config.clone(), value);
+
             if !in_use.is_empty() {
                 entry.written = in_use;
                 self.entries.insert(config.clone(), entry);
@@ -221,15 +249,18 @@ impl ReassignmentJournal {
         cluster
             .uncapped_min_isr
             .clone_from(&earlier.uncapped_min_isr);
+
         for (name, topic) in &mut cluster.topics {
-            if let Some(earlier) = earlier.topics.get(name) {
-                topic.min_isr = self
-                    .lowered_min_isr(name)
-                    .map_or(earlier.min_isr, |(_, it)| it);
-                topic
-                    .min_isr_by_broker
-                    .clone_from(&earlier.min_isr_by_broker);
-            }
+            let Some(earlier) = earlier.topics.get(name) else {
+                continue;
+            };
+            topic.min_isr = match self.lowered_min_isr(name) {
+                Some((_, usual)) => usual,
+                None => earlier.min_isr,
+            };
+            topic
+                .min_isr_by_broker
+                .clone_from(&earlier.min_isr_by_broker);
         }
     }
 
@@ -238,7 +269,11 @@ impl ReassignmentJournal {
         let entry = self
             .entries
             .get(&TemporaryConfig::MinIsr(topic.to_owned()))?;
-        let lowered = entry.written.iter().filter_map(|it| it.parse().ok()).min();
+        let lowered = entry
+            .written
+            .iter()
+            .filter_map(|value| value.parse().ok())
+            .min();
         lowered.zip(entry.min_isr)
     }
 
@@ -283,17 +318,21 @@ impl ReassignmentJournal {
         config: &TemporaryConfig,
         value: Option<&String>,
     ) -> Option<&Entry> {
-        self.entries.get(config).filter(|entry| {
-            let ids = entry.topic_id.clone().zip(topic_id(cluster, config));
-            ids.is_none_or(|(old, new)| old == new) && !entry.written.is_disjoint(&items(value))
-        })
+        let entry = self.entries.get(config)?;
+        let topic_ids = entry.topic_id.clone().zip(topic_id(cluster, config));
+        let is_recreated = topic_ids.is_some_and(|(old, new)| old != new);
+        let has_written_item = !entry.written.is_disjoint(&items(value));
+
+        (!is_recreated && has_written_item).then_some(entry)
     }
 }
 
 impl Entry {
     fn new(cluster: &Cluster, config: &TemporaryConfig, original: Option<&String>) -> Self {
         let min_isr = match config {
-            TemporaryConfig::MinIsr(name) => cluster.topics.get(name.as_str()).map(|it| it.min_isr),
+            TemporaryConfig::MinIsr(name) => {
+                cluster.topics.get(name.as_str()).map(|topic| topic.min_isr)
+            }
             _ => None,
         };
         Self {
@@ -319,7 +358,8 @@ impl Entry {
     }
 }
 
-/// Any reassignment holds a rate, because another tool may have set the same value since.
+/// Explains why a broker's rate must stay. Any reassignment on the broker keeps it, because another
+/// tool may have set the same value since.
 fn rate_obstacle(view: &View, broker: BrokerId) -> Option<&'static str> {
     if !view.is_configurable(broker) {
         return Some("the broker is down or faulty");
@@ -327,27 +367,28 @@ fn rate_obstacle(view: &View, broker: BrokerId) -> Option<&'static str> {
     view.is_copying(broker).then_some(IN_USE)
 }
 
+/// Explains why a topic cannot return to its original `min_isr` yet, if so.
 fn min_isr_obstacle(view: &View, topic: &str, min_isr: usize) -> Option<String> {
-    let partitions = &view.cluster.topics.get(topic)?.partitions;
-    partitions.iter().find_map(|partition| {
+    for partition in &view.cluster.topics.get(topic)?.partitions {
         let index = partition.index;
+        if partition.is_offline() {
+            return Some(format!(
+                "{topic}-{index} is offline, and would lose its eligible leader replicas"
+            ));
+        }
+
         // The metadata may not show the new replicas yet.
         let running = view.reassignments.get(&(topic.into(), index));
-        let adding = running.iter().flat_map(|it| &it.adding);
-        let replicas = BTreeSet::from_iter(adding.chain(&partition.replicas));
-        if partition.is_offline() {
-            Some(format!(
-                "{topic}-{index} is offline, and would lose its eligible leader replicas"
-            ))
-        } else if partition.reported_isr.len() < min_isr.min(replicas.len()) {
-            Some(format!(
+        let adding = running.iter().flat_map(|running| &running.adding);
+        let replicas: BTreeSet<_> = adding.chain(&partition.replicas).collect();
+        if partition.reported_isr.len() < min_isr.min(replicas.len()) {
+            return Some(format!(
                 "{topic}-{index} would reject writes at the original {min_isr}, and now \
                  acknowledges them with fewer copies"
-            ))
-        } else {
-            None
+            ));
         }
-    })
+    }
+    None
 }
 
 fn topic_id(cluster: &Cluster, config: &TemporaryConfig) -> Option<String> {
@@ -356,8 +397,13 @@ fn topic_id(cluster: &Cluster, config: &TemporaryConfig) -> Option<String> {
 
 /// Splits a list. A number is a list of one item.
 pub(super) fn items(value: Option<&String>) -> BTreeSet<String> {
-    let items = value.iter().flat_map(|it| it.split(',')).map(str::trim);
-    items.filter(|it| !it.is_empty()).map(Into::into).collect()
+    value
+        .iter()
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+        .map(Into::into)
+        .collect()
 }
 
 /// Parses the partition index of a list's item.
@@ -366,5 +412,6 @@ fn partition_of(item: &str) -> Option<i32> {
 }
 
 fn join(items: BTreeSet<String>) -> String {
-    Vec::from_iter(items).join(",")
+    let items: Vec<_> = items.into_iter().collect();
+    items.join(",")
 }

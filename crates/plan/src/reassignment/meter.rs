@@ -1,4 +1,4 @@
-//! Measures the write rates of partitions and the progress of their copies, from the sizes of logs.
+//! Measures the write rates of partitions and the progress of their copies, from the log sizes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,17 +39,20 @@ impl Meter {
         now: Duration,
         ids: impl Iterator<Item = &'a PartitionId>,
     ) {
-        let elapsed = self.sampled_at.map(|it| now.saturating_sub(it));
-        if elapsed.is_some_and(|it| it < MIN_INTERVAL) {
+        let elapsed = self.sampled_at.map(|then| now.saturating_sub(then));
+        if elapsed.is_some_and(|elapsed| elapsed < MIN_INTERVAL) {
             return;
         }
         self.sampled_at = Some(now);
+
         for id in ids {
             let log = self.logs.entry(id.clone()).or_default();
-            let (before, after) = (log.bytes, view.partition_bytes(id));
-            log.bytes = after;
+            let before = log.bytes;
+            log.bytes = view.partition_bytes(id);
+
             // Retention and compaction hide the writes of an interval.
-            let growth = after
+            let growth = log
+                .bytes
                 .zip(before)
                 .and_then(|(new, old)| new.checked_sub(old));
             if let Some((growth, elapsed)) = growth.zip(elapsed) {
@@ -63,7 +66,7 @@ impl Meter {
     /// Records the bytes that a copy lacks, and returns whether it has gained on the writes.
     pub(super) fn record_remaining(&mut self, id: &PartitionId, bytes: u64) -> bool {
         let least = &mut self.logs.entry(id.clone()).or_default().least_remaining;
-        let has_gained = least.is_none_or(|it| bytes < it);
+        let has_gained = least.is_none_or(|least| bytes < least);
         if has_gained {
             *least = Some(bytes);
         }
@@ -78,16 +81,25 @@ impl Meter {
 
     /// Returns the demands of a running copy, or of one that would start now.
     pub(super) fn demand(&self, view: &View, relocation: &Relocation) -> Demand {
-        let (id, now) = (&relocation.id, relocation.partition(view));
-        let mut followers = now.map_or(0, |it| it.replicas.len().saturating_sub(1));
-        let mut remaining = Vec::from_iter(view.pending_bytes(id));
+        let id = &relocation.id;
+        let now = relocation.partition(view);
+        let mut followers = now.map_or(0, |partition| partition.replicas.len().saturating_sub(1));
+        let mut remaining: Vec<_> = view.pending_bytes(id).collect();
+
+        // A copy that Kafka does not list yet has the whole log ahead of it.
         if matches!(relocation.stage, Stage::Waiting | Stage::Copying) && remaining.is_empty() {
             let bytes = view.partition_bytes(id).unwrap_or_default();
-            remaining.extend(relocation.adding(view).into_iter().map(|it| (it, bytes)));
+            remaining.extend(
+                relocation
+                    .adding(view)
+                    .into_iter()
+                    .map(|broker| (broker, bytes)),
+            );
             followers += remaining.len();
         }
+
         Demand {
-            leader: now.and_then(|it| it.leader),
+            leader: now.and_then(|partition| partition.leader),
             remaining,
             followers: followers as u64,
             is_written: self.is_written(id),

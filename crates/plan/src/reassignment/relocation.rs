@@ -1,4 +1,4 @@
-//! One partition's way from its original replicas to its target.
+//! The stages of one partition's reassignment, from its original replicas to its target.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +57,7 @@ impl Relocation {
     ) -> Self {
         Self {
             id: id.clone(),
-            topic_id: view.cluster.topics.get(&id.0).and_then(|it| it.id),
+            topic_id: view.cluster.topics.get(&id.0).and_then(|topic| topic.id),
             original: original.to_vec(),
             target: target.to_vec(),
             is_undo: false,
@@ -68,7 +68,8 @@ impl Relocation {
         }
     }
 
-    /// Adopts the order of a `target` that has the same replicas. A running copy may end in another.
+    /// Adopts the order of a `target` that has the same replicas. A running copy may have been
+    /// requested with another order.
     pub(super) fn continue_to(&mut self, view: &View, target: Vec<BrokerId>) {
         self.target = target;
         if self.stage == Stage::Copying {
@@ -79,20 +80,36 @@ impl Relocation {
     /// Makes the original replicas the target.
     pub(super) fn reverse(&mut self) {
         std::mem::swap(&mut self.original, &mut self.target);
-        (self.is_undo, self.is_requested, self.awaits_hand_over) = (true, false, false);
+        self.is_undo = true;
+        self.is_requested = false;
+        self.awaits_hand_over = false;
+    }
+
+    /// Returns the replicas from before the reassignment, even if it is being undone.
+    pub(super) fn old_replicas(&self) -> &[BrokerId] {
+        if self.is_undo {
+            &self.target
+        } else {
+            &self.original
+        }
     }
 
     /// Looks up the partition, unless its topic has been deleted or recreated.
     pub(super) fn partition<'v>(&self, view: &'v View) -> Option<&'v Partition> {
         let topic = view.cluster.topics.get(&self.id.0)?;
-        if self
+        let is_recreated = self
             .topic_id
             .zip(topic.id)
-            .is_some_and(|(old, new)| old != new)
-        {
+            .is_some_and(|(old, new)| old != new);
+        if is_recreated {
             return None;
         }
         topic.partition(self.id.1)
+    }
+
+    /// Returns the partition's replicas in `view`, or none if it does not exist.
+    pub(super) fn present_replicas<'v>(&self, view: &'v View) -> &'v [BrokerId] {
+        self.partition(view).map_or(&[], |now| &now.replicas)
     }
 
     /// Derives the stage from `view`.
@@ -111,30 +128,44 @@ impl Relocation {
     }
 
     fn stage_in(&self, view: &View) -> Stage {
+        // The replicas that the partition has once any running reassignment completes.
         let Some(goal) = self.partition(view).and(view.target_replicas(&self.id)) else {
             return Stage::Failed("the topic can no longer be described".to_owned());
         };
+
+        // This run requests only original and target replicas.
         let is_known = |id| self.original.contains(id) || self.target.contains(id);
         if !goal.iter().all(is_known) {
             return Stage::Overruled;
         }
-        let has_target = self.target.iter().all(|id| goal.contains(id));
-        let is_target = has_target && goal.len() == self.target.len();
+
+        let includes_target = self.target.iter().all(|id| goal.contains(id));
+        let has_only_target = includes_target && goal.len() == self.target.len();
+
         if view.reassignments.contains_key(&self.id) {
-            if self.is_undo && !self.is_requested && !is_target {
+            let is_reassignment_to_undo = self.is_undo && !self.is_requested && !has_only_target;
+            return if is_reassignment_to_undo {
                 Stage::Cancelling
-            } else if has_target {
+            } else if includes_target {
                 Stage::Copying
             } else {
                 Stage::Overruled
-            }
-        } else if is_target && self.awaits_hand_over {
-            Stage::Copied
-        } else if is_target && (self.is_requested || goal == self.target) {
-            Stage::Finished
-        } else if is_target {
-            Stage::Misordered
-        } else if has_target && (self.is_requested || goal != self.original) {
+            };
+        }
+
+        if has_only_target {
+            return if self.awaits_hand_over {
+                Stage::Copied
+            } else if self.is_requested || goal == self.target {
+                Stage::Finished
+            } else {
+                Stage::Misordered
+            };
+        }
+
+        // A target that only removes replicas is included from the start.
+        let has_started = self.is_requested || goal != self.original;
+        if includes_target && has_started {
             Stage::Copied
         } else if self.is_requested {
             Stage::Overruled
@@ -166,53 +197,67 @@ impl Relocation {
         if let Some(running) = view.reassignments.get(&self.id) {
             return running.adding.clone();
         }
-        let present = self.partition(view).map_or(&[][..], |it| &it.replicas);
-        without(&self.target, present)
+        without(&self.target, self.present_replicas(view))
     }
 
-    /// Returns the list that has the new replicas after the old ones, so that neither the controller
-    /// nor its rebalancing elects a new broker. Of the replicas that leave, it omits those that are
-    /// out of sync, and those that are cordoned, because Kafka would reject the list.
+    /// Returns the list that has the new replicas after the old ones, so that neither the
+    /// controller nor its rebalancing elects a new broker. Of the replicas that leave, it omits
+    /// those that are out of sync, and those that are cordoned, because Kafka would reject the
+    /// list.
     ///
     /// Returns `None` if no old replica could lead.
     pub(super) fn copy_list(&self, view: &View, now: &Partition) -> Option<Vec<BrokerId>> {
         let may_lead = |id: &BrokerId| now.reported_isr.contains(id) && !view.is_cordoned(*id);
         let mut list = now.replicas.clone();
         list.retain(|id| self.original.contains(id) && (may_lead(id) || self.target.contains(id)));
-        let has_survivor = list.iter().any(may_lead);
+        if !list.iter().any(may_lead) {
+            return None;
+        }
+
         list.extend(without(&self.target, &list));
-        (has_survivor && view.first_cordoned(&list).is_none()).then_some(list)
+        view.first_cordoned(&list).is_none().then_some(list)
     }
 
-    /// Returns a replica that can lead in place of a cordoned one once it has caught up, if no other
-    /// can do so now.
+    /// Returns a replica that can lead in place of a cordoned one once it has caught up, if no
+    /// other can do so now.
     pub(super) fn awaited_stand_in(&self, view: &View, now: &Partition) -> Option<BrokerId> {
         let is_needed =
             view.first_cordoned(&now.reported_isr).is_some() && self.copy_list(view, now).is_none();
-        let mut absent = without(&self.original, &now.reported_isr).into_iter();
-        absent.find(|id| is_needed && self.target.contains(id))
+        if !is_needed {
+            return None;
+        }
+
+        let out_of_sync = without(&self.original, &now.reported_isr);
+        out_of_sync.into_iter().find(|id| self.target.contains(id))
     }
 
     /// Returns the replicas that may lead in place of a cordoned one until the hand-over.
     pub(super) fn stand_ins(&self, view: &View, now: &Partition) -> Vec<BrokerId> {
-        let cordoned = view.first_cordoned(&now.replicas);
-        cordoned
-            .and_then(|_| self.copy_list(view, now))
-            .unwrap_or_default()
+        if view.first_cordoned(&now.replicas).is_none() {
+            return Vec::new();
+        }
+        self.copy_list(view, now).unwrap_or_default()
     }
 
     /// Whether leadership must move before the target is requested. Otherwise the controller would
     /// elect a successor, or its rebalancing a new broker, while no old replica is left to return
     /// to.
     pub(super) fn needs_hand_over(&self, now: &Partition) -> bool {
-        let (Some(leader), first) = (now.leader, self.target[0]) else {
+        let first = self.target[0];
+        let Some(leader) = now.leader else {
             return false;
         };
-        let is_new = self.awaits_hand_over || !self.is_undo && !self.original.contains(&first);
+        if !self.target.contains(&leader) {
+            return true;
+        }
+
+        let is_first_new =
+            self.awaits_hand_over || (!self.is_undo && !self.original.contains(&first));
         // An old replica that has failed since the copy may return.
         let removes_copy = self.stage == Stage::Copied
             || now.reported_isr.iter().any(|id| !self.target.contains(id));
-        !self.target.contains(&leader) || leader != first && is_new && removes_copy
+
+        leader != first && is_first_new && removes_copy
     }
 
     pub(super) fn assignment(&self, view: &View) -> Assignment {
@@ -229,8 +274,7 @@ impl Relocation {
             (Stage::Deleted, _) => ReassignmentState::Deleted,
             (Stage::Finished, _) => self.assignment(view).state(view),
             (Stage::Overruled, _) => {
-                let replicas = self.partition(view).map_or(&[][..], |it| &it.replicas);
-                ReassignmentState::Failed(overruled(replicas))
+                ReassignmentState::Failed(overruled(self.present_replicas(view)))
             }
             (_, Some(cause)) => ReassignmentState::Stuck(cause.clone()),
             (Stage::Waiting | Stage::Misordered, None) => ReassignmentState::Waiting,
@@ -254,5 +298,7 @@ pub(super) fn without(list: &[BrokerId], left_out: &[BrokerId]) -> Vec<BrokerId>
 }
 
 pub(super) fn is_same_set(a: &[BrokerId], b: &[BrokerId]) -> bool {
-    BTreeSet::from_iter(a) == BTreeSet::from_iter(b)
+    let a: BTreeSet<_> = a.iter().collect();
+    let b: BTreeSet<_> = b.iter().collect();
+    a == b
 }

@@ -96,45 +96,33 @@ impl ReassignmentSchedule {
         targets: &Lists,
         options: ScheduleOptions,
     ) -> Result<(ReassignmentPlan, Self), Obstacles> {
-        let (mut new, mut relocations) = (targets.clone(), BTreeMap::new());
         let is_deleted = |id: &&PartitionId| {
             options.skip_deleted && view.cluster.partition(&id.0, id.1).is_none() && !view.hides(id)
         };
-        let deleted = BTreeSet::from_iter(targets.keys().filter(is_deleted).cloned());
+        let deleted: BTreeSet<_> = targets.keys().filter(is_deleted).cloned().collect();
+        let mut new = targets.clone();
         new.retain(|id, _| !deleted.contains(id));
-        let mut conflicts = BTreeSet::new();
-        for mut relocation in journal.relocations(view).filter(Relocation::is_underway) {
-            let Some(target) = new.remove(&relocation.id) else {
-                continue;
-            };
-            if is_same_set(&target, &relocation.target) {
-                relocation.continue_to(view, target);
-            } else if relocation.lacks_only_hand_over() {
-                new.insert(relocation.id, target);
-                continue;
-            } else if is_same_set(&target, &relocation.original) {
-                relocation.reverse();
-                relocation.target = target;
-            } else {
-                conflicts.insert(relocation.id.clone());
-            }
-            relocations.insert(relocation.id.clone(), relocation);
-        }
-        let mut plan = ReassignmentPlan::new(view, &new);
+
+        let (mut relocations, conflicts) = continue_unfinished(view, journal, &mut new);
+        let planned = ReassignmentPlan::new(view, &new);
         if !conflicts.is_empty() {
-            let mut obstacles = plan.err().unwrap_or_default();
+            let mut obstacles = planned.err().unwrap_or_default();
             let reassigning = obstacles.entry(PlacementObstacle::Reassigning);
             reassigning.or_default().extend(conflicts);
-            plan = Err(obstacles);
+            return Err(obstacles);
         }
-        let mut plan = plan?;
-        (plan.started).extend(relocations.values().map(|it| it.assignment(view)));
+
+        let mut plan = planned?;
+        for relocation in relocations.values() {
+            plan.started.push(relocation.assignment(view));
+        }
         for (id, target) in new {
             let original = view.original_replicas(&id).unwrap_or_default();
             let relocation = Relocation::new(view, &id, &original, &target);
             relocations.insert(id, relocation);
         }
 
+        // The plan does not see the need for a min ISR that an earlier run has already lowered.
         let mut min_isrs = plan.min_isrs.clone();
         for Relocation { id, original, .. } in relocations.values() {
             if let Some((lowered, usual)) = journal.lowered_min_isr(&id.0)
@@ -143,13 +131,16 @@ impl ReassignmentSchedule {
                 min_isrs.entry(id.0.clone()).or_insert(lowered);
             }
         }
+
         // A run that continues an unpaced one must be able to change its rates.
-        let is_follower_list = |it: &_| matches!(it, TemporaryConfig::FollowerReplicas(_));
-        let is_in_use = |it| is_follower_list(it) && journal.obstacle(view, it).is_some();
+        let is_follower_list_in_use = |config: &TemporaryConfig| {
+            matches!(config, TemporaryConfig::FollowerReplicas(_))
+                && journal.obstacle(view, config).is_some()
+        };
         let schedule = Self {
             deleted,
             min_isrs,
-            throttles_followers: !options.pace || journal.configs().any(is_in_use),
+            throttles_followers: !options.pace || journal.configs().any(is_follower_list_in_use),
             ..Self::of(relocations, options)
         };
         Ok((plan, schedule.started(view)))
@@ -165,13 +156,15 @@ impl ReassignmentSchedule {
         let mut relocations = BTreeMap::new();
         for mut relocation in journal.relocations(view) {
             // A cancellation keeps the original replicas, but not their order.
-            let replicas = relocation.partition(view).map(|it| &it.replicas);
-            let is_cancelled = replicas.is_some_and(|it| is_same_set(it, &relocation.original));
+            let is_cancelled = relocation
+                .partition(view)
+                .is_some_and(|partition| is_same_set(&partition.replicas, &relocation.original));
             if is_selected(&relocation.id) && (relocation.is_underway() || is_cancelled) {
                 revert(&mut relocation, view);
                 relocations.insert(relocation.id.clone(), relocation);
             }
         }
+
         let mut schedule = Self::of(relocations, options);
         schedule.is_backing_out = true;
         schedule.started(view)
@@ -193,21 +186,27 @@ impl ReassignmentSchedule {
 
     /// Adopts a view that was read at the time `now`. All other methods expect that view.
     pub fn observe(&mut self, view: &View, now: Duration) {
-        let elapsed = now.saturating_sub(std::mem::replace(&mut self.now, now));
+        let elapsed = now.saturating_sub(self.now);
+        self.now = now;
+
         for relocation in self.relocations.values_mut() {
             relocation.update(view);
+
+            // Reverting this partition would need a new copy.
             if self.is_backing_out && relocation.stage == Stage::Waiting {
                 let cause = "the reassignment finished before it was cancelled";
                 relocation.stage = Stage::Failed(cause.to_owned());
             }
-            relocation.obstacle = match (&relocation.stage, view.reassignments.get(&relocation.id))
-            {
+
+            let running = view.reassignments.get(&relocation.id);
+            relocation.obstacle = match (&relocation.stage, running) {
                 (Stage::Copying, Some(running)) => running.obstacle(view, &relocation.id),
                 // `next_requests` decides this one.
                 (Stage::Waiting, _) => relocation.obstacle.take(),
                 _ => None,
             };
         }
+
         self.meter.sample(view, now, self.relocations.keys());
         self.update_windows(view, elapsed);
         self.note_obstacles_after_copy(view);
@@ -218,13 +217,18 @@ impl ReassignmentSchedule {
 
     /// Starts no more partitions, and returns the unfinished ones to their original lists.
     pub fn abort(&mut self, view: &View) {
-        (self.is_aborted, self.is_backing_out) = (true, true);
-        for relocation in self.relocations.values_mut().filter(|it| !it.is_undo) {
+        self.is_aborted = true;
+        self.is_backing_out = true;
+
+        for relocation in self.relocations.values_mut() {
+            if relocation.is_undo {
+                continue;
+            }
+
             if relocation.is_underway() {
                 revert(relocation, view);
                 relocation.update(view);
-            }
-            if !relocation.is_undo && relocation.is_pending() {
+            } else if relocation.is_pending() {
                 let cause = "the run stopped before it started";
                 relocation.stage = Stage::Failed(cause.to_owned());
             }
@@ -246,18 +250,24 @@ impl ReassignmentSchedule {
 
     /// Gives a partition up, because the controller has rejected a request, or it would be unsafe.
     pub fn reject(&mut self, id: &PartitionId, cause: String) {
-        match self.relocations.get_mut(id) {
-            // A cancellation is complete without the original order, which Kafka rejects if it has
-            // a cordoned or unregistered broker.
-            Some(it) if it.is_undo && it.stage == Stage::Misordered => it.is_requested = true,
-            Some(it) => it.stage = Stage::Failed(cause),
-            None => {}
+        let Some(relocation) = self.relocations.get_mut(id) else {
+            return;
+        };
+
+        // A cancellation is complete without the original order, which Kafka rejects if it has a
+        // cordoned or unregistered broker.
+        if relocation.is_undo && relocation.stage == Stage::Misordered {
+            relocation.is_requested = true;
+        } else {
+            relocation.stage = Stage::Failed(cause);
         }
     }
 
     /// Returns the partitions whose running reassignments must be cancelled.
     pub fn cancellations(&self) -> BTreeSet<PartitionId> {
-        BTreeSet::from_iter(self.in_stage(&Stage::Cancelling).map(|it| it.id.clone()))
+        self.in_stage(&Stage::Cancelling)
+            .map(|relocation| relocation.id.clone())
+            .collect()
     }
 
     /// Adds the partitions that are underway to `journal`, and removes the finished ones. Of the
@@ -266,7 +276,7 @@ impl ReassignmentSchedule {
         // A cancellation does not know the pending partitions.
         if self.is_aborted || !self.is_backing_out {
             let may_start = !self.is_aborted && !self.is_overruled();
-            let is_pending = |it: &Relocation| may_start && it.is_pending();
+            let is_pending = |relocation: &Relocation| may_start && relocation.is_pending();
             journal.update_pending(&view.cluster, self.relocations.values(), is_pending);
         }
         for relocation in self.relocations.values() {
@@ -281,22 +291,54 @@ impl ReassignmentSchedule {
     }
 
     fn in_stage<'a>(&'a self, stage: &'a Stage) -> impl Iterator<Item = &'a Relocation> {
-        (self.relocations.values()).filter(move |it| it.stage == *stage)
+        self.relocations
+            .values()
+            .filter(move |relocation| relocation.stage == *stage)
     }
 
     /// Whether another command has cancelled or replaced a reassignment that this run requested.
     /// The operator probably meant the whole run, so no further partition starts.
     fn is_overruled(&self) -> bool {
-        self.in_stage(&Stage::Overruled).any(|it| it.is_requested)
+        self.in_stage(&Stage::Overruled)
+            .any(|relocation| relocation.is_requested)
     }
+}
+
+/// Takes the partitions that are underway in `journal` out of `targets`. Returns their relocations,
+/// and the partitions whose new target is neither their recorded target nor their original list.
+fn continue_unfinished(
+    view: &View,
+    journal: &ReassignmentJournal,
+    targets: &mut Lists,
+) -> (BTreeMap<PartitionId, Relocation>, BTreeSet<PartitionId>) {
+    let mut relocations = BTreeMap::new();
+    let mut conflicts = BTreeSet::new();
+
+    for mut relocation in journal.relocations(view).filter(Relocation::is_underway) {
+        let Some(target) = targets.remove(&relocation.id) else {
+            continue;
+        };
+
+        if is_same_set(&target, &relocation.target) {
+            relocation.continue_to(view, target);
+        } else if relocation.lacks_only_hand_over() {
+            // The old replicas are gone, so any other target is a new reassignment.
+            targets.insert(relocation.id, target);
+            continue;
+        } else if is_same_set(&target, &relocation.original) {
+            relocation.reverse();
+            relocation.target = target;
+        } else {
+            conflicts.insert(relocation.id.clone());
+        }
+        relocations.insert(relocation.id.clone(), relocation);
+    }
+    (relocations, conflicts)
 }
 
 /// Reverses a relocation, unless that needs a new copy.
 fn revert(relocation: &mut Relocation, view: &View) {
-    let present = relocation
-        .partition(view)
-        .map_or(&[][..], |it| &it.replicas);
-    let removed = without(&relocation.original, present);
+    let removed = without(&relocation.original, relocation.present_replicas(view));
     relocation.reverse();
     if let Some(id) = removed.first() {
         relocation.stage = Stage::Failed(format!(

@@ -81,13 +81,15 @@ impl Windows {
         running: impl Iterator<Item = (Demand, bool)>,
     ) {
         self.burst = self.bytes_in(BURST.max(elapsed));
-        let (earned, burst) = (i128::from(self.bytes_in(elapsed)), i128::from(self.burst));
+        let earned = i128::from(self.bytes_in(elapsed));
+        let burst = i128::from(self.burst);
         for window in self.windows.values_mut() {
             *window = Window {
                 credit: window.credit + earned,
                 ..Window::default()
             };
         }
+
         for (demand, has_gained) in running {
             for (endpoint, load) in demand.loads() {
                 let window = self.window(endpoint);
@@ -96,16 +98,20 @@ impl Windows {
                 window.has_stalled_copy |= !has_gained;
             }
         }
+
         for window in self.windows.values_mut() {
             // A copy can exceed the throttle if another tool has set a higher rate.
-            let debt = i128::from(window.load.remaining) + burst;
-            window.credit = window.credit.clamp(-debt, burst);
+            let max_overdraft = i128::from(window.load.remaining) + burst;
+            window.credit = window.credit.clamp(-max_overdraft, burst);
         }
     }
 
     /// Adds a copy, unless one of its windows is full.
     pub(super) fn try_add(&mut self, demand: &Demand) -> bool {
-        if !demand.loads().all(|(it, load)| self.has_room(it, load)) {
+        if !demand
+            .loads()
+            .all(|(endpoint, load)| self.has_room(endpoint, load))
+        {
             return false;
         }
         for (endpoint, load) in demand.loads() {
@@ -116,25 +122,33 @@ impl Windows {
         true
     }
 
-    /// Whether a running copy lacks no more than Kafka's quota would allow in one burst. Copies that
-    /// another tool has started can be too many for that.
+    /// Whether a running copy lacks no more than Kafka's quota would allow in one burst. Copies
+    /// that another tool has started can be too many for that.
     pub(super) fn fits_into_burst(&self, demand: &Demand) -> bool {
-        let mut windows = demand.loads().filter_map(|(it, _)| self.windows.get(&it));
+        let mut windows = demand
+            .loads()
+            .filter_map(|(endpoint, _)| self.windows.get(&endpoint));
         demand.remaining_bytes() <= self.bytes_in(BURST)
-            && windows.all(|it| it.load.written_copies <= MAX_WRITTEN_COPIES)
+            && windows.all(|window| window.load.written_copies <= MAX_WRITTEN_COPIES)
     }
 
     fn has_room(&mut self, endpoint: Endpoint, new: Load) -> bool {
         let window = *self.window(endpoint);
-        if window.credit <= 0 || (window.has_stalled_copy && !window.has_gaining_copy) {
+        let is_stalled = window.has_stalled_copy && !window.has_gaining_copy;
+        if window.credit <= 0 || is_stalled {
             return false;
         }
+
+        // A partition that exceeds a limit by itself must still be copied.
         let total = window.load.plus(new);
-        let fits = total.traffic <= self.throttle / 2
+        if total.copies == 1 {
+            return true;
+        }
+
+        total.traffic <= self.throttle / 2
             && total.copies <= MAX_COPIES
             && total.written_copies <= MAX_WRITTEN_COPIES
-            && (total.copies <= MAX_LARGE_COPIES || total.remaining <= self.burst);
-        fits || total.copies == 1
+            && (total.copies <= MAX_LARGE_COPIES || total.remaining <= self.burst)
     }
 
     fn window(&mut self, endpoint: Endpoint) -> &mut Window {

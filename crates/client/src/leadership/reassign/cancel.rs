@@ -57,30 +57,42 @@ impl Cancellation {
     /// Decides which of the running reassignments of `partitions` can be cancelled safely, and
     /// changes nothing. If a min ISR matters and cannot be read, `view` records that as unverified.
     pub async fn new(admin: &Admin, view: &mut View, partitions: &BTreeSet<PartitionId>) -> Self {
-        let shrinking = partitions.iter().filter(|id| shrinks_isr(view, id));
-        let topics = BTreeSet::from_iter(shrinking.map(|(name, _)| name));
-        if !topics.is_empty()
-            && let Err(error) = read_min_isrs(admin, view, &topics).await
+        let shrinking_topics: BTreeSet<_> = partitions
+            .iter()
+            .filter(|id| shrinks_isr(view, id))
+            .map(|(name, _)| name)
+            .collect();
+        if !shrinking_topics.is_empty()
+            && let Err(error) = read_min_isrs(admin, view, &shrinking_topics).await
         {
             let subject = "that cancelling leaves enough replicas in sync";
             view.unverified.push(Unverified::new(None, subject, error));
         }
-        let (mut results, mut originals) = (BTreeMap::new(), BTreeMap::new());
-        for (id, running) in view
-            .reassignments
-            .iter()
-            .filter(|it| partitions.contains(it.0))
-        {
-            let hazard = running.cancellation_hazard(view, id);
-            results.insert(
-                id.clone(),
-                hazard.map_or(CancelResult::Pending, CancelResult::Skipped),
-            );
-            let now = view.cluster.partition(&id.0, id.1);
-            let replicas = now.iter().flat_map(|it| &it.replicas).copied();
-            let kept = replicas.filter(|it| !running.adding.contains(it));
-            originals.insert(id.clone(), kept.collect());
+
+        let mut results = BTreeMap::new();
+        let mut originals = BTreeMap::new();
+        for (id, running) in &view.reassignments {
+            if !partitions.contains(id) {
+                continue;
+            }
+
+            let result = match running.cancellation_hazard(view, id) {
+                Some(hazard) => CancelResult::Skipped(hazard),
+                None => CancelResult::Pending,
+            };
+            results.insert(id.clone(), result);
+
+            let kept = view
+                .cluster
+                .partition(&id.0, id.1)
+                .iter()
+                .flat_map(|partition| &partition.replicas)
+                .copied()
+                .filter(|broker| !running.adding.contains(broker))
+                .collect();
+            originals.insert(id.clone(), kept);
         }
+
         Self {
             admin: admin.clone(),
             results,
@@ -97,11 +109,9 @@ impl Cancellation {
     /// Cancels the pending reassignments, and waits until the metadata shows their original
     /// replicas.
     pub async fn run(&mut self) -> Result<(), LeadershipError> {
+        let pending = self.having(&CancelResult::Pending);
         // The controller's limit on records per operation applies to reassignments as well.
-        for batch in self
-            .having(&CancelResult::Pending)
-            .chunks(MAX_ELECTIONS_PER_REQUEST)
-        {
+        for batch in pending.chunks(MAX_ELECTIONS_PER_REQUEST) {
             self.request(batch).await?;
             self.confirm().await?;
         }
@@ -109,28 +119,33 @@ impl Cancellation {
     }
 
     async fn request(&mut self, batch: &[PartitionId]) -> Result<(), ClientError> {
+        // This result remains if the request times out, or the future is dropped.
         self.record(batch, &CancelResult::Unknown);
+
         let cancellations = batch.iter().map(|id| (topic_partition(id), None)).collect();
-        let call = (self.admin).alter_partition_reassignments(&cancellations, Default::default());
-        let results = call.await;
+        let results = self
+            .admin
+            .alter_partition_reassignments(&cancellations, Default::default())
+            .await;
         if let Err(ClientError::NotAuthorized { code, .. }) = results {
-            let message = None;
-            self.record(
-                batch,
-                &CancelResult::Failed(PartitionError { code, message }),
-            );
+            let error = PartitionError {
+                code,
+                message: None,
+            };
+            self.record(batch, &CancelResult::Failed(error));
         }
+
         for (id, result) in results? {
-            if let Err(error) = result {
-                let id = (id.topic, id.partition.0);
-                self.results
-                    .entry(id)
-                    .and_modify(|it| *it = CancelResult::Failed(error));
+            if let Err(error) = result
+                && let Some(recorded) = self.results.get_mut(&(id.topic, id.partition.0))
+            {
+                *recorded = CancelResult::Failed(error);
             }
         }
         Ok(())
     }
 
+    /// Waits until each requested cancellation has left its partition with the original replicas.
     async fn confirm(&mut self) -> Result<(), LeadershipError> {
         let timeout = self.admin.deadline(None).total();
         let mut poller = Poller::new(timeout);
@@ -142,28 +157,38 @@ impl Cancellation {
             if !poller.tick().await {
                 return Err(LeadershipError::Unconfirmed(timeout));
             }
+
             let running = self
                 .admin
-                .list_partition_reassignments(None, Default::default());
-            let running = running.await?;
-            let names = BTreeSet::from_iter(open.iter().map(|(name, _)| name.clone()));
+                .list_partition_reassignments(None, Default::default())
+                .await?;
+            let names: BTreeSet<_> = open.iter().map(|(name, _)| name.clone()).collect();
             let cluster = observe(&self.admin, &TopicSelection::named(names)).await?;
+
+            // A reassignment that has completed is not listed either, so compare the replicas.
             open.retain(|id| {
-                let replicas = cluster.partition(&id.0, id.1).map(|it| it.replicas.clone());
-                !running.contains_key(&topic_partition(id))
-                    && replicas.is_some_and(|it| BTreeSet::from_iter(it) == self.originals[id])
+                let Some(partition) = cluster.partition(&id.0, id.1) else {
+                    return false;
+                };
+                let replicas: BTreeSet<_> = partition.replicas.iter().copied().collect();
+                !running.contains_key(&topic_partition(id)) && replicas == self.originals[id]
             });
             self.record(&open, &CancelResult::Cancelled);
         }
     }
 
     fn having(&self, result: &CancelResult) -> Vec<PartitionId> {
-        let matching = self.results.iter().filter(|(_, it)| *it == result);
-        matching.map(|(id, _)| id.clone()).collect()
+        self.results
+            .iter()
+            .filter(|(_, recorded)| *recorded == result)
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     fn record(&mut self, partitions: &[PartitionId], result: &CancelResult) {
-        (self.results).extend(partitions.iter().map(|id| (id.clone(), result.clone())));
+        for id in partitions {
+            self.results.insert(id.clone(), result.clone());
+        }
     }
 }
 
@@ -172,7 +197,9 @@ impl CancelResult {
     pub(super) fn lasting_failure(&self) -> Option<String> {
         let cause = match self {
             Self::Skipped(cause) => cause.clone(),
-            Self::Failed(it) if it.code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => it.to_string(),
+            Self::Failed(error) if error.code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
+                error.to_string()
+            }
             _ => return None,
         };
         Some(format!("the reassignment was not cancelled: {cause}"))
@@ -181,11 +208,14 @@ impl CancelResult {
 
 /// Whether one of a partition's new replicas is in sync.
 fn shrinks_isr(view: &View, id: &PartitionId) -> bool {
-    let state = (view.cluster.partition(&id.0, id.1)).zip(view.reassignments.get(id));
-    state.is_some_and(|(now, running)| {
-        running
-            .adding
-            .iter()
-            .any(|it| now.reported_isr.contains(it))
-    })
+    let Some(partition) = view.cluster.partition(&id.0, id.1) else {
+        return false;
+    };
+    let Some(running) = view.reassignments.get(id) else {
+        return false;
+    };
+    running
+        .adding
+        .iter()
+        .any(|broker| partition.reported_isr.contains(broker))
 }

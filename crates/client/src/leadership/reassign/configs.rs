@@ -1,7 +1,7 @@
 //! Reads and writes the temporary configs of a reassignment.
 //!
-//! Every broker is asked. One broker's stale value could be recorded as an original, and a leader
-//! must have applied a lower min ISR before its partition gains replicas.
+//! Each read goes to every broker. One broker's stale value could be recorded as an original, and a
+//! leader must have applied a lower min ISR before its partition gains replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -61,9 +61,12 @@ pub(super) async fn write(
     timeout: Duration,
 ) -> Result<(), ReassignError> {
     alter(admin, updates, Default::default()).await?;
-    let configs = Vec::from_iter(updates.keys().cloned());
+
+    let configs: Vec<_> = updates.keys().cloned().collect();
     let is_applied = |values: &ConfigValues| {
-        (updates.iter()).all(|(config, value)| values.get(config) == value.as_ref())
+        updates
+            .iter()
+            .all(|(config, value)| values.get(config) == value.as_ref())
     };
     read_until(admin, view, &configs, timeout, is_applied).await?;
     Ok(())
@@ -73,6 +76,7 @@ pub(super) fn api_timeout(admin: &Admin) -> Duration {
     admin.client.config().default_api_timeout
 }
 
+/// Polls the brokers until they agree on the topics' values, and `is_expected` accepts all values.
 async fn read_until(
     admin: &Admin,
     view: &View,
@@ -83,15 +87,18 @@ async fn read_until(
     if configs.is_empty() {
         return Ok(ConfigValues::new());
     }
+
     let mut brokers = Brokers::responding(admin, view);
-    (brokers.addresses).retain(|&id, _| view.is_configurable(id));
+    brokers.addresses.retain(|&id, _| view.is_configurable(id));
+
     let mut poller = Poller::new(timeout);
     while poller.tick().await {
         let mut responses = brokers.spawn(|id, broker| {
             let mut configs = configs.to_vec();
-            configs.retain(|config| config.broker().is_none_or(|it| it == id));
+            configs.retain(|config| config.broker().is_none_or(|owner| owner == id));
             async move { describe(&broker, &configs).await }
         });
+
         let mut values = ConfigValues::new();
         let mut topic_values = BTreeSet::new();
         while let Some(response) = responses.join_next().await {
@@ -100,7 +107,9 @@ async fn read_until(
             reported.retain(|config, _| config.topic().is_some());
             topic_values.insert(reported);
         }
-        if topic_values.len() == 1 && is_expected(&values) {
+
+        let brokers_agree = topic_values.len() == 1;
+        if brokers_agree && is_expected(&values) {
             return Ok(values);
         }
     }
@@ -114,32 +123,34 @@ pub(crate) async fn describe(
 ) -> Result<ConfigValues, LeadershipError> {
     let mut values = ConfigValues::new();
     for batch in configs.chunks(BATCH_SIZE) {
-        let resources = Vec::from_iter(BTreeSet::from_iter(batch.iter().map(resource)));
-        let keys = BTreeSet::from_iter(batch.iter().map(TemporaryConfig::key));
+        let resources: BTreeSet<_> = batch.iter().map(resource).collect();
+        let resources: Vec<_> = resources.into_iter().collect();
+        let keys: BTreeSet<_> = batch.iter().map(TemporaryConfig::key).collect();
         let options = DescribeConfigsOptions {
             keys: Some(keys.into_iter().map(Into::into).collect()),
             ..Default::default()
         };
         let described = admin.poll_topic_configs(&resources, &options).await?;
+
         for config in batch {
             let entry = match &described[&resource(config)] {
                 Ok(entries) => entries.get(config.key()),
                 Err(error) if error.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => None,
                 Err(error) => return Err(LeadershipError::unreadable(config.to_string(), error)),
             };
-            let own = match config.broker() {
+
+            let own_source = match config.broker() {
                 Some(_) => ConfigSource::DynamicBroker,
                 None => ConfigSource::DynamicTopic,
             };
-            if let Some(entry) = entry.filter(|it| it.source == own) {
-                let hidden = || {
-                    LeadershipError::unreadable(config.to_string(), "the broker hides the value")
-                };
-                values.insert(
-                    config.clone(),
-                    entry.value.as_ref().ok_or_else(hidden)?.to_string(),
-                );
-            }
+            let Some(entry) = entry.filter(|entry| entry.source == own_source) else {
+                continue;
+            };
+            let Some(value) = &entry.value else {
+                let cause = "the broker hides the value";
+                return Err(LeadershipError::unreadable(config.to_string(), cause));
+            };
+            values.insert(config.clone(), value.to_string());
         }
     }
     Ok(values)
@@ -153,20 +164,25 @@ async fn alter(
 ) -> Result<(), ReassignError> {
     let mut changes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (config, value) in updates {
-        let set = value.as_deref().map(|it| ConfigOperation::Set(it.into()));
+        let operation = match value {
+            Some(value) => ConfigOperation::Set(value.as_str().into()),
+            None => ConfigOperation::Delete,
+        };
         let change = ConfigChange {
             name: config.key().into(),
-            operation: set.unwrap_or(ConfigOperation::Delete),
+            operation,
         };
         changes.entry(resource(config)).or_default().push(change);
     }
+    let changes: Vec<_> = changes.into_iter().collect();
+
     let mut outcome = Ok(());
-    for batch in Vec::from_iter(changes).chunks(BATCH_SIZE) {
+    for batch in changes.chunks(BATCH_SIZE) {
         let changes = batch.iter().cloned().collect();
-        for (resource, result) in admin
+        let results = admin
             .incremental_alter_configs(&changes, options.clone())
-            .await?
-        {
+            .await?;
+        for (resource, result) in results {
             outcome = outcome.and(result.map_err(|error| ReassignError::Config(resource, error)));
         }
     }

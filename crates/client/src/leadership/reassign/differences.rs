@@ -30,6 +30,7 @@ pub(super) async fn read(
     if new.is_empty() {
         return BTreeMap::new();
     }
+
     let brokers = view
         .brokers
         .keys()
@@ -37,13 +38,23 @@ pub(super) async fn read(
         .filter(|&id| view.is_usable(id))
         .collect();
     let profiles = read_profiles(admin, view, None, &brokers).await;
-    let old = profiles.iter().filter(|(id, _)| !new.contains(id));
-    let old = Vec::from_iter(old.flat_map(|(_, profile)| profile));
-    let differences = new.iter().filter_map(|id| {
-        let changes = differences(profiles.get(id)?.as_ref().ok()?, &old);
-        (!changes.is_empty()).then_some((*id, changes))
-    });
-    differences.collect()
+    let old: Vec<_> = profiles
+        .iter()
+        .filter(|(id, _)| !new.contains(id))
+        .filter_map(|(_, profile)| profile.as_ref().ok())
+        .collect();
+
+    let mut by_broker = BTreeMap::new();
+    for id in new {
+        let Some(Ok(profile)) = profiles.get(id) else {
+            continue;
+        };
+        let changes = differences(profile, &old);
+        if !changes.is_empty() {
+            by_broker.insert(*id, changes);
+        }
+    }
+    by_broker
 }
 
 /// A key on which the `old` brokers disagree, such as the path of a keystore, does not count.
@@ -55,7 +66,9 @@ fn differences(new: &NodeProfile, old: &[&NodeProfile]) -> Vec<Change> {
     changes.retain(|Change { kind, key, .. }| {
         matches!(kind, ChangeKind::Setting | ChangeKind::Dynamic)
             && !IDENTITY.contains(&key.as_str())
-            && others.iter().all(|it| it.value(key) == first.value(key))
+            && others
+                .iter()
+                .all(|other| other.value(key) == first.value(key))
     });
     changes
 }

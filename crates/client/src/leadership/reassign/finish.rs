@@ -19,21 +19,26 @@ impl Reassigner<'_> {
         &mut self,
         notify: &mut impl FnMut(ReassignEvent),
     ) -> Result<bool, ReassignError> {
-        if self.schedule.removals(&self.view).is_empty()
-            && self.schedule.hand_over(&self.view).is_none()
-        {
-            return Box::pin(self.require_not_stranded()).await.map(|()| false);
+        let has_step = !self.schedule.removals(&self.view).is_empty()
+            || self.schedule.hand_over(&self.view).is_some();
+        if !has_step {
+            Box::pin(self.require_not_stranded()).await?;
+            return Ok(false);
         }
+
         // A broker that has hung is still in the ISRs, and must not keep the only copy.
-        self.read(true).await?;
+        self.read_with_replication().await?;
         self.check_cordons().await?;
+
+        // Take-backs come first, then removals, and then further hand-overs.
         let removals = self.schedule.removals(&self.view);
-        match self.schedule.hand_over(&self.view) {
-            Some(it) if removals.is_empty() || !it.returning.is_empty() => {
-                Box::pin(self.hand_over(it, notify)).await
+        if let Some(hand_over) = self.schedule.hand_over(&self.view) {
+            let is_take_back = !hand_over.returning.is_empty();
+            if is_take_back || removals.is_empty() {
+                return Box::pin(self.hand_over(hand_over, notify)).await;
             }
-            _ => self.remove(removals).await,
         }
+        self.remove(removals).await
     }
 
     /// Fails if a partition can neither commit under its new leader, nor return to an old one.
@@ -41,7 +46,8 @@ impl Reassigner<'_> {
         if self.schedule.stranded(&self.view).is_empty() {
             return Ok(());
         }
-        self.read(true).await?;
+
+        self.read_with_replication().await?;
         let stranded = self.schedule.stranded(&self.view);
         let checked = require_commits(self.admin, &self.view, |name, partition| {
             stranded.contains(&(name.clone(), partition.index))
@@ -50,17 +56,21 @@ impl Reassigner<'_> {
         Ok(())
     }
 
+    /// Executes leader changes with pacing. Returns whether any leader has changed.
     pub(super) async fn hand_over(
         &mut self,
-        HandOver {
+        hand_over: HandOver,
+        notify: &mut impl FnMut(ReassignEvent),
+    ) -> Result<bool, ReassignError> {
+        let HandOver {
             mut plan,
             returning,
             ..
-        }: HandOver,
-        notify: &mut impl FnMut(ReassignEvent),
-    ) -> Result<bool, ReassignError> {
+        } = hand_over;
+        let is_take_back = !returning.is_empty();
         let read_at = Instant::now().into_std();
-        if returning.is_empty() {
+
+        if !is_take_back {
             // A broker may have restarted with other settings since the run began.
             let mut incoming = BTreeMap::<_, Vec<_>>::new();
             for change in plan.moves() {
@@ -72,29 +82,38 @@ impl Reassigner<'_> {
             }
             self.compare_brokers(&self.plan.clone(), incoming).await?;
         }
-        (plan.begin_apply(&self.view.cluster)).map_err(LeadershipError::Plan)?;
+
+        plan.begin_apply(&self.view.cluster)
+            .map_err(LeadershipError::Plan)?;
         let mut executor = Executor::with_view(self.admin, plan, self.view.clone(), read_at);
         let mut options = ExecuteOptions {
             pace: true,
             // Missing evidence must not leave a partition with a broker that was refused.
-            strict: self.options.strict && returning.is_empty(),
+            strict: self.options.strict && !is_take_back,
             ..Default::default()
         };
         options.batch_size = self.options.batch_size.unwrap_or(options.batch_size);
         // The brokers have just been compared, also with the topics' configs in ZooKeeper mode.
         let terms = Terms {
-            admitted: returning.clone(),
-            is_take_back: !returning.is_empty(),
+            admitted: returning,
+            is_take_back,
             ..Default::default()
         };
-        let notify_of = |event| notify(ReassignEvent::HandOver(event));
-        let result = executor.run_with(options, terms, notify_of).await;
+
+        let notify_hand_over = |event| notify(ReassignEvent::HandOver(event));
+        let result = executor.run_with(options, terms, notify_hand_over).await;
         let execution = executor.finish();
+
         let has_advanced = execution.outcomes.contains(&Outcome::Changed);
         let failure = first_failure(&execution);
-        let mut refusals = execution.admissions.iter().filter(|it| !it.is_admitted());
-        let may_repeat = refusals.all(|it| self.may_repeat(it));
+        // This must precede `record`, which replaces the earlier admissions.
+        let may_repeat = execution
+            .admissions
+            .iter()
+            .filter(|admission| !admission.is_admitted())
+            .all(|refusal| self.may_repeat(refusal));
         self.record(execution);
+
         match result {
             Err(LeadershipError::NotAdmitted(_)) if may_repeat => return Ok(false),
             result => result?,
@@ -108,33 +127,44 @@ impl Reassigner<'_> {
     /// Whether an admission gets a second attempt. Backing out discards the copies, and a deferral
     /// may only mean that a follower has restarted during the trial.
     fn may_repeat(&self, refusal: &Admission) -> bool {
-        let mut earlier = self.admissions.iter().filter(|it| !it.is_admitted());
+        let has_failed_before = self
+            .admissions
+            .iter()
+            .any(|earlier| earlier.broker == refusal.broker && !earlier.is_admitted());
+
         refusal.result == AdmissionResult::Deferred
             && refusal.stranded.is_none()
-            && earlier.all(|it| it.broker != refusal.broker)
+            && !has_failed_before
     }
 
+    /// Records the admissions of a hand-over, and the brokers that need no further trial.
     fn record(&mut self, execution: Execution) {
-        let results = execution.plan.moves().iter().zip(&execution.outcomes);
-        // A leader that has failed meanwhile was replaced without an admission.
-        let elected = results.filter(|(change, outcome)| {
+        let mut admitted = BTreeSet::new();
+        for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
             let before = execution.before.partition(&change.topic, change.partition);
-            let leader = before.and_then(|it| it.leader);
-            **outcome == Outcome::Changed && leader.is_some_and(|id| execution.view.is_usable(id))
-        });
-        let mut admitted = BTreeSet::from_iter(elected.map(|(change, _)| change.target[0]));
+            let old_leader = before.and_then(|partition| partition.leader);
+            // A leader that has failed meanwhile was replaced without an admission.
+            let is_old_leader_usable = old_leader.is_some_and(|id| execution.view.is_usable(id));
+            if *outcome == Outcome::Changed && is_old_leader_usable {
+                admitted.insert(change.target[0]);
+            }
+        }
+
         for admission in execution.admissions {
-            // An untested broker counts only once it is elected. Its partitions may have looked idle
-            // because their leader had just failed.
+            // An untested broker counts only once it is elected. Its partitions may have looked
+            // idle because their leader had just failed.
             if admission.result == AdmissionResult::Passed {
                 admitted.insert(admission.broker);
             } else if !admission.is_admitted() {
                 admitted.remove(&admission.broker);
             }
-            self.admissions.retain(|it| it.broker != admission.broker);
+            self.admissions
+                .retain(|earlier| earlier.broker != admission.broker);
             self.admissions.push(admission);
         }
-        (self.schedule).record_hand_over(admitted, self.scheduled_at.elapsed());
+
+        self.schedule
+            .record_hand_over(admitted, self.scheduled_at.elapsed());
         self.add_unverified(execution.view.unverified);
     }
 }

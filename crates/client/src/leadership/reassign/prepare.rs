@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{PartitionId, ReassignmentSchedule, ScheduleOptions, Unverified, View};
+use klamm_plan::{
+    PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified, View,
+};
 use klamm_protocol::SmallString;
 use tokio::time::Instant;
 
@@ -26,8 +28,8 @@ impl Reassigner<'_> {
         self.prepare_with(targets, options).await
     }
 
-    /// Plans the reassignments to `targets`, and changes nothing in the cluster. Without targets, it
-    /// continues the reassignments in the journal's topics.
+    /// Plans the reassignments to `targets`, and changes nothing in the cluster. Without targets,
+    /// it continues the reassignments in the journal's topics.
     ///
     /// A failover can elect any replica, so each broker that gets one must have the present
     /// leader's retention, limits and listeners.
@@ -38,15 +40,19 @@ impl Reassigner<'_> {
     ) -> Result<(), ReassignError> {
         options.throttle = options.throttle.or(self.options.throttle);
         self.options = options;
+
         let journal = self.file.journal();
-        let targets = match targets.is_empty() {
-            true => &journal.running_targets(&self.view),
-            false => targets,
+        let targets = if targets.is_empty() {
+            journal.running_targets(&self.view)
+        } else {
+            targets.clone()
         };
-        let (recreated, targets): (BTreeMap<_, _>, _) =
-            (targets.clone().into_iter()).partition(|((name, _), _)| self.is_recreated(name));
-        let topics = BTreeSet::from_iter(targets.keys().map(|(name, _)| name));
+        let (recreated, targets): (BTreeMap<_, _>, _) = targets
+            .into_iter()
+            .partition(|((name, _), _)| self.is_recreated(name));
+        let topics = targets.keys().map(|(name, _)| name).collect();
         read_min_isrs(self.admin, &mut self.view, &topics).await?;
+
         let scheduled_at = Instant::now();
         let (plan, mut schedule) =
             ReassignmentSchedule::new(&self.view, journal, &targets, self.schedule_options())
@@ -54,27 +60,16 @@ impl Reassigner<'_> {
         schedule.add_deleted(recreated.into_keys());
 
         configs::require_visible_rates(self.admin).await?;
-        if schedule.open_count() > schedule.copying().count() {
+        let has_more_than_running_copies = schedule.open_count() > schedule.copying().count();
+        if has_more_than_running_copies {
             require_alter(self.admin).await?;
         }
-        let mut journal = journal.clone();
-        let needed = schedule.sample_configs(&self.view);
-        let mut names = journal.inspected_configs(&self.view, &plan);
-        names.extend(needed.keys().cloned());
-        let mut current = configs::read(self.admin, &self.view, &Vec::from_iter(names)).await?;
-        self.unrecorded = journal.unrecorded_min_isrs(&current);
-        let updates = journal.record(&self.view.cluster, &needed, &current);
-        configs::validate(self.admin, &updates).await?;
-        let own = BTreeSet::from_iter(journal.configs());
-        current.retain(|config, value| {
-            let is_own = own.contains(config) && needed.get(config) == Some(value);
-            config.broker().is_some() && !is_own && !updates.contains_key(config)
-        });
-        self.foreign_rates = current;
+        self.check_configs(&plan, &schedule).await?;
 
         self.inconclusive = schedule.unverified_trials(&self.view);
         self.unverified = schedule.unverified_disks(&self.view);
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
+
         self.compared.clear();
         self.warnings.clear();
         self.compare_brokers(&plan, schedule.incoming(&self.view))
@@ -83,9 +78,43 @@ impl Reassigner<'_> {
         // The copies can take hours, so each hand-over compares the logs again.
         self.compared.clear();
         self.cordoned = cordoned_brokers(&self.view);
-        let new = &schedule.new_brokers(&self.view) | &self.options.goal.add_brokers;
-        self.differences = differences::read(self.admin, &self.view, &new).await;
-        (self.plan, self.schedule, self.scheduled_at) = (plan, schedule, scheduled_at);
+
+        let new_brokers = &schedule.new_brokers(&self.view) | &self.options.goal.add_brokers;
+        self.differences = differences::read(self.admin, &self.view, &new_brokers).await;
+
+        self.plan = plan;
+        self.schedule = schedule;
+        self.scheduled_at = scheduled_at;
+        Ok(())
+    }
+
+    /// Fails if the cluster would reject the run's config changes. Records the min ISRs and the
+    /// rates that another run or tool has set.
+    async fn check_configs(
+        &mut self,
+        plan: &ReassignmentPlan,
+        schedule: &ReassignmentSchedule,
+    ) -> Result<(), ReassignError> {
+        // This copy only serves to derive the updates, and is never stored.
+        let mut journal = self.file.journal().clone();
+        let needed = schedule.sample_configs(&self.view);
+
+        let mut names = journal.inspected_configs(&self.view, plan);
+        names.extend(needed.keys().cloned());
+        let names: Vec<_> = names.into_iter().collect();
+        let mut current = configs::read(self.admin, &self.view, &names).await?;
+        self.unrecorded = journal.unrecorded_min_isrs(&current);
+
+        let updates = journal.record(&self.view.cluster, &needed, &current);
+        configs::validate(self.admin, &updates).await?;
+
+        let recorded: BTreeSet<_> = journal.configs().collect();
+        current.retain(|config, value| {
+            let is_rate = config.broker().is_some();
+            let is_own = recorded.contains(config) && needed.get(config) == Some(value);
+            is_rate && !is_own && !updates.contains_key(config)
+        });
+        self.foreign_rates = current;
         Ok(())
     }
 
@@ -98,6 +127,7 @@ impl Reassigner<'_> {
             self.compare_brokers(&self.plan.clone(), incoming).await?;
             self.cordoned.extend(cordoned);
         }
+
         let items = self.schedule.unverified_hand_overs(&self.view);
         if self.options.strict
             && let Some(item) = items.first()
@@ -108,16 +138,24 @@ impl Reassigner<'_> {
         Ok(())
     }
 
-    fn is_recreated(&self, topic: &str) -> bool {
-        let present = self.view.cluster.topics.get(topic).and_then(|it| it.id);
-        let ids = present.zip(self.options.topic_ids.get(topic));
-        ids.is_some_and(|(new, old)| new.to_string() != *old)
+    /// Whether a topic has another id than when the targets were chosen.
+    fn is_recreated(&self, name: &str) -> bool {
+        let present_id = self
+            .view
+            .cluster
+            .topics
+            .get(name)
+            .and_then(|topic| topic.id);
+        match (present_id, self.options.topic_ids.get(name)) {
+            (Some(present_id), Some(planned_id)) => present_id.to_string() != *planned_id,
+            _ => false,
+        }
     }
 
     pub(super) fn add_unverified(&mut self, items: Vec<Unverified>) {
         for item in items {
             let mut known = self.view.unverified.iter().chain(&self.unverified);
-            if known.all(|it| it.subject != item.subject) {
+            if known.all(|earlier| earlier.subject != item.subject) {
                 self.unverified.push(item);
             }
         }

@@ -28,9 +28,12 @@ impl Reassigner<'_> {
     /// Removes old replicas in rounds, until the view is too old. The partitions without writes
     /// come first. Returns whether there were any `removals`.
     pub(super) async fn remove(&mut self, removals: Vec<Removal>) -> Result<bool, ReassignError> {
-        let (is_paced, deadline) = (self.options.pace, Deadline::after(MAX_VIEW_AGE));
-        let (written, quiet): (Vec<_>, Vec<_>) =
-            removals.iter().partition(|it| is_paced && it.is_written);
+        let deadline = Deadline::after(MAX_VIEW_AGE);
+        let is_paced = self.options.pace;
+        let (written, quiet): (Vec<_>, Vec<_>) = removals
+            .iter()
+            .partition(|removal| is_paced && removal.is_written);
+
         let size = if is_paced { QUIET_ROUND } else { usize::MAX };
         for round in quiet.chunks(size.min(self.max_round())) {
             self.request_removals(round).await?;
@@ -38,6 +41,7 @@ impl Reassigner<'_> {
                 break;
             }
         }
+
         self.remove_written(&written, deadline).await?;
         Ok(!removals.is_empty())
     }
@@ -47,23 +51,28 @@ impl Reassigner<'_> {
         removals: &[&Removal],
         deadline: Deadline,
     ) -> Result<(), ReassignError> {
-        let named = removals
+        let removals: BTreeMap<_, _> = removals
             .iter()
-            .map(|&it| (topic_partition(&it.partition), it));
-        let removals = BTreeMap::from_iter(named);
-        let mut open = Vec::from_iter(removals.keys().map(|name| LeaderChange {
-            name: name.clone(),
-            from: None,
-            to: find(&self.view.cluster, name).and_then(|it| it.leader),
-        }));
+            .map(|&removal| (topic_partition(&removal.partition), removal))
+            .collect();
+        let mut open: Vec<_> = removals
+            .keys()
+            .map(|name| LeaderChange {
+                name: name.clone(),
+                from: None,
+                to: find(&self.view.cluster, name).and_then(|partition| partition.leader),
+            })
+            .collect();
         let pacing = Pacing::of(&self.view);
         let mut rounds = Rounds::of_removals(self.max_round());
+
         while !open.is_empty() && !deadline.is_over() {
             let round = rounds.split_off(pacing, &mut open);
-            let mut names = Vec::from_iter(round.iter().map(|it| it.name.clone()));
-            let lists = Vec::from_iter(names.iter().map(|it| removals[it]));
+            let mut names: Vec<_> = round.iter().map(|change| change.name.clone()).collect();
+            let lists: Vec<_> = names.iter().map(|name| removals[name]).collect();
             let started = Instant::now();
             self.request_removals(&lists).await?;
+
             if pacing.has_large_rounds() {
                 // The followers must resume fetching before the producers can catch up.
                 sleep(pacing.backoff).await;
@@ -71,14 +80,19 @@ impl Reassigner<'_> {
                 sleep(pacing.backoff).await;
                 continue;
             }
-            let (request_time, answered_at) = (started.elapsed(), Instant::now());
+
+            let request_time = started.elapsed();
+            let answered_at = Instant::now();
             sleep(PROBE_DELAY).await;
             // A mere reorder starts no epoch.
             names.retain(|name| {
                 let old = find(&self.view.cluster, name);
-                old.is_some_and(|it| removals[name].replicas.len() < it.replicas.len())
+                old.is_some_and(|partition| {
+                    removals[name].replicas.len() < partition.replicas.len()
+                })
             });
             let is_measured = wait_for_new_epochs(self.admin, &self.view, &names).await;
+
             let pause = rounds.pause_after_small(&round, request_time, answered_at.elapsed());
             if is_measured {
                 rounds.adapt(pacing, &round, answered_at.elapsed());
@@ -89,14 +103,17 @@ impl Reassigner<'_> {
     }
 
     fn max_round(&self) -> usize {
-        (self.options.batch_size).map_or(usize::MAX, NonZeroUsize::get)
+        self.options
+            .batch_size
+            .map_or(usize::MAX, NonZeroUsize::get)
     }
 
     async fn request_removals(&mut self, round: &[&Removal]) -> Result<(), ReassignError> {
         let lists = round
             .iter()
-            .map(|it| (it.partition.clone(), it.replicas.clone()));
-        let (admin, lists) = (without_late_retries(self.admin), lists.collect());
+            .map(|removal| (removal.partition.clone(), removal.replicas.clone()))
+            .collect();
+        let admin = without_late_retries(self.admin);
         Ok(self.request(&admin, &lists).await?)
     }
 }

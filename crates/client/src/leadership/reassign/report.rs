@@ -31,44 +31,45 @@ pub struct ReassignReport {
     pub unrestored: BTreeMap<TemporaryConfig, String>,
     /// The min ISRs that a run with another journal may have lowered.
     pub unrecorded: Vec<UnrecordedMinIsr>,
-    /// The replicas that the [goal](super::ReassignOptions::goal) removes, and that each broker still
-    /// has. Those of partitions that were created meanwhile need new targets.
+    /// The replicas that the [goal](super::ReassignOptions::goal) removes, and that each broker
+    /// still has. Those of partitions that were created meanwhile need new targets.
     pub remaining_replicas: BTreeMap<BrokerId, BTreeSet<PartitionId>>,
 }
 
 impl ReassignReport {
     /// Counts the partitions whose reassignment has completed.
     pub fn completed(&self) -> usize {
-        let states = self.partitions.values();
-        states
-            .filter(|it| **it == ReassignmentState::Completed)
+        self.partitions
+            .values()
+            .filter(|state| **state == ReassignmentState::Completed)
             .count()
     }
 
     /// Iterates over the partitions that were skipped, because their topics have been deleted.
     pub fn deleted(&self) -> impl Iterator<Item = &PartitionId> {
-        let deleted = self
-            .partitions
+        self.partitions
             .iter()
-            .filter(|(_, it)| **it == ReassignmentState::Deleted);
-        deleted.map(|(id, _)| id)
+            .filter(|(_, state)| **state == ReassignmentState::Deleted)
+            .map(|(id, _)| id)
     }
 
     /// Whether every existing partition has completed, the goal is met, and every min ISR is
     /// restored. A throttle can [remain](Self::unrestored) on a broker that is down, or for another
     /// reassignment.
     pub fn is_complete(&self) -> bool {
-        self.completed() + self.deleted().count() == self.partitions.len()
-            && self.remaining_replicas.is_empty()
-            && !self.unrestored.keys().any(TemporaryConfig::is_min_isr)
-            && !self.unrecorded.iter().any(|it| it.looks_lowered)
+        let all_finished = self.completed() + self.deleted().count() == self.partitions.len();
+        let has_lowered_min_isr = self.unrestored.keys().any(TemporaryConfig::is_min_isr)
+            || self.unrecorded.iter().any(|min_isr| min_isr.looks_lowered);
+
+        all_finished && self.remaining_replicas.is_empty() && !has_lowered_min_isr
     }
 }
 
 impl Reassigner<'_> {
     /// Judges the latest view.
     pub fn report(&self) -> ReassignReport {
-        let (schedule, journal) = (&self.schedule, self.file.journal());
+        let schedule = &self.schedule;
+        let journal = self.file.journal();
         let (copied_bytes, remaining_bytes) = schedule.bytes(&self.view);
         let mut report = ReassignReport {
             partitions: schedule.states(&self.view),
@@ -82,6 +83,7 @@ impl Reassigner<'_> {
             unrecorded: self.unrecorded.clone(),
             remaining_replicas: self.options.goal.remaining_replicas(&self.view),
         };
+
         for config in journal.configs() {
             let obstacle = journal.obstacle(&self.view, config);
             let reason = obstacle.unwrap_or_else(|| "the run has not finished".to_owned());

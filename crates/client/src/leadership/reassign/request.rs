@@ -17,38 +17,43 @@ impl Reassigner<'_> {
         admin: &Admin,
         lists: &BTreeMap<PartitionId, Vec<BrokerId>>,
     ) -> Result<(), ClientError> {
+        let requests: Vec<_> = lists.iter().collect();
         let mut last_changed = None;
+
         // The controller's limit on records per operation applies to reassignments as well.
-        for batch in Vec::from_iter(lists).chunks(MAX_ELECTIONS_PER_REQUEST) {
-            let targets = batch.iter();
-            let targets = targets.map(|&(id, list)| (topic_partition(id), Some(list.clone())));
-            let targets = targets.collect();
+        for batch in requests.chunks(MAX_ELECTIONS_PER_REQUEST) {
+            let targets = batch
+                .iter()
+                .map(|&(id, list)| (topic_partition(id), Some(list.clone())))
+                .collect();
             let call = admin.alter_partition_reassignments(&targets, Default::default());
-            match call.await {
-                Ok(results) => {
-                    for (id, result) in results {
-                        let id = (id.topic, id.partition.0);
-                        let Some(list) = lists.get(&id) else { continue };
-                        match result {
-                            Ok(()) => {
-                                self.schedule.accept(&id, list);
-                                let before = self.view.cluster.partition(&id.0, id.1);
-                                if before.map(|it| &it.replicas) != Some(list) {
-                                    last_changed = Some(id);
-                                }
-                            }
-                            Err(error) => self.schedule.reject(&id, error.to_string()),
-                        }
-                    }
-                }
+            let results = match call.await {
+                Ok(results) => results,
                 Err(error @ ClientError::NotAuthorized { .. }) => {
                     for (id, _) in batch {
                         self.schedule.reject(id, error.to_string());
                     }
+                    continue;
                 }
                 Err(error) => return Err(error),
+            };
+
+            for (id, result) in results {
+                let id = (id.topic, id.partition.0);
+                let Some(list) = lists.get(&id) else { continue };
+                if let Err(error) = result {
+                    self.schedule.reject(&id, error.to_string());
+                    continue;
+                }
+
+                self.schedule.accept(&id, list);
+                let before = self.view.cluster.partition(&id.0, id.1);
+                if before.is_none_or(|partition| partition.replicas != *list) {
+                    last_changed = Some(id);
+                }
             }
         }
+
         if let Some(id) = last_changed {
             self.wait_for_propagation(&id).await;
         }
@@ -63,16 +68,23 @@ impl Reassigner<'_> {
         let Some(before) = self.view.cluster.partition(name, *index) else {
             return;
         };
+
         let limit = evidence_timeout(self.admin);
         let brokers = Brokers::responding(self.admin, &self.view).spawn(|_, broker| {
-            let (name, index, before) = (name.clone(), *index, before.replicas.clone());
+            let name = name.clone();
+            let index = *index;
+            let old_list = before.replicas.clone();
             async move {
-                let (topic, mut poller) =
-                    (TopicSelection::named([name.clone()]), Poller::new(limit));
-                while let Ok(seen) = observe(&broker, &topic).await
-                    && (seen.partition(&name, index)).is_some_and(|it| it.replicas == before)
-                    && poller.tick().await
-                {}
+                let topic = TopicSelection::named([name.clone()]);
+                let mut poller = Poller::new(limit);
+                while let Ok(seen) = observe(&broker, &topic).await {
+                    let partition = seen.partition(&name, index);
+                    let is_behind =
+                        partition.is_some_and(|partition| partition.replicas == old_list);
+                    if !is_behind || !poller.tick().await {
+                        break;
+                    }
+                }
             }
         });
         let _ = timeout(limit, brokers.join_all()).await;

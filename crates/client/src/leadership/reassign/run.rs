@@ -24,7 +24,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Keeps the download of the list of reassignments near 400 kB/s.
 const PAUSE_PER_REASSIGNMENT: Duration = Duration::from_micros(100);
 /// How long backing out continues while no partition returns to its original replicas.
-const BACK_OUT_PATIENCE: Duration = Duration::from_secs(30);
+const BACK_OUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Reassigner<'_> {
     /// Changes the configs, and starts the first of the prepared reassignments. The
@@ -67,32 +67,41 @@ impl Reassigner<'_> {
         timeout: Duration,
         mut notify: impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
-        match self.run_rounds(timeout, &mut notify).await {
-            Ok(()) => {
-                self.restore_configs().await?;
-                let mut journal = self.file.journal().clone();
-                if self.schedule.open_count() == 0 && !journal.pending_topics(&self.view).is_empty()
-                {
-                    // What remains belongs to another file.
-                    (journal.command, journal.throttle) = (Vec::new(), None);
-                    self.save(journal)?;
-                }
-                Box::pin(self.verify()).await
+        if let Err(error) = self.run_rounds(timeout, &mut notify).await {
+            if error.causes_back_out() {
+                self.abort(&mut notify).await;
             }
-            Err(error) if error.causes_back_out() => {
-                notify(ReassignEvent::BackingOut);
-                // Copies may have finished during a trial.
-                if let Err(error) = self.read(false).await {
-                    notify(ReassignEvent::Retrying(error));
-                }
-                self.schedule.abort(&self.view);
-                // The report shows what remains, and the first error explains it.
-                if let Err(error) = self.revert(&mut notify).await {
-                    notify(ReassignEvent::Retrying(error));
-                }
-                Err(error)
-            }
-            Err(error) => Err(error),
+            return Err(error);
+        }
+
+        self.restore_configs().await?;
+
+        // The journal stores one command. If this run is done, the remaining topics belong to
+        // another reassignment file, which that command would not continue.
+        let mut journal = self.file.journal().clone();
+        let is_done = self.schedule.open_count() == 0;
+        if is_done && !journal.pending_topics(&self.view).is_empty() {
+            journal.command.clear();
+            journal.throttle = None;
+            self.save(journal)?;
+        }
+
+        Box::pin(self.verify()).await
+    }
+
+    /// Backs out of a failed run. Further errors are only passed to `notify`, because the report
+    /// shows what remains, and the run's first error explains it.
+    async fn abort(&mut self, notify: &mut impl FnMut(ReassignEvent)) {
+        notify(ReassignEvent::BackingOut);
+
+        // Copies may have finished during a trial.
+        if let Err(error) = self.read().await {
+            notify(ReassignEvent::Retrying(error));
+        }
+
+        self.schedule.abort(&self.view);
+        if let Err(error) = self.revert(notify).await {
+            notify(ReassignEvent::Retrying(error));
         }
     }
 
@@ -103,23 +112,31 @@ impl Reassigner<'_> {
         &mut self,
         is_selected: impl Fn(&PartitionId) -> bool,
     ) -> Result<(), ReassignError> {
-        let (mut journal, options) = (self.file.journal().clone(), self.schedule_options());
+        let mut journal = self.file.journal().clone();
+        let options = self.schedule_options();
+
+        // A partition that has lost an original replica cannot be reverted, but it must not keep
+        // an untested leader. A failure here does not hold up the other partitions.
         let trials = |view: &View| {
             ReassignmentSchedule::interrupted_trials(view, &journal, &is_selected, options)
         };
-        let mut taken_back = Ok(false);
+        let mut take_back_result = Ok(());
         if let Some(hand_over) = trials(&self.view).hand_over(&self.view) {
-            taken_back = Box::pin(self.hand_over(hand_over, &mut |_| {})).await;
-            self.read(false).await?;
+            let result = Box::pin(self.hand_over(hand_over, &mut |_| {})).await;
+            take_back_result = result.map(|_has_advanced| ());
+            self.read().await?;
         }
         let untested = trials(&self.view).states(&self.view);
+
         self.schedule =
             ReassignmentSchedule::reverting(&self.view, &journal, &is_selected, options);
         journal.forget_hand_overs(|id| is_selected(id) && !untested.contains_key(id));
         journal.forget_pending(&self.view, &is_selected);
         self.save(journal)?;
+
         self.scheduled_at = Instant::now();
-        self.revert(&mut |_| {}).await.and(taken_back.map(drop))
+        self.revert(&mut |_| {}).await?;
+        take_back_result
     }
 
     /// Checks the postcondition of a run that has taken all its steps.
@@ -129,29 +146,42 @@ impl Reassigner<'_> {
         if completed.is_empty() || self.schedule.open_count() > 0 {
             return Ok(());
         }
-        let known = BTreeSet::from_iter(self.view.unverified.iter().map(|it| it.subject.clone()));
-        self.read(true).await?;
+
+        let known_subjects: BTreeSet<_> = self
+            .view
+            .unverified
+            .iter()
+            .map(|item| item.subject.clone())
+            .collect();
+        self.read_with_replication().await?;
+
         let verified = postcondition::verify(self.admin, &self.view, |name, partition| {
             completed.contains_key(&(name.clone(), partition.index))
         });
         self.inconclusive.extend(verified.await?);
-        let doubts = self
-            .view
-            .unverified
-            .iter()
-            .filter(|it| !known.contains(&it.subject));
-        self.inconclusive.extend(doubts.cloned());
+
+        for item in &self.view.unverified {
+            if !known_subjects.contains(&item.subject) {
+                self.inconclusive.push(item.clone());
+            }
+        }
         Ok(())
     }
 
+    /// Runs a schedule that backs out for as long as it makes progress, and restores the configs.
     async fn revert(
         &mut self,
         notify: &mut impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
-        let mut open = usize::MAX;
-        while (1..open).contains(&self.schedule.open_count()) {
-            open = self.schedule.open_count();
-            self.run_rounds(BACK_OUT_PATIENCE, notify).await?;
+        let mut open = self.schedule.open_count();
+        while open > 0 {
+            self.run_rounds(BACK_OUT_TIMEOUT, notify).await?;
+
+            let still_open = self.schedule.open_count();
+            if still_open >= open {
+                break;
+            }
+            open = still_open;
         }
         self.restore_configs().await
     }
@@ -162,8 +192,10 @@ impl Reassigner<'_> {
         timeout: Duration,
         notify: &mut impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
-        let (deadline, mut read_time) = (Deadline::after(timeout), Duration::ZERO);
+        let deadline = Deadline::after(timeout);
+        let mut read_time = Duration::ZERO;
         let mut needs_pause = self.schedule.copying().next().is_some();
+
         loop {
             if needs_pause {
                 self.pause(read_time, deadline).await;
@@ -171,15 +203,16 @@ impl Reassigner<'_> {
             if deadline.is_over() {
                 return Ok(());
             }
+
             let started = Instant::now();
-            let mut result = self.read_settled().await.map(|()| false);
+            let read = self.read_settled().await;
             read_time = started.elapsed();
-            if result.is_ok() {
-                if self.schedule.open_count() == 0 {
-                    return Ok(());
-                }
-                result = Box::pin(self.take_steps(notify)).await;
-            }
+
+            let result = match read {
+                Ok(()) if self.schedule.open_count() == 0 => return Ok(()),
+                Ok(()) => Box::pin(self.take_steps(notify)).await,
+                Err(error) => Err(error),
+            };
             needs_pause = match result {
                 Ok(has_advanced) => !has_advanced,
                 Err(error) if error.is_permanent() => return Err(error),
@@ -209,12 +242,14 @@ impl Reassigner<'_> {
             }
             return Ok(true);
         }
+
         self.check_cordons().await?;
         self.start_copies(notify).await?;
         notify(ReassignEvent::Progress(self.report()));
         self.finish_copies(notify).await
     }
 
+    /// Requests the next replica lists, once the journal and the configs are ready for them.
     async fn start_copies(
         &mut self,
         notify: &mut impl FnMut(ReassignEvent),
@@ -228,32 +263,54 @@ impl Reassigner<'_> {
     /// can trail the controller's list of reassignments.
     async fn read_settled(&mut self) -> Result<(), ReassignError> {
         let mut poller = Poller::new(evidence_timeout(self.admin));
-        self.read(false).await?;
-        while self.schedule.open_count() == 0
-            && self.schedule.has_unconfirmed_failure(&self.view)
-            && poller.tick().await
-        {
-            self.read(false).await?;
+        loop {
+            self.read().await?;
+
+            let may_end_on_stale_metadata = self.schedule.open_count() == 0
+                && self.schedule.has_unconfirmed_failure(&self.view);
+            if !may_end_on_stale_metadata || !poller.tick().await {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 
-    /// Replaces the view. `replication` adds the evidence that reveals hung and slow brokers.
-    pub(super) async fn read(&mut self, replication: bool) -> Result<(), ReassignError> {
+    /// Replaces the view, without measuring replication.
+    pub(super) async fn read(&mut self) -> Result<(), ReassignError> {
         let options = ViewOptions {
-            replication,
+            replication: false,
             ..Default::default()
         };
-        let mut view = match &self.stalled_view {
-            Some(previous) if replication => reread_view(self.admin, options, previous).await?,
-            _ => read_view(self.admin, options).await?,
+        let view = read_view(self.admin, options).await?;
+        Ok(self.adopt(view)?)
+    }
+
+    /// Replaces the view, with the evidence that reveals hung and slow brokers.
+    pub(super) async fn read_with_replication(&mut self) -> Result<(), ReassignError> {
+        let options = ViewOptions {
+            replication: true,
+            ..Default::default()
         };
-        if replication {
-            self.stalled_view = (!view.stalled_links.is_empty()).then(|| view.clone());
-        }
+        let view = match &self.stalled_view {
+            Some(previous) => reread_view(self.admin, options, previous).await?,
+            None => read_view(self.admin, options).await?,
+        };
+
+        self.stalled_view = (!view.stalled_links.is_empty()).then(|| view.clone());
+        Ok(self.adopt(view)?)
+    }
+
+    /// Passes a new view to the schedule. Fails if the journal belongs to another cluster.
+    #[allow(
+        clippy::result_large_err,
+        reason = "released error types cannot be boxed"
+    )]
+    fn adopt(&mut self, mut view: View) -> Result<(), LeadershipError> {
         let journal = self.file.journal();
-        (journal.require_cluster(&view.cluster)).map_err(LeadershipError::Plan)?;
+        journal
+            .require_cluster(&view.cluster)
+            .map_err(LeadershipError::Plan)?;
         journal.keep_min_isrs(&self.view.cluster, &mut view.cluster);
+
         self.view = view;
         self.schedule
             .observe(&self.view, self.scheduled_at.elapsed());
@@ -262,12 +319,13 @@ impl Reassigner<'_> {
 
     /// Waits until the next round is due, which is sooner once copies have finished.
     async fn pause(&self, read_time: Duration, deadline: Deadline) {
-        let copying = BTreeSet::from_iter(self.schedule.copying().map(topic_partition));
+        let copying: BTreeSet<_> = self.schedule.copying().map(topic_partition).collect();
         let for_reads = (PAUSE_PER_READ * read_time).min(MAX_PAUSE);
         let short = Deadline::after(SHORT_PAUSE.max(for_reads));
         if copying.is_empty() {
             return sleep(short.left().min(deadline.left())).await;
         }
+
         // The first windows are small, and can grow soon.
         let long = deadline.elapsed().clamp(SHORT_PAUSE, LONG_PAUSE);
         let mut poller = Poller::new(long.max(for_reads).min(deadline.left()));
@@ -280,11 +338,12 @@ impl Reassigner<'_> {
                 return;
             };
             poller.postpone(PAUSE_PER_REASSIGNMENT.mul_f64(running.len() as f64));
+
             let finished = copying
                 .iter()
-                .filter(|it| !running.contains_key(it))
+                .filter(|partition| !running.contains_key(partition))
                 .count();
-            if finished == copying.len() || finished > 0 && short.is_over() {
+            if finished == copying.len() || (finished > 0 && short.is_over()) {
                 return;
             }
         }

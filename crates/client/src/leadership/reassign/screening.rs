@@ -54,17 +54,17 @@ impl Reassigner<'_> {
             let Some(partition) = partition.filter(|now| has_healthy_leader(view, now)) else {
                 continue;
             };
-            for &broker in partition
-                .isr
-                .iter()
-                .filter(|&&broker| view.is_usable(broker))
-            {
-                let list = if target.contains(&broker) {
-                    &mut kept
+
+            for &broker in &partition.isr {
+                if !view.is_usable(broker) {
+                    continue;
+                }
+                let replica = (topic_partition(id), broker);
+                if target.contains(&broker) {
+                    kept.push(replica);
                 } else {
-                    &mut removed
-                };
-                list.push((topic_partition(id), broker));
+                    removed.push(replica);
+                }
             }
         }
 
@@ -72,7 +72,7 @@ impl Reassigner<'_> {
         let policy = self.policy();
         let followers = incoming(view, removed.clone());
         let settings = compare(self.admin, view, &followers, &policy, Role::Leader).await;
-        let mut complete = BTreeSet::from_iter(removed);
+        let mut complete: BTreeSet<_> = removed.into_iter().collect();
         complete.retain(|(name, broker)| {
             let leader = find(&view.cluster, name).and_then(|partition| partition.leader);
             leader == Some(*broker) || !settings.deleting.contains_key(broker)
@@ -137,7 +137,7 @@ impl Reassigner<'_> {
         Ok(())
     }
 
-    /// Records the warnings about the logs of `broker`, and returns the evidence that stops the run.
+    /// Records the warnings about the logs of `broker`, and returns any evidence against it.
     fn judge_logs(
         &mut self,
         broker: BrokerId,
@@ -151,19 +151,22 @@ impl Reassigner<'_> {
             }
             self.add_unverified(vec![item]);
         }
+
         let warning = found.warning.filter(|text| !self.warnings.contains(text));
         self.warnings.extend(warning);
 
         let Some((missing, detail)) = found.objection else {
             return Ok(None);
         };
-        let key = match missing.may_be_compacted {
-            true => "log.cleanup.policy",
-            false => "log.retention.ms",
+        let key = if missing.may_be_compacted {
+            "log.cleanup.policy"
+        } else {
+            "log.retention.ms"
         };
         if policy.accepted.keys.covers_key(key) {
             return Ok(None);
         }
+
         Ok(Some(Incompatibility {
             broker,
             step: AdmissionStep::Logs,

@@ -22,11 +22,19 @@ impl Reassigner<'_> {
 
     /// Whether a min ISR is still lowered, although no reassignment of its topic is running.
     pub fn has_leftover_min_isr(&self) -> bool {
-        let running = BTreeSet::from_iter(self.view.reassignments.keys().map(|id| id.0.as_str()));
-        let lowered = self.file.journal().configs().filter(|it| it.is_min_isr());
-        lowered
+        let running_topics: BTreeSet<_> = self
+            .view
+            .reassignments
+            .keys()
+            .map(|(name, _)| name.as_str())
+            .collect();
+
+        self.file
+            .journal()
+            .configs()
+            .filter(|config| config.is_min_isr())
             .filter_map(TemporaryConfig::topic)
-            .any(|name| !running.contains(name))
+            .any(|name| !running_topics.contains(name))
     }
 
     /// Stores the journal for the next requests, and applies the configs that the schedule needs.
@@ -36,58 +44,77 @@ impl Reassigner<'_> {
     ) -> Result<(), ReassignError> {
         let applied = std::mem::take(&mut self.applied);
         let needed = self.schedule.configs(&self.view);
-        let mut due = self.restorable();
-        due.retain(|config| {
-            // A list keeps the items of the running copies, and gets those of the new ones below.
-            let is_needed = needed.contains_key(config) || self.schedule.will_need(config);
-            config.is_list() || !is_needed
-        });
-        self.restore(&due, self.file.journal().clone()).await?;
+        self.restore_unneeded(&needed).await?;
 
-        let names = Vec::from_iter(needed.keys().cloned());
+        let names: Vec<_> = needed.keys().cloned().collect();
         let current = configs::read(self.admin, &self.view, &names).await?;
+
         let mut journal = self.file.journal().clone();
         journal.throttle = Some(self.throttle());
         journal.command.clone_from(&self.options.command);
         self.schedule.update_journal(&self.view, &mut journal);
         let updates = journal.record(&self.view.cluster, &needed, &current);
+
         let in_use = self.schedule.configs_in_use(&self.view);
         let mut timeout = configs::api_timeout(self.admin);
         for config in updates.keys() {
-            if config.was_reset(&applied, &in_use, &current) {
-                if !self.reset.insert(config.clone()) {
-                    return Err(ReassignError::ConfigReset(config.clone()));
-                }
-                notify(ReassignEvent::ConfigReset(config.clone()));
-                // That tool may undo the change before every broker has reported it.
-                timeout = evidence_timeout(self.admin);
+            if !config.was_reset(&applied, &in_use, &current) {
+                continue;
             }
+
+            let is_first_reset = self.reset.insert(config.clone());
+            if !is_first_reset {
+                return Err(ReassignError::ConfigReset(config.clone()));
+            }
+            notify(ReassignEvent::ConfigReset(config.clone()));
+            // The other tool may undo the change before every broker has reported it.
+            timeout = evidence_timeout(self.admin);
         }
+
+        // The original values must be durable before they are overwritten.
         self.save(journal)?;
         let result = configs::write(self.admin, &self.view, &updates, timeout).await;
+
+        // The cluster has accepted an unconfirmed change too, so its absence counts as a reset.
         if let Ok(()) | Err(ReassignError::Leadership(LeadershipError::Unconfirmed(_))) = result {
             self.applied = needed;
         }
         result
     }
 
+    /// Restores the configs that neither the `needed` ones nor a later copy include.
+    async fn restore_unneeded(&mut self, needed: &ConfigValues) -> Result<(), ReassignError> {
+        let mut due = self.restorable();
+        due.retain(|config| {
+            let is_needed = needed.contains_key(config) || self.schedule.will_need(config);
+            // Restoring a list removes only the items of the finished copies.
+            config.is_list() || !is_needed
+        });
+        self.restore(&due, self.file.journal().clone()).await
+    }
+
     async fn try_restore(&mut self) -> Result<(), ReassignError> {
         self.applied = ConfigValues::new();
-        self.read(false).await?;
+        self.read().await?;
         let mut journal = self.file.journal().clone();
         self.schedule.update_journal(&self.view, &mut journal);
         journal.forget_settled(&self.view);
         self.restore(&self.restorable(), journal).await
     }
 
+    /// Returns the journal's configs that can be restored now, in whole or in part.
     fn restorable(&self) -> Vec<TemporaryConfig> {
         let journal = self.file.journal();
-        let mut configs = Vec::from_iter(journal.configs().cloned());
         let finishing = self.schedule.finishing(&self.view);
-        configs.retain(|it| {
-            journal.obstacle(&self.view, it).is_none() || journal.lists_any(it, &finishing)
-        });
-        configs
+
+        journal
+            .configs()
+            .filter(|config| {
+                journal.obstacle(&self.view, config).is_none()
+                    || journal.lists_any(config, &finishing)
+            })
+            .cloned()
+            .collect()
     }
 
     /// Restores the `due` configs, and only then stores `journal` without them.
@@ -99,6 +126,7 @@ impl Reassigner<'_> {
         let current = configs::read(self.admin, &self.view, due).await?;
         let finishing = self.schedule.finishing(&self.view);
         let updates = journal.restore_and_unlist(&self.view, due, &current, &finishing);
+
         let timeout = configs::api_timeout(self.admin);
         configs::write(self.admin, &self.view, &updates, timeout).await?;
         self.restored.extend(updates);

@@ -42,18 +42,21 @@ impl PartitionEntry {
 }
 
 impl ReassignmentJournal {
-    /// Returns the partitions that await their hand-over or the removal of their old replicas. Kafka
-    /// lists no reassignment for them.
+    /// Returns the partitions that await their hand-over or the removal of their old replicas.
+    /// Kafka lists no reassignment for them.
     pub fn copied(&self, view: &View) -> BTreeMap<PartitionId, Reassignment> {
-        let underway = self.relocations(view).filter(Relocation::is_underway);
-        let unlisted = underway.filter(|it| !view.reassignments.contains_key(&it.id));
-        BTreeMap::from_iter(unlisted.map(|it| {
+        let mut copied = BTreeMap::new();
+        for relocation in self.relocations(view).filter(Relocation::is_underway) {
+            if view.reassignments.contains_key(&relocation.id) {
+                continue;
+            }
             let reassignment = Reassignment {
-                adding: without(&it.target, &it.original),
-                removing: without(&it.original, &it.target),
+                adding: without(&relocation.target, &relocation.original),
+                removing: without(&relocation.original, &relocation.target),
             };
-            (it.id, reassignment)
-        }))
+            copied.insert(relocation.id, reassignment);
+        }
+        copied
     }
 
     /// Returns the existing topics with partitions that a run has yet to start. Nothing in the
@@ -64,14 +67,19 @@ impl ReassignmentJournal {
         topics.retain(|name| view.cluster.topics.contains_key(name.as_str()));
         // A partition is recorded before its request is sent.
         let unsent = self.relocations(view).filter(Relocation::is_pending);
-        topics.extend(unsent.map(|it| it.id.0.to_string()));
+        topics.extend(unsent.map(|relocation| relocation.id.0.to_string()));
         topics
     }
 
     /// Removes the partitions that are no longer underway. No request may be in flight.
     pub fn forget_settled(&mut self, view: &View) {
         let underway = self.relocations(view).filter(Relocation::is_underway);
-        let kept = underway.map(|it| (it.id.clone(), self.partitions[&it.id].clone()));
+        let kept = underway.map(|relocation| {
+            (
+                relocation.id.clone(),
+                self.partitions[&relocation.id].clone(),
+            )
+        });
         self.partitions = kept.collect();
         self.forget_pending(view, |_| false);
     }
@@ -80,9 +88,13 @@ impl ReassignmentJournal {
     #[doc(hidden)]
     pub fn forget_pending(&mut self, view: &View, is_selected: impl Fn(&PartitionId) -> bool) {
         self.pending_topics.retain(|name| {
-            let topic = view.cluster.topics.get(name.as_str());
-            let mut partitions = topic.into_iter().flat_map(|it| &it.partitions);
-            partitions.any(|it| !is_selected(&(name.as_str().into(), it.index)))
+            let Some(topic) = view.cluster.topics.get(name.as_str()) else {
+                return false;
+            };
+            topic
+                .partitions
+                .iter()
+                .any(|partition| !is_selected(&(name.as_str().into(), partition.index)))
         });
     }
 
@@ -90,7 +102,9 @@ impl ReassignmentJournal {
     #[doc(hidden)]
     pub fn forget_hand_overs(&mut self, is_selected: impl Fn(&PartitionId) -> bool) {
         for (id, entry) in &mut self.partitions {
-            entry.awaits_hand_over &= !is_selected(id);
+            if is_selected(id) {
+                entry.awaits_hand_over = false;
+            }
         }
     }
 
@@ -99,15 +113,16 @@ impl ReassignmentJournal {
         &self,
         view: &View,
     ) -> impl Iterator<Item = Relocation> {
-        let ids = |list: &[i32]| Vec::from_iter(list.iter().copied().map(BrokerId));
+        let ids = |list: &[i32]| -> Vec<_> { list.iter().copied().map(BrokerId).collect() };
+
         self.partitions.iter().filter_map(move |(id, entry)| {
-            let topic_id = view.cluster.topics.get(&id.0)?.id.map(|it| it.to_string());
-            if topic_id
-                .zip(entry.topic_id.clone())
-                .is_some_and(|(new, old)| new != old)
-            {
+            let topic = view.cluster.topics.get(&id.0)?;
+            let topic_ids = entry.topic_id.as_ref().zip(topic.id);
+            let is_recreated = topic_ids.is_some_and(|(old, new)| *old != new.to_string());
+            if is_recreated {
                 return None;
             }
+
             let mut relocation =
                 Relocation::new(view, id, &ids(&entry.original), &ids(&entry.target));
             relocation.awaits_hand_over = entry.awaits_hand_over;
@@ -125,7 +140,7 @@ impl ReassignmentJournal {
         let entry = PartitionEntry {
             topic: relocation.id.0.to_string(),
             partition: relocation.id.1,
-            topic_id: relocation.topic_id.map(|it| it.to_string()),
+            topic_id: relocation.topic_id.map(|id| id.to_string()),
             original: numbers(&relocation.original),
             target: numbers(&relocation.target),
             awaits_hand_over: relocation.awaits_hand_over,
@@ -145,9 +160,9 @@ impl ReassignmentJournal {
         for relocation in relocations.clone() {
             self.pending_topics.remove(relocation.id.0.as_str());
         }
-        let pending = relocations.filter(|it| is_pending(it));
-        self.pending_topics
-            .extend(pending.map(|it| it.id.0.to_string()));
+        for relocation in relocations.filter(|relocation| is_pending(relocation)) {
+            self.pending_topics.insert(relocation.id.0.to_string());
+        }
     }
 
     pub(in crate::reassignment) fn remove_relocation(&mut self, id: &PartitionId) {

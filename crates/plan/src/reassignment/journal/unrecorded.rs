@@ -32,8 +32,11 @@ impl ReassignmentJournal {
         view: &View,
         plan: &ReassignmentPlan,
     ) -> BTreeSet<TemporaryConfig> {
-        let mut topics = BTreeSet::from_iter(plan.assignments().map(|it| &it.partition.0));
-        let is_throttled = view.brokers.values().any(|it| it.has_throttle_rate);
+        let mut topics: BTreeSet<_> = plan
+            .assignments()
+            .map(|assignment| &assignment.partition.0)
+            .collect();
+        let is_throttled = view.brokers.values().any(|broker| broker.has_throttle_rate);
         if topics.is_empty() && is_throttled && self.is_empty() {
             topics.extend(view.cluster.topics.keys());
         }
@@ -45,9 +48,10 @@ impl ReassignmentJournal {
 
     /// Lists the `current` min ISRs for which this journal cannot show that they are the originals.
     pub fn unrecorded_min_isrs(&self, current: &ConfigValues) -> Vec<UnrecordedMinIsr> {
-        let min_isrs = current.keys().filter(|it| it.is_min_isr());
-        min_isrs
-            .filter_map(|it| self.unrecorded_min_isr(it.topic()?, current))
+        current
+            .keys()
+            .filter(|config| config.is_min_isr())
+            .filter_map(|config| self.unrecorded_min_isr(config.topic()?, current))
             .collect()
     }
 
@@ -57,16 +61,21 @@ impl ReassignmentJournal {
             return None;
         }
         let value = current.get(&min_isr)?.parse().ok()?;
+
         let list = LeaderReplicas(topic.to_owned());
         let mut foreign = items(current.get(&list));
         if let Some(entry) = self.entries.get(&list) {
             foreign.retain(|item| !entry.written.contains(item));
         }
+        if foreign.is_empty() {
+            return None;
+        }
+
         let mut counts = BTreeMap::<i32, usize>::new();
         for index in foreign.iter().filter_map(|item| partition_of(item)) {
             *counts.entry(index).or_default() += 1;
         }
-        (!foreign.is_empty()).then(|| UnrecordedMinIsr {
+        Some(UnrecordedMinIsr {
             topic: topic.to_owned(),
             value,
             looks_lowered: counts.values().any(|&count| count == value),

@@ -41,67 +41,86 @@ impl ReassignmentSchedule {
         if self.is_overruled() {
             return Lists::new();
         }
+
+        // A new order needs no copy. An untested preferred leader gets a hand-over instead.
         let untested = self.untested_promotions(view);
-        let misordered = self
+        let mut requests: Lists = self
             .in_stage(&Stage::Misordered)
-            .filter(|it| !untested.contains(&it.id));
-        let mut requests =
-            Lists::from_iter(misordered.map(|it| (it.id.clone(), it.target.clone())));
+            .filter(|relocation| !untested.contains(&relocation.id))
+            .map(|relocation| (relocation.id.clone(), relocation.target.clone()))
+            .collect();
+
         let mut capacity = Capacity::new(view, self.options.batch_size);
         for relocation in self.in_stage(&Stage::Copying) {
             capacity.add(view, relocation, &self.meter.demand(view, relocation));
         }
-        let mut unwritable = self.min_isrs.clone();
-        unwritable.retain(|name, _| !may_lower_min_isr(view, journal, name));
-        let (mut is_queued, mut short_of_space) = (false, Vec::new());
-        let mut waiting = Vec::from_iter(self.relocations.values_mut());
-        waiting.retain(|it| it.stage == Stage::Waiting);
+        let unwritable_topics: BTreeSet<_> = self
+            .min_isrs
+            .keys()
+            .filter(|name| !may_lower_min_isr(view, journal, name))
+            .collect();
+
+        let mut waiting: Vec<_> = self
+            .relocations
+            .values_mut()
+            .filter(|relocation| relocation.stage == Stage::Waiting)
+            .collect();
         // The partitions that allow a trial go first, and the coordinators last.
-        waiting.sort_by_cached_key(|it| {
-            let allows_trial = untested.contains(&it.id) && self.meter.is_written(&it.id);
-            (is_internal(&it.id), !allows_trial)
+        waiting.sort_by_cached_key(|relocation| {
+            let id = &relocation.id;
+            let allows_trial = untested.contains(id) && self.meter.is_written(id);
+            (is_internal(id), !allows_trial)
         });
+
+        let is_paced = self.options.pace;
+        let mut is_queued = false;
+        let mut short_of_space = Vec::new();
         for relocation in waiting {
             let Some(now) = relocation.partition(view) else {
                 continue;
             };
+
+            relocation.obstacle =
+                start_obstacle(view, relocation, now, is_paced, &unwritable_topics);
+            if relocation.obstacle.is_some() {
+                continue;
+            }
+
             let demand = self.meter.demand(view, relocation);
-            relocation.obstacle = None;
-            let target = &relocation.target;
-            let validated = validate(view, now, target).and(require_successors(view, now, target));
-            if let Err(obstacle) = validated {
-                relocation.obstacle = Some(obstacle.to_string());
-            } else if self.options.pace
-                && let Some(id) = relocation.awaited_stand_in(view, now)
-            {
-                relocation.obstacle = Some(format!("replica {id} is not in sync"));
-            } else if unwritable.contains_key(&relocation.id.0) {
-                relocation.obstacle = Some(PlacementObstacle::UnderMinIsr.to_string());
-            } else if let Some(broker) = capacity.full_broker(&demand) {
+            if let Some(broker) = capacity.full_broker(&demand) {
                 relocation.obstacle = Some(format!(
                     "the fullest log directory of broker {broker} has too little free space, and \
                      Kafka may choose it"
                 ));
                 short_of_space.push((relocation.id.clone(), broker));
-            } else if capacity.allows(view, relocation, &demand)
-                && (!self.options.pace || self.windows.try_add(&demand))
-            {
-                capacity.add(view, relocation, &demand);
-                capacity.reserve_space(&demand);
-                (self.meter).record_remaining(&relocation.id, demand.remaining_bytes());
-                let is_untested = untested.contains(&relocation.id);
-                let list = match self.options.pace {
-                    true => first_list(view, relocation, now, is_untested),
-                    false => relocation.target.clone(),
-                };
-                relocation.stage = Stage::Copying;
-                relocation.record_request(&list);
-                requests.insert(relocation.id.clone(), list);
-                self.gained_at = self.now;
-            } else {
-                is_queued = true;
+                continue;
             }
+
+            // `try_add` reserves room in the windows, so it must be the last condition.
+            let fits = capacity.allows(view, relocation, &demand)
+                && (!is_paced || self.windows.try_add(&demand));
+            if !fits {
+                is_queued = true;
+                continue;
+            }
+
+            capacity.add(view, relocation, &demand);
+            capacity.reserve_space(&demand);
+            self.meter
+                .record_remaining(&relocation.id, demand.remaining_bytes());
+
+            let list = if is_paced {
+                first_list(view, relocation, now, untested.contains(&relocation.id))
+            } else {
+                relocation.target.clone()
+            };
+            relocation.stage = Stage::Copying;
+            relocation.record_request(&list);
+            requests.insert(relocation.id.clone(), list);
+            self.gained_at = self.now;
         }
+
+        // Any other partition may still free space by removing its old replicas.
         if !is_queued && !self.relocations.values().any(Relocation::is_underway) {
             self.give_up_on_space(short_of_space);
         }
@@ -124,30 +143,43 @@ impl ReassignmentSchedule {
         if self.throttles_followers {
             return BTreeSet::new();
         }
-        let finishing = self.in_stage(&Stage::Copying).filter(|it| {
-            let demand = self.meter.demand(view, it);
-            demand.write_rate > 0
-                && view.partition_bytes(&it.id).is_some()
-                && it.obstacle.is_none()
+
+        let mut finishing = BTreeSet::new();
+        for relocation in self.in_stage(&Stage::Copying) {
+            let id = &relocation.id;
+            // Without the journal, only the list of throttled replicas reveals a lowered min ISR.
+            if relocation.obstacle.is_some() || self.min_isrs.contains_key(&id.0) {
+                continue;
+            }
+
+            let demand = self.meter.demand(view, relocation);
+            let is_written = demand.write_rate > 0;
+            if is_written
+                && view.partition_bytes(id).is_some()
                 && self.windows.fits_into_burst(&demand)
-                // Without the journal, only its list reveals a lowered min ISR.
-                && !self.min_isrs.contains_key(&it.id.0)
-        });
-        finishing.map(|it| it.id.clone()).collect()
+            {
+                finishing.insert(id.clone());
+            }
+        }
+        finishing
     }
 
     /// Returns the part of [`Self::configs`] that the copies need which Kafka already lists.
     pub fn configs_in_use(&self, view: &View) -> ConfigValues {
-        let is_listed = |it: &Assignment| view.reassignments.contains_key(&it.partition);
+        let is_listed =
+            |assignment: &Assignment| view.reassignments.contains_key(&assignment.partition);
         self.configs_of(view, self.throttled(view).filter(is_listed).collect())
     }
 
     /// Returns every config that the run may set. Each list has only one item, to keep it valid.
     pub fn sample_configs(&self, view: &View) -> ConfigValues {
-        let open = self
+        let assignments = self
             .in_stage(&Stage::Waiting)
-            .chain(self.in_stage(&Stage::Copying));
-        let mut configs = self.configs_of(view, open.map(|it| it.assignment(view)).collect());
+            .chain(self.in_stage(&Stage::Copying))
+            .map(|relocation| relocation.assignment(view))
+            .collect();
+
+        let mut configs = self.configs_of(view, assignments);
         for value in configs.values_mut() {
             value.truncate(value.find(',').unwrap_or(value.len()));
         }
@@ -159,7 +191,8 @@ impl ReassignmentSchedule {
         let mut waiting = self.in_stage(&Stage::Waiting);
         match config {
             TemporaryConfig::MinIsr(name) => {
-                self.min_isrs.contains_key(name.as_str()) && waiting.any(|it| *it.id.0 == **name)
+                self.min_isrs.contains_key(name.as_str())
+                    && waiting.any(|relocation| *relocation.id.0 == **name)
             }
             _ => config.broker().is_some() && waiting.next().is_some(),
         }
@@ -169,29 +202,29 @@ impl ReassignmentSchedule {
         let mut running = Vec::new();
         for relocation in self.relocations.values() {
             // A copy that waits for a broken broker must not hold up the others.
-            if relocation.stage == Stage::Copying && relocation.obstacle.is_none() {
-                let demand = self.meter.demand(view, relocation);
-                let remaining = demand.remaining_bytes();
-                let has_gained = self.meter.record_remaining(&relocation.id, remaining);
-                if has_gained {
-                    self.gained_at = self.now;
-                }
-                running.push((demand, has_gained || remaining == 0));
+            if relocation.stage != Stage::Copying || relocation.obstacle.is_some() {
+                continue;
             }
+
+            let demand = self.meter.demand(view, relocation);
+            let remaining = demand.remaining_bytes();
+            let has_gained = self.meter.record_remaining(&relocation.id, remaining);
+            if has_gained {
+                self.gained_at = self.now;
+            }
+            running.push((demand, has_gained || remaining == 0));
         }
         self.windows.update(elapsed, running.into_iter());
     }
 
     fn throttled(&self, view: &View) -> impl Iterator<Item = Assignment> {
         let finishing = self.finishing(view);
-        let copying = self.in_stage(&Stage::Copying);
-        copying
-            .filter(move |it| !finishing.contains(&it.id))
-            .map(|it| it.assignment(view))
+        self.in_stage(&Stage::Copying)
+            .filter(move |relocation| !finishing.contains(&relocation.id))
+            .map(|relocation| relocation.assignment(view))
     }
 
     fn configs_of(&self, view: &View, assignments: Vec<Assignment>) -> ConfigValues {
-        let is_for_followers = |it: &_| matches!(it, FollowerRate(_) | FollowerReplicas(_));
         let mut plan = ReassignmentPlan::default();
         for Assignment { partition, .. } in &assignments {
             if let Some((name, &min_isr)) = self.min_isrs.get_key_value(&partition.0) {
@@ -199,22 +232,32 @@ impl ReassignmentSchedule {
             }
         }
         plan.started = assignments;
+
         let mut configs = plan.configs(view, self.options.throttle);
-        if !self.throttles_followers {
-            configs.retain(|config, _| !is_for_followers(config));
-            plan.started.retain(|it| {
-                let now = view.cluster.partition(&it.partition.0, it.partition.1);
-                !now.and_then(|it| it.leader)
-                    .is_some_and(|id| view.is_configurable(id))
-            });
-            let fallback = plan.configs(view, self.options.throttle).into_iter();
-            configs.extend(fallback.filter(|(config, _)| is_for_followers(config)));
+        if self.throttles_followers {
+            return configs;
         }
+
+        // Only the copies whose leader cannot be throttled keep the follower throttle.
+        let is_for_followers =
+            |config: &TemporaryConfig| matches!(config, FollowerRate(_) | FollowerReplicas(_));
+        configs.retain(|config, _| !is_for_followers(config));
+        plan.started.retain(|assignment| {
+            let (name, index) = &assignment.partition;
+            let leader = view
+                .cluster
+                .partition(name, *index)
+                .and_then(|now| now.leader);
+            leader.is_none_or(|id| !view.is_configurable(id))
+        });
+        let fallback = plan.configs(view, self.options.throttle).into_iter();
+        configs.extend(fallback.filter(|(config, _)| is_for_followers(config)));
         configs
     }
 
     /// Fails the partitions whose brokers will get no more space from this run.
     fn give_up_on_space(&mut self, short_of_space: Vec<(PartitionId, BrokerId)>) {
+        // These brokers may still be deleting the replicas that this run has removed.
         let mut freed = BTreeSet::<BrokerId>::new();
         if self.now < self.active_at + DELETION_TIME {
             for relocation in self.in_stage(&Stage::Finished) {
@@ -222,6 +265,7 @@ impl ReassignmentSchedule {
                 freed.extend(removed.filter(|id| !relocation.target.contains(id)));
             }
         }
+
         for (id, broker) in short_of_space {
             if !freed.contains(&broker)
                 && let Some(relocation) = self.relocations.get_mut(&id)
@@ -233,6 +277,29 @@ impl ReassignmentSchedule {
     }
 }
 
+/// Explains why a waiting partition must not start its copy, whatever room there is for it.
+fn start_obstacle(
+    view: &View,
+    relocation: &Relocation,
+    now: &Partition,
+    is_paced: bool,
+    unwritable_topics: &BTreeSet<&SmallString>,
+) -> Option<String> {
+    // The cluster may have changed since the plan was validated.
+    let target = &relocation.target;
+    if let Err(obstacle) = validate(view, now, target).and(require_successors(view, now, target)) {
+        return Some(obstacle.to_string());
+    }
+
+    if is_paced && let Some(id) = relocation.awaited_stand_in(view, now) {
+        return Some(format!("replica {id} is not in sync"));
+    }
+    if unwritable_topics.contains(&relocation.id.0) {
+        return Some(PlacementObstacle::UnderMinIsr.to_string());
+    }
+    None
+}
+
 /// Returns the list that starts a paced copy, for a preferred leader that may be untested.
 fn first_list(
     view: &View,
@@ -240,19 +307,31 @@ fn first_list(
     now: &Partition,
     is_untested: bool,
 ) -> Vec<BrokerId> {
-    let list = relocation.copy_list(view, now).filter(|list| {
-        let replaces_lost_leader = now.preferred_leader().is_some_and(|id| !list.contains(&id));
-        relocation.needs_hand_over(now) || is_untested && replaces_lost_leader
-    });
-    list.unwrap_or_else(|| relocation.target.clone())
+    let Some(list) = relocation.copy_list(view, now) else {
+        return relocation.target.clone();
+    };
+
+    let replaces_lost_leader = now.preferred_leader().is_some_and(|id| !list.contains(&id));
+    if relocation.needs_hand_over(now) || (is_untested && replaces_lost_leader) {
+        list
+    } else {
+        relocation.target.clone()
+    }
 }
 
 /// A new min ISR clears the eligible leader replicas, which a partition under its min ISR needs.
 fn may_lower_min_isr(view: &View, journal: &ReassignmentJournal, name: &str) -> bool {
-    let topic = view.cluster.topics.get(name);
-    let mut partitions = topic.into_iter().flat_map(|it| &it.partitions);
-    journal.lowered_min_isr(name).is_some()
-        || partitions.all(|it| is_writable(&view.cluster, name, it))
+    let is_already_lowered = journal.lowered_min_isr(name).is_some();
+    if is_already_lowered {
+        return true;
+    }
+
+    view.cluster.topics.get(name).is_none_or(|topic| {
+        topic
+            .partitions
+            .iter()
+            .all(|partition| is_writable(&view.cluster, name, partition))
+    })
 }
 
 impl Capacity {
@@ -267,10 +346,11 @@ impl Capacity {
     }
 
     fn full_broker(&self, demand: &Demand) -> Option<BrokerId> {
-        let mut receivers = demand.remaining.iter();
-        let full =
-            receivers.find(|(id, bytes)| self.room.get(id).is_some_and(|room| bytes >= room));
-        full.map(|&(id, _)| id)
+        demand
+            .remaining
+            .iter()
+            .find(|(id, bytes)| self.room.get(id).is_some_and(|room| bytes >= room))
+            .map(|&(id, _)| id)
     }
 
     fn reserve_space(&mut self, demand: &Demand) {

@@ -56,7 +56,8 @@ enum Action {
 impl ReassignmentSchedule {
     /// Returns the leader changes that are due. Old leaders get their partitions back first.
     pub fn hand_over(&self, view: &View) -> Option<HandOver> {
-        let (mut back, mut forward) = (BTreeMap::new(), BTreeMap::new());
+        let mut back = BTreeMap::new();
+        let mut forward = BTreeMap::new();
         for (relocation, action) in self.actions(view) {
             match action {
                 Action::HandBack(leader) => back.insert(&relocation.id, leader),
@@ -64,18 +65,27 @@ impl ReassignmentSchedule {
                 Action::Remove(_) | Action::Wait(_) => None,
             };
         }
-        let returning = BTreeSet::from_iter(back.values().copied());
-        if back.is_empty() {
+
+        let returning = back.values().copied().collect();
+        let leaders = if back.is_empty() {
             self.hold_coordinators(&mut forward);
             self.retain_due(view, &mut forward);
+            forward
+        } else {
+            back
+        };
+
+        let moves: Vec<_> = leaders
+            .into_iter()
+            .filter_map(|((name, index), leader)| {
+                let topic = view.cluster.topics.get(name)?;
+                Some(Move::new(name, topic, topic.partition(*index)?).led_by(leader))
+            })
+            .collect();
+        if moves.is_empty() {
+            return None;
         }
-        let leaders = if back.is_empty() { forward } else { back };
-        let moves = leaders.into_iter().filter_map(|((name, index), leader)| {
-            let topic = view.cluster.topics.get(name)?;
-            Some(Move::new(name, topic, topic.partition(*index)?).led_by(leader))
-        });
-        let moves = Vec::from_iter(moves);
-        (!moves.is_empty()).then(|| HandOver {
+        Some(HandOver {
             plan: Plan::new(&view.cluster, Operation::Transfer, moves),
             returning,
         })
@@ -90,13 +100,17 @@ impl ReassignmentSchedule {
         is_selected: impl Fn(&PartitionId) -> bool,
         options: ScheduleOptions,
     ) -> Self {
-        let pending = (journal.relocations(view))
-            .filter(|it| it.lacks_only_hand_over() && is_selected(&it.id));
-        let mut schedule = Self::of(pending.map(|it| (it.id.clone(), it)).collect(), options);
+        let relocations = journal
+            .relocations(view)
+            .filter(|relocation| relocation.lacks_only_hand_over() && is_selected(&relocation.id))
+            .map(|relocation| (relocation.id.clone(), relocation))
+            .collect();
+        let mut schedule = Self::of(relocations, options);
+
         let trusted = schedule.trusted_leaders(view);
-        schedule.relocations.retain(|_, it| {
-            let leader = it.partition(view).and_then(|now| now.leader);
-            leader.is_some_and(|id| !it.original.contains(&id) && !trusted.contains(&id))
+        schedule.relocations.retain(|_, relocation| {
+            let leader = relocation.partition(view).and_then(|now| now.leader);
+            leader.is_some_and(|id| !relocation.original.contains(&id) && !trusted.contains(&id))
         });
         schedule
     }
@@ -109,26 +123,33 @@ impl ReassignmentSchedule {
 
     /// Returns the partitions whose old replicas can be removed.
     pub fn removals(&self, view: &View) -> Vec<Removal> {
-        let actions = self.actions(view).into_iter();
-        Vec::from_iter(actions.filter_map(|(relocation, action)| match action {
-            Action::Remove(replicas) => Some(Removal {
-                partition: relocation.id.clone(),
-                replicas,
-                // A change of the order starts no leader epoch.
-                is_written: !relocation.awaits_hand_over && self.meter.is_written(&relocation.id),
-            }),
-            _ => None,
-        }))
+        let mut removals = Vec::new();
+        for (relocation, action) in self.actions(view) {
+            if let Action::Remove(replicas) = action {
+                removals.push(Removal {
+                    partition: relocation.id.clone(),
+                    replicas,
+                    // A change of the order starts no leader epoch.
+                    is_written: !relocation.awaits_hand_over
+                        && self.meter.is_written(&relocation.id),
+                });
+            }
+        }
+        removals
     }
 
     /// Returns the copied partitions whose ISR has only a new replica, as after a failed trial that
     /// was interrupted.
     pub fn stranded(&self, view: &View) -> BTreeSet<PartitionId> {
-        let stranded = self.in_stage(&Stage::Copied).filter(|it| {
-            let isr = it.partition(view).map(|now| &now.reported_isr[..]);
-            !it.is_undo && matches!(isr, Some([id]) if !it.original.contains(id))
-        });
-        stranded.map(|it| it.id.clone()).collect()
+        let has_only_new_replica_in_sync = |relocation: &Relocation| {
+            let isr = relocation.partition(view).map(|now| &now.reported_isr[..]);
+            matches!(isr, Some([id]) if !relocation.original.contains(id))
+        };
+
+        self.in_stage(&Stage::Copied)
+            .filter(|relocation| !relocation.is_undo && has_only_new_replica_in_sync(relocation))
+            .map(|relocation| relocation.id.clone())
+            .collect()
     }
 
     pub(super) fn note_obstacles_after_copy(&mut self, view: &View) {
@@ -138,48 +159,65 @@ impl ReassignmentSchedule {
                 obstacles.insert(relocation.id.clone(), cause);
             }
         }
+
         for (id, cause) in obstacles {
-            self.relocations
-                .entry(id)
-                .and_modify(|it| it.obstacle = Some(cause));
+            if let Some(relocation) = self.relocations.get_mut(&id) {
+                relocation.obstacle = Some(cause);
+            }
         }
     }
 
-    /// Leaves the coordinators for each broker's last hand-over. By then, it has had its trial if any
-    /// of its partitions is written, and a refusal has affected no group or transaction.
+    /// Leaves the coordinators for each broker's last hand-over. By then, the broker has had its
+    /// trial if any of its partitions is written, and a refusal has affected no group or
+    /// transaction.
     fn hold_coordinators(&self, leaders: &mut BTreeMap<&PartitionId, BrokerId>) {
         let may_start = !self.is_overruled();
-        let earlier = self.relocations.values().filter(|it| match it.stage {
-            // One that lacks disk space may be waiting for the coordinators' old replicas to go.
-            Stage::Waiting => may_start && it.obstacle.is_none(),
-            Stage::Copying => true,
-            Stage::Copied => !is_internal(&it.id),
-            Stage::Misordered => may_start && !is_internal(&it.id),
-            _ => false,
-        });
-        let unfinished = BTreeSet::from_iter(earlier.map(|it| it.target[0]));
+        let earlier = self
+            .relocations
+            .values()
+            .filter(|relocation| match relocation.stage {
+                // A partition that lacks disk space may be waiting for the removal of the
+                // coordinators' old replicas.
+                Stage::Waiting => may_start && relocation.obstacle.is_none(),
+                Stage::Copying => true,
+                Stage::Copied => !is_internal(&relocation.id),
+                Stage::Misordered => may_start && !is_internal(&relocation.id),
+                _ => false,
+            });
+        let unfinished: BTreeSet<_> = earlier.map(|relocation| relocation.target[0]).collect();
         leaders.retain(|id, leader| !is_internal(id) || !unfinished.contains(leader));
     }
 
     /// Keeps the new `leaders` that should not wait for more copies to finish.
     fn retain_due(&self, view: &View, leaders: &mut BTreeMap<&PartitionId, BrokerId>) {
-        let is_advancing = |it: &&Relocation| it.obstacle.is_none();
-        let copying = Vec::from_iter(self.in_stage(&Stage::Copying).filter(is_advancing));
-        let is_queued = self.in_stage(&Stage::Waiting).any(|it| is_advancing(&it));
-        if copying.is_empty() && (!is_queued || self.is_overruled()) {
+        let copying: Vec<_> = self
+            .in_stage(&Stage::Copying)
+            .filter(|relocation| relocation.obstacle.is_none())
+            .collect();
+        let is_queued = self
+            .in_stage(&Stage::Waiting)
+            .any(|relocation| relocation.obstacle.is_none());
+        let expects_more_copies = !copying.is_empty() || (is_queued && !self.is_overruled());
+        if !expects_more_copies {
             return;
         }
+
         // A trial can take a minute, during which a reset min ISR would go unnoticed.
-        let needs_watch = copying
+        let needs_lowered_min_isr = copying
             .iter()
-            .any(|it| self.min_isrs.contains_key(&it.id.0));
-        if needs_watch || self.now < self.handed_over_at + INTERVAL {
-            return leaders.clear();
+            .any(|relocation| self.min_isrs.contains_key(&relocation.id.0));
+        if needs_lowered_min_isr || self.now < self.handed_over_at + INTERVAL {
+            leaders.clear();
+            return;
         }
+
         // Electing only idle partitions would make a broker look tested.
         let mut testable = self.trusted_leaders(view);
-        let written = leaders.iter().filter(|(id, _)| self.meter.is_written(id));
-        testable.extend(written.map(|(_, &leader)| leader));
+        for (id, &leader) in leaders.iter() {
+            if self.meter.is_written(id) {
+                testable.insert(leader);
+            }
+        }
         leaders.retain(|_, leader| testable.contains(leader));
     }
 
@@ -189,36 +227,46 @@ impl ReassignmentSchedule {
         if !self.options.pace || self.is_overruled() {
             return BTreeSet::new();
         }
+
         let trusted = self.leaders_except(view, |_| true);
         let is_untested = |relocation: &&Relocation| {
             let first = relocation.target[0];
+            let is_promotion = |now: &Partition| {
+                now.preferred_leader() != Some(first) && now.leader != Some(first)
+            };
             !relocation.is_undo
                 && !trusted.contains(&first)
-                && relocation.partition(view).is_some_and(|now| {
-                    now.preferred_leader() != Some(first) && now.leader != Some(first)
-                })
+                && relocation.partition(view).is_some_and(is_promotion)
         };
-        let open = self
-            .in_stage(&Stage::Waiting)
-            .chain(self.in_stage(&Stage::Misordered));
-        open.filter(is_untested).map(|it| it.id.clone()).collect()
+
+        self.in_stage(&Stage::Waiting)
+            .chain(self.in_stage(&Stage::Misordered))
+            .filter(is_untested)
+            .map(|relocation| relocation.id.clone())
+            .collect()
     }
 
+    /// Returns the next step of the copied partitions, and of the misordered ones whose new
+    /// preferred leader is untested.
     fn actions(&self, view: &View) -> Vec<(&Relocation, Action)> {
-        let mut due = Vec::from_iter(self.in_stage(&Stage::Misordered));
+        let mut due: Vec<_> = self.in_stage(&Stage::Misordered).collect();
         if !due.is_empty() {
             let untested = self.untested_promotions(view);
-            due.retain(|it| untested.contains(&it.id));
+            due.retain(|relocation| untested.contains(&relocation.id));
         }
         due.extend(self.in_stage(&Stage::Copied));
         if due.is_empty() {
             return Vec::new();
         }
+
         let trusted = self.trusted_leaders(view);
-        let actions = due
-            .into_iter()
-            .filter_map(|it| Some((it, self.action(view, it, it.partition(view)?, &trusted))));
-        actions.collect()
+        let mut actions = Vec::new();
+        for relocation in due {
+            if let Some(now) = relocation.partition(view) {
+                actions.push((relocation, self.action(view, relocation, now, &trusted)));
+            }
+        }
+        actions
     }
 
     fn action(
@@ -231,55 +279,41 @@ impl ReassignmentSchedule {
         if now.is_offline() {
             return Action::Wait("the partition is offline".to_owned());
         }
-        let obstacle = |&id: &BrokerId| {
-            let is_in_sync = now.reported_isr.contains(&id);
-            fault(view, now, id).or((!is_in_sync).then(|| format!("replica {id} is not in sync")))
-        };
+
         let first = relocation.target[0];
-        // The successor of a faulty leader is elected without an admission.
-        let hand_over = || match view.has_working_leader(now) || trusted.contains(&first) {
-            true => Action::HandOver(first),
-            false => Action::Wait(format!(
-                "the leader is faulty, and broker {first} is untested"
-            )),
-        };
         if relocation.stage == Stage::Misordered {
-            return obstacle(&first).map_or_else(hand_over, Action::Wait);
+            return match replica_obstacle(view, now, first) {
+                Some(cause) => Action::Wait(cause),
+                None => hand_over_to(view, now, first, trusted),
+            };
         }
+
+        // An election needs a new order, and Kafka rejects a list with a cordoned broker.
         let can_elect = self.options.pace && view.first_cordoned(&now.replicas).is_none();
-        let old = match relocation.is_undo {
-            true => &relocation.target,
-            false => &relocation.original,
-        };
-        let unadmitted = (now.leader)
-            .filter(|id| !old.contains(id) && (relocation.is_undo || !trusted.contains(id)));
-        if can_elect && let Some(leader) = unadmitted {
-            // The present order has any drained broker last.
-            let mut running = now.replicas.clone();
-            running.retain(|id| old.contains(id) && view.cluster.is_online(now, *id));
-            // A stalled follower lacks the latest records that were written with `acks=1`.
-            running.sort_by_key(|&id| view.evidence().is_stalled(leader, id));
-            if let Some(&id) = running.iter().find(|id| obstacle(id).is_none()) {
-                return Action::HandBack(id);
-            }
-            if !running.is_empty() {
-                return Action::Wait(format!("no old replica follows broker {leader}"));
-            }
-            if !relocation.is_undo {
-                return Action::Wait(format!(
-                    "broker {leader} is untested, and the old replicas are down; if they are \
-                     lost, add --no-pace"
-                ));
+        let unadmitted_leader = now.leader.filter(|id| {
+            let is_new = !relocation.old_replicas().contains(id);
+            is_new && (relocation.is_undo || !trusted.contains(id))
+        });
+        if can_elect
+            && let Some(leader) = unadmitted_leader
+            && let Some(action) = hand_back(view, relocation, now, leader)
+        {
+            return action;
+        }
+
+        // The old replicas stay until every target replica works.
+        for &id in &relocation.target {
+            if let Some(cause) = replica_obstacle(view, now, id) {
+                return Action::Wait(cause);
             }
         }
-        if let Some(cause) = relocation.target.iter().find_map(obstacle) {
-            return Action::Wait(cause);
-        }
+
         let needs_hand_over = relocation.needs_hand_over(now);
         if can_elect && needs_hand_over {
-            return hand_over();
+            return hand_over_to(view, now, first, trusted);
         }
-        // A stalled follower stays in the ISR for a while, but is no replacement for an old replica.
+
+        // A stalled follower stays in the ISR for a while, but cannot replace an old replica.
         let stall = view.stalled_links.iter().find(|link| match link.follower {
             Some(id) => link.is_in_sync && relocation.target.contains(&id),
             None => link.partitions.contains(&relocation.id),
@@ -287,15 +321,19 @@ impl ReassignmentSchedule {
         if let Some(link) = stall {
             return Action::Wait(link.to_string());
         }
+
         // A broker that was cordoned since the copy began must leave before any hand-over.
-        let keeps_survivor =
-            self.options.pace && !relocation.is_undo && (needs_hand_over || unadmitted.is_some());
-        let list = relocation.copy_list(view, now).filter(|_| keeps_survivor);
-        Action::Remove(list.unwrap_or_else(|| relocation.target.clone()))
+        let keeps_survivor = self.options.pace
+            && !relocation.is_undo
+            && (needs_hand_over || unadmitted_leader.is_some());
+        if keeps_survivor && let Some(list) = relocation.copy_list(view, now) {
+            return Action::Remove(list);
+        }
+        Action::Remove(relocation.target.clone())
     }
 
-    /// Returns the brokers that this run has admitted, or that a partition proves which is not
-    /// underway.
+    /// Returns the brokers that this run has admitted, and those that are proven leaders of
+    /// partitions which are not underway.
     pub(super) fn trusted_leaders(&self, view: &View) -> BTreeSet<BrokerId> {
         &self.admitted | &self.leaders_except(view, Relocation::is_underway)
     }
@@ -311,4 +349,63 @@ impl ReassignmentSchedule {
             !relocation.is_some_and(is_excluded)
         })
     }
+}
+
+/// Hands a partition over to `successor`, unless that would skip its admission.
+fn hand_over_to(
+    view: &View,
+    now: &Partition,
+    successor: BrokerId,
+    trusted: &BTreeSet<BrokerId>,
+) -> Action {
+    // The successor of a faulty leader is elected without an admission.
+    if !view.has_working_leader(now) && !trusted.contains(&successor) {
+        return Action::Wait(format!(
+            "the leader is faulty, and broker {successor} is untested"
+        ));
+    }
+    Action::HandOver(successor)
+}
+
+/// Returns a partition from an unadmitted `leader` to an old replica, or waits for one. Returns
+/// `None` if the relocation is being undone and no old replica is online.
+fn hand_back(
+    view: &View,
+    relocation: &Relocation,
+    now: &Partition,
+    leader: BrokerId,
+) -> Option<Action> {
+    // The present order has any drained broker last.
+    let mut online = now.replicas.clone();
+    online.retain(|id| relocation.old_replicas().contains(id) && view.cluster.is_online(now, *id));
+    // A stalled follower lacks the latest records that were written with `acks=1`.
+    online.sort_by_key(|&id| view.evidence().is_stalled(leader, id));
+
+    for &id in &online {
+        if replica_obstacle(view, now, id).is_none() {
+            return Some(Action::HandBack(id));
+        }
+    }
+
+    if !online.is_empty() {
+        return Some(Action::Wait(format!(
+            "no old replica follows broker {leader}"
+        )));
+    }
+    if relocation.is_undo {
+        return None;
+    }
+    Some(Action::Wait(format!(
+        "broker {leader} is untested, and the old replicas are down; if they are lost, add \
+         --no-pace"
+    )))
+}
+
+/// Explains why a replica can neither become the leader nor replace another replica, if so.
+fn replica_obstacle(view: &View, now: &Partition, id: BrokerId) -> Option<String> {
+    if let Some(fault) = fault(view, now, id) {
+        return Some(fault);
+    }
+    let is_in_sync = now.reported_isr.contains(&id);
+    (!is_in_sync).then(|| format!("replica {id} is not in sync"))
 }

@@ -14,27 +14,32 @@ impl ReassignmentSchedule {
     /// Counts the partitions that still need a step.
     pub fn open_count(&self) -> usize {
         let may_start = !self.is_overruled();
-        let is_open = |it: &&Relocation| it.is_underway() || may_start && it.is_pending();
+        let is_open = |relocation: &&Relocation| {
+            relocation.is_underway() || (may_start && relocation.is_pending())
+        };
         self.relocations.values().filter(is_open).count()
     }
 
     /// Iterates over the partitions whose copies are running.
     pub fn copying(&self) -> impl Iterator<Item = &PartitionId> {
-        self.in_stage(&Stage::Copying).map(|it| &it.id)
+        self.in_stage(&Stage::Copying)
+            .map(|relocation| &relocation.id)
     }
 
     /// Whether a partition has failed in a way that stale metadata could explain.
     pub fn has_unconfirmed_failure(&self, view: &View) -> bool {
-        self.relocations.values().any(|it| {
-            !matches!(it.stage, Stage::Failed(_))
-                && matches!(it.state(view), ReassignmentState::Failed(_))
+        self.relocations.values().any(|relocation| {
+            let is_given_up = matches!(relocation.stage, Stage::Failed(_));
+            !is_given_up && matches!(relocation.state(view), ReassignmentState::Failed(_))
         })
     }
 
     /// Whether copies are running, but none has gained on the writes for a minute.
     pub fn is_stalled(&self) -> bool {
         self.now >= self.gained_at + STALL
-            && (self.in_stage(&Stage::Copying)).any(|it| it.obstacle.is_none())
+            && self
+                .in_stage(&Stage::Copying)
+                .any(|relocation| relocation.obstacle.is_none())
     }
 
     /// Returns the state of each partition.
@@ -52,10 +57,11 @@ impl ReassignmentSchedule {
             ),
             state => state,
         };
-        let relocations = self.relocations.values();
+
         let deleted = self.deleted.iter().map(|id| (id.clone(), Deleted));
-        relocations
-            .map(|it| (it.id.clone(), state(it)))
+        self.relocations
+            .values()
+            .map(|relocation| (relocation.id.clone(), state(relocation)))
             .chain(deleted)
             .collect()
     }
@@ -72,8 +78,13 @@ impl ReassignmentSchedule {
 
     /// Returns the bytes that the new replicas have copied, and those that they have yet to copy.
     pub fn bytes(&self, view: &View) -> (u64, u64) {
-        let (mut copied, mut remaining) = (0_u64, 0_u64);
-        for relocation in self.relocations.values().filter(|it| !it.is_undo) {
+        let mut copied = 0_u64;
+        let mut remaining = 0_u64;
+        for relocation in self
+            .relocations
+            .values()
+            .filter(|relocation| !relocation.is_undo)
+        {
             let lacking = match relocation.stage {
                 Stage::Waiting | Stage::Copying => {
                     self.meter.demand(view, relocation).remaining_bytes()
@@ -81,6 +92,7 @@ impl ReassignmentSchedule {
                 Stage::Copied | Stage::Misordered | Stage::Finished => 0,
                 _ => continue,
             };
+
             let size = view.partition_bytes(&relocation.id).unwrap_or_default();
             let new = without(&relocation.target, &relocation.original);
             let total = size.saturating_mul(new.len() as u64);

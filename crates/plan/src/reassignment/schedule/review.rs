@@ -14,10 +14,10 @@ const TRIAL_PARTITIONS: usize = 2;
 impl ReassignmentSchedule {
     /// Returns the assignments that undo the unfinished partitions.
     pub fn originals(&self) -> Vec<Assignment> {
-        let originals = self.unfinished().map(|it| Assignment {
-            partition: it.id.clone(),
-            replicas: it.original.clone(),
-            adding: without(&it.original, &it.target),
+        let originals = self.unfinished().map(|relocation| Assignment {
+            partition: relocation.id.clone(),
+            replicas: relocation.original.clone(),
+            adding: without(&relocation.original, &relocation.target),
         });
         originals.collect()
     }
@@ -26,23 +26,24 @@ impl ReassignmentSchedule {
     /// leader or the preferred leader, if only until the hand-over.
     pub fn incoming(&self, view: &View) -> BTreeMap<BrokerId, Vec<PartitionId>> {
         let mut incoming: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for relocation in self
-            .unfinished()
-            .filter(|it| !it.is_undo && !self.is_backing_out)
-        {
+        for relocation in self.advancing() {
             let Relocation {
                 original, target, ..
             } = relocation;
-            let mut brokers = BTreeSet::from_iter(without(target, original));
+            let mut brokers: BTreeSet<_> = without(target, original).into_iter().collect();
+
             let now = relocation.partition(view);
-            if target.first() != original.first()
-                || now.is_some_and(|it| relocation.needs_hand_over(it))
-            {
+            let changes_leader = target.first() != original.first()
+                || now.is_some_and(|now| relocation.needs_hand_over(now));
+            if changes_leader {
                 brokers.extend(target.first());
-                if let Some(now) = now.filter(|_| self.options.pace) {
+                if self.options.pace
+                    && let Some(now) = now
+                {
                     brokers.extend(relocation.stand_ins(view, now));
                 }
             }
+
             for id in brokers {
                 incoming.entry(id).or_default().push(relocation.id.clone());
             }
@@ -53,39 +54,47 @@ impl ReassignmentSchedule {
     /// Iterates over the unfinished partitions with their target replicas, unless they are backing
     /// out.
     pub fn open_targets(&self) -> impl Iterator<Item = (&PartitionId, &[BrokerId])> {
-        self.unfinished()
-            .filter(|relocation| !relocation.is_undo && !self.is_backing_out)
+        self.advancing()
             .map(|relocation| (&relocation.id, relocation.target.as_slice()))
     }
 
     /// Returns the brokers that get a replica, and are not known to work as leaders.
     pub fn new_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
-        let added = self
+        let added: BTreeSet<_> = self
             .unfinished()
-            .flat_map(|it| without(&it.target, &it.original));
-        &BTreeSet::from_iter(added) - &self.trusted_leaders(view)
+            .flat_map(|relocation| without(&relocation.target, &relocation.original))
+            .collect();
+        &added - &self.trusted_leaders(view)
     }
 
     /// Lists the brokers that are to receive a copy, and whose space is unknown.
     pub fn unverified_disks(&self, view: &View) -> Vec<Unverified> {
-        let waiting = self.in_stage(&Stage::Waiting);
-        let mut receivers = BTreeSet::from_iter(waiting.flat_map(|it| it.adding(view)));
         let space = view.disk_space();
-        receivers.retain(|id| !space.contains_key(id));
-        Vec::from_iter(receivers.into_iter().map(|id| {
-            let subject = format!("that the new replicas fit on broker {id}");
-            Unverified::new(Some(id), subject, "it does not report its free space")
-        }))
+        let receivers: BTreeSet<_> = self
+            .in_stage(&Stage::Waiting)
+            .flat_map(|relocation| relocation.adding(view))
+            .filter(|id| !space.contains_key(id))
+            .collect();
+
+        receivers
+            .into_iter()
+            .map(|id| {
+                let subject = format!("that the new replicas fit on broker {id}");
+                Unverified::new(Some(id), subject, "it does not report its free space")
+            })
+            .collect()
     }
 
     /// Lists the cordoned brokers that rule out a hand-over, because no other replica could lead
     /// until then.
     pub fn unverified_hand_overs(&self, view: &View) -> Vec<Unverified> {
+        if !self.options.pace {
+            return Vec::new();
+        }
+
         let mut cordoned = BTreeSet::new();
-        for relocation in self.unfinished().filter(|it| !it.is_undo) {
+        for relocation in self.advancing() {
             if let Some(now) = relocation.partition(view)
-                && self.options.pace
-                && !self.is_backing_out
                 && relocation.needs_hand_over(now)
                 && relocation.copy_list(view, now).is_none()
                 && relocation.awaited_stand_in(view, now).is_none()
@@ -93,41 +102,57 @@ impl ReassignmentSchedule {
                 cordoned.extend(view.first_cordoned(&now.reported_isr));
             }
         }
-        Vec::from_iter(cordoned.into_iter().map(|id| {
+
+        let unverified = cordoned.into_iter().map(|id| {
             let subject = format!("that the new leaders of broker {id}'s partitions work");
             let reason = "Kafka rejects every replica list with a cordoned broker, and some have \
                           no other in-sync replica, so the controller elects their leaders without \
                           a trial; uncordon the broker to avoid that";
             Unverified::new(Some(id), subject, reason)
-        }))
+        });
+        unverified.collect()
     }
 
-    /// Lists the brokers that may lead only through a trial which a run with another journal has not
-    /// finished. If such a broker rejects every record, its partitions look idle.
+    /// Lists the brokers that may lead only through a trial which a run with another journal has
+    /// not finished. If such a broker rejects every record, its partitions look idle.
     pub fn unverified_trials(&self, view: &View) -> Vec<Unverified> {
-        let only_shrinks = |it: &Relocation| {
-            it.stage == Stage::Waiting && without(&it.target, &it.original).is_empty()
+        let only_shrinks = |relocation: &Relocation| {
+            relocation.stage == Stage::Waiting
+                && without(&relocation.target, &relocation.original).is_empty()
         };
+
         let mut counts = BTreeMap::<_, usize>::new();
-        for relocation in self.relocations.values().filter(|it| only_shrinks(it)) {
+        for relocation in self.relocations.values() {
+            if !only_shrinks(relocation) {
+                continue;
+            }
             let first = relocation.target[0];
-            if relocation.partition(view).and_then(|it| it.leader) == Some(first) {
+            if relocation.partition(view).and_then(|now| now.leader) == Some(first) {
                 *counts.entry(first).or_default() += 1;
             }
         }
         let proven = self.leaders_except(view, only_shrinks);
         counts.retain(|id, count| *count <= TRIAL_PARTITIONS && !proven.contains(id));
-        Vec::from_iter(counts.into_keys().map(|id| {
+
+        let unverified = counts.into_keys().map(|id| {
             let subject = format!("that broker {id} accepts records");
             let reason = "it leads only partitions with surplus replicas, as after an interrupted \
                           trial; if a journal was lost, check their producers";
             Unverified::new(Some(id), subject, reason)
-        }))
+        });
+        unverified.collect()
     }
 
     fn unfinished(&self) -> impl Iterator<Item = &Relocation> {
-        (self.relocations.values())
-            .filter(|it| !matches!(it.stage, Stage::Finished | Stage::Deleted))
+        self.relocations
+            .values()
+            .filter(|relocation| !matches!(relocation.stage, Stage::Finished | Stage::Deleted))
+    }
+
+    /// Iterates over the unfinished partitions that are not returning to their original replicas.
+    fn advancing(&self) -> impl Iterator<Item = &Relocation> {
+        self.unfinished()
+            .filter(|relocation| !relocation.is_undo && !self.is_backing_out)
     }
 }
 
@@ -135,27 +160,45 @@ impl ReassignmentPlan {
     /// Returns the pending partitions that would be in fewer racks, although they keep enough
     /// replicas for more. The brokers without a rack share one.
     pub fn rack_losses(&self, view: &View) -> Vec<PartitionId> {
-        let racks = |list: &[BrokerId]| {
-            BTreeSet::from_iter(list.iter().filter_map(|id| view.cluster.brokers.get(id))).len()
+        let rack_count = |list: &[BrokerId]| {
+            let racks: BTreeSet<_> = list
+                .iter()
+                .filter_map(|id| view.cluster.brokers.get(id))
+                .collect();
+            racks.len()
         };
-        let changes = self.changes(view);
-        let losses =
-            changes.filter(|(new, old)| racks(&new.replicas) < racks(old).min(new.replicas.len()));
-        losses.map(|(it, _)| it.partition.clone()).collect()
+
+        self.changes(view)
+            .filter(|(new, old)| {
+                rack_count(&new.replicas) < rack_count(old).min(new.replicas.len())
+            })
+            .map(|(new, _)| new.partition.clone())
+            .collect()
     }
 
     /// Returns the brokers that [appear to be drained](drained_brokers), and that a pending
     /// reassignment makes a preferred leader. A broker is new, not drained, if it has replicas only
     /// of the started reassignments, or none.
     pub fn promoted_drained_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
-        let changes = self.changes(view);
-        let promotions = changes.filter(|(new, old)| new.replicas.first() != old.first());
-        let promoted = BTreeSet::from_iter(promotions.filter_map(|(it, _)| it.replicas.first()));
-        let started = BTreeSet::from_iter(self.started.iter().map(|it| &it.partition));
-        let lists = (view.cluster.partitions())
-            .filter(|&(name, _, it)| !started.contains(&(name.clone(), it.index)))
-            .map(|(.., it)| &it.replicas);
-        let hosts = BTreeSet::from_iter(lists.filter(|it| it.len() > 1).flatten());
+        let promoted: BTreeSet<_> = self
+            .changes(view)
+            .filter(|(new, old)| new.replicas.first() != old.first())
+            .filter_map(|(new, _)| new.replicas.first())
+            .collect();
+
+        let started: BTreeSet<_> = self
+            .started
+            .iter()
+            .map(|assignment| &assignment.partition)
+            .collect();
+        let mut hosts = BTreeSet::<BrokerId>::new();
+        for (name, _, partition) in view.cluster.partitions() {
+            let is_started = started.contains(&(name.clone(), partition.index));
+            if !is_started && partition.replicas.len() > 1 {
+                hosts.extend(&partition.replicas);
+            }
+        }
+
         let mut drained = drained_brokers(&view.cluster, None);
         drained.retain(|id| promoted.contains(id) && hosts.contains(id));
         drained
@@ -166,9 +209,10 @@ impl ReassignmentPlan {
         &'a self,
         view: &'a View,
     ) -> impl Iterator<Item = (&'a Assignment, &'a [BrokerId])> {
-        self.pending.iter().filter_map(|it| {
-            let now = view.cluster.partition(&it.partition.0, it.partition.1)?;
-            Some((it, now.replicas.as_slice()))
+        self.pending.iter().filter_map(|assignment| {
+            let (name, index) = &assignment.partition;
+            let now = view.cluster.partition(name, *index)?;
+            Some((assignment, now.replicas.as_slice()))
         })
     }
 }
