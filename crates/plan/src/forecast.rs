@@ -32,18 +32,21 @@ pub fn forecast_unclean(cluster: &Cluster, partition: &Partition) -> Result<Brok
 /// Returns the replica that needs no unclean election: the preferred replica, the leader or the
 /// first other replica that has every committed record, and otherwise the last known leader.
 fn best_replica(cluster: &Cluster, partition: &Partition) -> Option<BrokerId> {
-    let elr = partition.elr.as_deref();
-    let (clean, last_known) = match (
-        &partition.reported_isr[..],
-        elr,
-        partition.last_known_elr.as_deref(),
-    ) {
-        ([], Some([]), Some(&[last])) => (&[][..], Some(last)),
-        ([], Some(elr), _) => (elr, None),
-        _ => (&partition.isr[..], None),
+    let is_isr_empty = partition.reported_isr.is_empty();
+    let clean = match &partition.elr {
+        Some(elr) if is_isr_empty => elr,
+        _ => &partition.isr,
     };
-    let preferred = partition.preferred_leader().into_iter();
-    preferred
+
+    let is_elr_empty = partition.elr.as_ref().is_some_and(Vec::is_empty);
+    let last_known = match partition.last_known_elr.as_deref() {
+        Some(&[last]) if is_isr_empty && is_elr_empty => Some(last),
+        _ => None,
+    };
+
+    partition
+        .preferred_leader()
+        .into_iter()
         .chain(partition.leader)
         .chain(partition.replicas.iter().copied())
         .filter(|id| clean.contains(id))

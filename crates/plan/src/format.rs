@@ -83,7 +83,11 @@ impl Plan {
                 _ => Vec::new(),
             },
             needs_trial: !self.reasons.is_empty(),
-            drain_reasons: self.reasons.iter().map(|(id, &it)| (id.0, it)).collect(),
+            drain_reasons: self
+                .reasons
+                .iter()
+                .map(|(id, &reason)| (id.0, reason))
+                .collect(),
             refused_brokers: self.refusals.clone(),
             state: self.state,
             partitions: self.moves.iter().map(Entry::new).collect(),
@@ -101,11 +105,11 @@ impl Plan {
         if header.klamm_plan_version != VERSION {
             return Err(FormatError::Version(header.klamm_plan_version));
         }
+
         let mut document: Document = serde_json::from_str(text).map_err(invalid)?;
-        if document
-            .checksum
-            .take()
-            .is_some_and(|stored| stored != document.compute_checksum())
+        // The checksum covers the document without its own field.
+        if let Some(stored) = document.checksum.take()
+            && stored != document.compute_checksum()
         {
             return Err(FormatError::Checksum);
         }
@@ -128,12 +132,16 @@ impl Document {
             let brokers = self.drained_brokers.iter();
             self.drain_reasons = brokers.map(|&id| (id, DrainReason::FailedTrial)).collect();
         }
-        if let Some(id) = (self.drain_reasons.keys()).find(|id| !self.drained_brokers.contains(id))
+        if let Some(id) = self
+            .drain_reasons
+            .keys()
+            .find(|id| !self.drained_brokers.contains(id))
         {
             return Err(format!(
                 "drain_reasons names broker {id}, which is not drained"
             ));
         }
+
         let operation = match self.operation.as_str() {
             "drain" => Operation::Drain(self.drained_brokers.into_iter().map(BrokerId).collect()),
             _ if !self.drained_brokers.is_empty() => {
@@ -144,18 +152,16 @@ impl Document {
             "elect" => Operation::Elect,
             other => return Err(format!("unknown operation '{other}'")),
         };
+
         let mut seen = BTreeSet::new();
-        let moves = self.partitions.iter().map(|entry| {
-            let is_new = seen.insert((&entry.topic, entry.partition));
-            let parsed = if is_new {
-                entry.to_move()
-            } else {
-                Err("listed twice")
-            };
-            parsed
-                .map_err(|cause| format!("partition {}-{}: {cause}", entry.topic, entry.partition))
-        });
-        let moves = moves.collect::<Result<_, _>>()?;
+        let mut moves = Vec::new();
+        for entry in &self.partitions {
+            let invalid = |cause| format!("partition {}-{}: {cause}", entry.topic, entry.partition);
+            if !seen.insert((&entry.topic, entry.partition)) {
+                return Err(invalid("listed twice"));
+            }
+            moves.push(entry.to_move().map_err(invalid)?);
+        }
         let mut plan = Plan {
             cluster_id: self.cluster_id,
             operation,
@@ -199,14 +205,11 @@ impl Entry {
         if self.partition < 0 || replicas[0] < 0 {
             return Err("partition indexes and broker ids must not be negative");
         }
-        if self
-            .earlier_targets
-            .iter()
-            .chain([&self.target])
-            .any(|order| sorted(order) != replicas)
-        {
+        let mut targets = self.earlier_targets.iter().chain([&self.target]);
+        if targets.any(|order| sorted(order) != replicas) {
             return Err("a target must have the same replicas as original");
         }
+
         let ids = |order: &Vec<i32>| order.iter().copied().map(BrokerId).collect();
         let topic_id = self.topic_id.as_deref().map(str::parse).transpose();
         Ok(Move {

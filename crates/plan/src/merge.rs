@@ -55,6 +55,7 @@ impl Snapshots {
         } else {
             self.remove_common_topics(&mut cluster);
         }
+
         let is_equal = |known: &&mut Snapshot| {
             known.cluster == cluster && epochs(&known.cluster).eq(epochs(&cluster))
         };
@@ -71,22 +72,11 @@ impl Snapshots {
     /// `lagging` are the brokers that are behind on the metadata log. Returns `None` if no
     /// snapshot was added.
     pub fn merge(&self, lagging: &BTreeSet<BrokerId>) -> Option<(Cluster, BTreeSet<Difference>)> {
-        let reference = self.distinct.iter().max_by_key(|snapshot| {
-            let Snapshot { sources, cluster } = snapshot;
-            let is_behind = |other: &Snapshot| has_older_epoch(cluster, &other.cluster);
-            // A broker that does not list itself is fenced, or has no metadata yet.
-            let counts = |id: &&BrokerId| !lagging.contains(id) && cluster.brokers.contains_key(id);
-            (
-                !self.distinct.iter().any(is_behind),
-                sources.iter().filter(counts).count(),
-                cluster.partitions().count(),
-                Reverse(cluster.brokers.len()),
-            )
-        })?;
-        let mut merged = reference.cluster.clone();
+        let mut merged = self.most_recent(lagging)?.cluster.clone();
         for other in &self.distinct {
             other.correct(&mut merged, lagging);
         }
+
         let mut differences = BTreeSet::new();
         for Snapshot { sources, cluster } in &self.distinct {
             let items = differing_items(cluster, &merged);
@@ -95,14 +85,44 @@ impl Snapshots {
                 differences.extend(items.map(|item| Difference { broker, item }));
             }
         }
+
         merged.topics.extend(self.common.clone());
         Some((merged, differences))
+    }
+
+    /// Returns the snapshot from which a merge starts. In order of priority, it has no outdated
+    /// leader epoch, the most current brokers as its sources, the most partitions, and the fewest
+    /// live brokers.
+    fn most_recent(&self, lagging: &BTreeSet<BrokerId>) -> Option<&Snapshot> {
+        self.distinct
+            .iter()
+            .max_by_key(|Snapshot { sources, cluster }| {
+                let is_behind = self
+                    .distinct
+                    .iter()
+                    .any(|other| has_older_epoch(cluster, &other.cluster));
+                // A broker that does not list itself is fenced, or has no metadata yet.
+                let votes = sources
+                    .iter()
+                    .filter(|id| !lagging.contains(id) && cluster.brokers.contains_key(id))
+                    .count();
+
+                (
+                    !is_behind,
+                    votes,
+                    cluster.partitions().count(),
+                    Reverse(cluster.brokers.len()),
+                )
+            })
     }
 
     /// Removes the common topics from `cluster`. Those on which it differs are no longer common.
     fn remove_common_topics(&mut self, cluster: &mut Cluster) {
         self.common.retain(|name, topic| {
-            let is_common = (cluster.topics.get(name)).is_some_and(|own| is_identical(own, topic));
+            let is_common = cluster
+                .topics
+                .get(name)
+                .is_some_and(|own| is_identical(own, topic));
             if is_common {
                 cluster.topics.remove(name);
             } else {
@@ -123,6 +143,7 @@ impl Snapshot {
             let Some(known) = counterpart(merged, name, topic, own) else {
                 continue;
             };
+
             let is_from_leader = own.leader == known.leader
                 && own
                     .leader
@@ -134,11 +155,14 @@ impl Snapshot {
                 // controller has removed from the ISR.
                 let mut corrected = known.clone();
                 corrected.isr.retain(|id| own.isr.contains(id));
-                (corrected.reported_isr).retain(|id| own.reported_isr.contains(id));
+                corrected
+                    .reported_isr
+                    .retain(|id| own.reported_isr.contains(id));
                 corrected
             } else {
                 continue;
             };
+
             if let Some(known) = merged.partition_mut(name, own.index) {
                 *known = corrected;
             }
@@ -173,7 +197,9 @@ fn is_identical(a: &Topic, b: &Topic) -> bool {
 }
 
 fn epochs(cluster: &Cluster) -> impl Iterator<Item = Option<LeaderEpoch>> {
-    cluster.partitions().map(|(_, _, p)| p.leader_epoch)
+    cluster
+        .partitions()
+        .map(|(_, _, partition)| partition.leader_epoch)
 }
 
 /// Looks up another snapshot's partition in `cluster`. A recreated topic does not match, because
@@ -190,7 +216,8 @@ fn counterpart<'a>(
 
 fn has_older_epoch(cluster: &Cluster, other: &Cluster) -> bool {
     cluster.partitions().any(|(name, topic, own)| {
-        counterpart(other, name, topic, own).is_some_and(|p| p.leader_epoch > own.leader_epoch)
+        counterpart(other, name, topic, own)
+            .is_some_and(|theirs| theirs.leader_epoch > own.leader_epoch)
     })
 }
 
@@ -206,6 +233,7 @@ fn differing_items(cluster: &Cluster, merged: &Cluster) -> BTreeSet<Item> {
             }
         }
     }
+
     for (name, topic, own) in cluster.partitions() {
         let differs = |known: &Partition| known != own || known.leader_epoch != own.leader_epoch;
         if counterpart(merged, name, topic, own).is_some_and(differs) {

@@ -218,6 +218,7 @@ impl Plan {
         if previous.cluster_id == self.cluster_id {
             self.refusals.clone_from(&previous.refusals);
         }
+
         if previous.state == State::Restored || previous.operation == Operation::Elect {
             return Ok(());
         }
@@ -228,6 +229,7 @@ impl Plan {
         if previous.operation != self.operation {
             return Err(PlanError::Unrestored(previous.operation.clone()));
         }
+
         let key = |change: &Move| (change.topic.clone(), change.partition);
         let mut moves: BTreeMap<_, _> = self
             .moves
@@ -256,6 +258,7 @@ impl Plan {
             moves.insert(key(old), merged);
         }
         self.moves = moves.into_values().collect();
+
         for (&id, &reason) in &previous.reasons {
             self.raise_reason(id, reason);
         }
@@ -281,12 +284,17 @@ impl Plan {
         if self.operation == Operation::Elect {
             return Err(PlanError::NotRestorable);
         }
+
         self.state = State::Restoring;
+        // The restore changes the orders again, except where it cannot reach the partition.
         for change in &mut self.moves {
-            change.applied &= matches!(
+            let is_blocked = matches!(
                 change.locate(cluster),
                 Err(Obstacle::Reordered | Obstacle::TopicDeleted)
             );
+            if !is_blocked {
+                change.applied = false;
+            }
         }
         Ok(())
     }
@@ -303,6 +311,7 @@ impl Plan {
                 Step::Blocked(_) if self.is_unrelated(change, cluster) => true,
                 Step::Blocked(obstacle) => self.is_restore() && obstacle.is_obsolete(),
             });
+
         for index in 0..self.moves.len() {
             let change = &self.moves[index];
             let step = self.step(change, cluster);
@@ -310,10 +319,11 @@ impl Plan {
             let is_settled = !self.is_restore() || matches!(step, Step::Blocked(_));
             let is_at_target = change
                 .locate(cluster)
-                .is_ok_and(|p| p.replicas == change.target);
+                .is_ok_and(|partition| partition.replicas == change.target);
             self.moves[index].applied |= is_settled && is_at_target;
             self.moves[index].restored = self.is_restore() && step == Step::Done;
         }
+
         if is_complete {
             self.state = if self.is_restore() {
                 State::Restored
@@ -327,12 +337,18 @@ impl Plan {
     /// only for `klamm-client`.
     #[doc(hidden)]
     pub fn elected(&self, cluster: &Cluster) -> BTreeSet<PartitionId> {
-        let elected = self.moves.iter().filter(|change| {
-            let leader = change.locate(cluster).ok().and_then(|it| it.leader);
-            (change.elect || change.original[0] != change.target[0])
-                && leader == Some(self.goal(change)[0])
-        });
-        elected.map(|it| (it.topic.clone(), it.partition)).collect()
+        self.moves
+            .iter()
+            .filter(|change| {
+                let moves_leader = change.elect || change.original[0] != change.target[0];
+                let leader = change
+                    .locate(cluster)
+                    .ok()
+                    .and_then(|partition| partition.leader);
+                moves_leader && leader == Some(self.goal(change)[0])
+            })
+            .map(|change| (change.topic.clone(), change.partition))
+            .collect()
     }
 
     /// Returns the next action needed to apply `change`, or to revert it if the plan is being
@@ -345,27 +361,31 @@ impl Plan {
     /// deleted, or it is a partition of a drain that is reassigned while the drained brokers are
     /// mere followers.
     pub fn is_unrelated(&self, change: &Move, cluster: &Cluster) -> bool {
-        match (
-            self.step(change, cluster),
-            cluster.partition(&change.topic, change.partition),
-        ) {
-            (Step::Blocked(Obstacle::TopicDeleted), _) => true,
-            (Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned), Some(partition))
-                if matches!(self.operation, Operation::Drain(_)) =>
-            {
-                let mut leaders = cluster
-                    .possible_leaders(partition)
-                    .chain(partition.preferred_leader());
-                match self.is_restore() {
-                    true => change.orders().all(|order| order[0] == change.original[0]),
-                    false => !leaders.any(|id| self.drains(id)),
-                }
-            }
-            _ => false,
+        match self.step(change, cluster) {
+            Step::Blocked(Obstacle::TopicDeleted) => return true,
+            Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned) => {}
+            _ => return false,
         }
+        if !matches!(self.operation, Operation::Drain(_)) {
+            return false;
+        }
+        let Some(partition) = cluster.partition(&change.topic, change.partition) else {
+            return false;
+        };
+
+        if self.is_restore() {
+            // Nothing is left to restore if the drain never changed the preferred leader.
+            return change.orders().all(|order| order[0] == change.original[0]);
+        }
+
+        let mut leaders = cluster
+            .possible_leaders(partition)
+            .chain(partition.preferred_leader());
+        !leaders.any(|id| self.drains(id))
     }
 
-    /// Returns the partitions whose changes become possible once a broker has recovered or caught up.
+    /// Returns the partitions whose changes become possible once a broker has recovered or caught
+    /// up.
     pub fn awaited(&self, cluster: &Cluster) -> BTreeSet<PartitionId> {
         // Use the forecast, because a drain can reorder a partition that it cannot yet move.
         let expected = self.forecast(cluster);
@@ -375,14 +395,16 @@ impl Plan {
             .filter(|change| match self.step(change, &expected) {
                 Step::Blocked(Obstacle::NotInSync(id)) => change
                     .locate(cluster)
-                    .is_ok_and(|it| !cluster.lacks_leader_to_follow(it, id)),
+                    .is_ok_and(|partition| !cluster.lacks_leader_to_follow(partition, id)),
                 Step::Blocked(Obstacle::Faulty(..)) => true,
                 Step::Blocked(Obstacle::Offline) => {
                     self.operation == Operation::Transfer && !self.is_restore()
                 }
                 _ => false,
             });
-        awaited.map(|it| (it.topic.clone(), it.partition)).collect()
+        awaited
+            .map(|change| (change.topic.clone(), change.partition))
+            .collect()
     }
 
     /// Returns the [overridable](Obstacle::is_overridable) obstacle of the election that `change`
@@ -394,11 +416,16 @@ impl Plan {
         let Step::Change { elect: true, .. } = self.step(change, cluster) else {
             return None;
         };
-        let (partition, evidence) = (change.locate(cluster).ok()?, cluster.evidence());
+        let partition = change.locate(cluster).ok()?;
+
+        let evidence = cluster.evidence();
         let is_drained = |id| !self.is_restore() && self.drains(id);
         let successor = self.goal(change)[0];
-        let obstacle =
-            (evidence.may_succeed(&change.topic, partition, successor, is_drained)).err()?;
+        let Err(obstacle) = evidence.may_succeed(&change.topic, partition, successor, is_drained)
+        else {
+            return None;
+        };
+
         let mut followers = partition
             .in_sync()
             .filter(|&id| partition.leader != Some(id));
@@ -412,66 +439,108 @@ impl Plan {
         if self.is_restore() && !change.needs_restore() {
             return Ok(Step::Done);
         }
+
         let partition = change.locate(cluster)?;
         let goal = self.goal(change);
         let preferred = goal[0];
         let reorder = partition.replicas != goal;
-        let in_sync = |id| match cluster.evidence().may_lead(&change.topic, partition, id) {
-            Err(obstacle) if obstacle.is_overridable() => Ok(()),
-            Err(Obstacle::NotInSync(_))
-                if self.operation == Operation::Transfer
-                    && !self.is_restore()
-                    && cluster.possible_leaders(partition).next().is_none() =>
-            {
-                Err(Obstacle::Offline)
-            }
-            Err(Obstacle::NotInSync(_))
-                if self.is_restore() && cluster.lacks_leader_to_follow(partition, id) =>
-            {
-                Err(Obstacle::Offline)
-            }
-            result => result,
-        };
+        let is_leader = partition.leader == Some(preferred);
+        let elect = self.must_lead(change, partition, cluster)? && !is_leader;
 
-        let must_lead = if self.is_restore() {
-            goal.iter()
-                .copied()
-                .filter(|&id| self.drains(id) && !cluster.lacks_leader_to_follow(partition, id))
-                .try_for_each(in_sync)?;
-            // The outage of a broker that this plan never demoted must not block the restore.
-            preferred != change.target[0] || in_sync(preferred).is_ok()
-        } else if change.elect {
-            true
-        } else if cluster
-            .possible_leaders(partition)
-            .any(|id| self.drains(id))
-        {
-            if self.drains(preferred) {
-                return Err(Obstacle::NoOtherReplica);
-            }
-            // Demote the broker even while no other replica can take over.
-            !reorder || in_sync(preferred).is_ok()
-        } else {
-            false
-        };
-        let elect = must_lead && partition.leader != Some(preferred);
+        let is_promoted = !is_leader && partition.preferred_leader() != Some(preferred);
         if elect {
-            in_sync(preferred)?;
-        } else if ![partition.leader, partition.preferred_leader()].contains(&Some(preferred))
-            && let Err(fault @ Obstacle::Faulty(..)) = in_sync(preferred)
+            self.require_electable(change, partition, cluster, preferred)?;
+        } else if is_promoted
+            && let Err(fault @ Obstacle::Faulty(..)) =
+                self.require_electable(change, partition, cluster, preferred)
         {
             // Automatic rebalancing would elect the new preferred replica while it is in the ISR.
             return Err(fault);
         }
+
         // This order would replace the one with which a recovery chooses the best log.
         if reorder && order_decides_unclean_election(cluster, partition) {
             return Err(Obstacle::Offline);
         }
-        Ok(if reorder || elect {
-            Step::Change { reorder, elect }
-        } else {
-            Step::Done
-        })
+
+        if !reorder && !elect {
+            return Ok(Step::Done);
+        }
+        Ok(Step::Change { reorder, elect })
+    }
+
+    /// Whether the first replica of the [goal](Self::goal) must be the leader after this step.
+    /// Fails if the partition must not even be reordered.
+    fn must_lead(
+        &self,
+        change: &Move,
+        partition: &Partition,
+        cluster: &Cluster,
+    ) -> Result<bool, Obstacle> {
+        let goal = self.goal(change);
+        let preferred = goal[0];
+        let require_electable = |id| self.require_electable(change, partition, cluster, id);
+
+        if self.is_restore() {
+            // A drained broker gets its position back only once it is in sync, if it can catch up.
+            for &id in goal {
+                if self.drains(id) && !cluster.lacks_leader_to_follow(partition, id) {
+                    require_electable(id)?;
+                }
+            }
+
+            // The outage of a broker that this plan never demoted must not block the restore.
+            let was_demoted = preferred != change.target[0];
+            return Ok(was_demoted || require_electable(preferred).is_ok());
+        }
+
+        if change.elect {
+            return Ok(true);
+        }
+
+        let may_have_drained_leader = cluster
+            .possible_leaders(partition)
+            .any(|id| self.drains(id));
+        if !may_have_drained_leader {
+            return Ok(false);
+        }
+        if self.drains(preferred) {
+            return Err(Obstacle::NoOtherReplica);
+        }
+
+        // Demote the broker even while no other replica can take over.
+        let is_reordered = partition.replicas == goal;
+        Ok(is_reordered || require_electable(preferred).is_ok())
+    }
+
+    /// Fails if broker `id` cannot become the leader, even in an urgent move.
+    fn require_electable(
+        &self,
+        change: &Move,
+        partition: &Partition,
+        cluster: &Cluster,
+        id: BrokerId,
+    ) -> Result<(), Obstacle> {
+        let Err(obstacle) = cluster.evidence().may_lead(&change.topic, partition, id) else {
+            return Ok(());
+        };
+        if obstacle.is_overridable() {
+            return Ok(());
+        }
+
+        // A replica cannot catch up without a leader, so report that as the cause.
+        if matches!(obstacle, Obstacle::NotInSync(_)) {
+            let is_offline = if self.is_restore() {
+                cluster.lacks_leader_to_follow(partition, id)
+            } else {
+                self.operation == Operation::Transfer
+                    && cluster.possible_leaders(partition).next().is_none()
+            };
+            if is_offline {
+                return Err(Obstacle::Offline);
+            }
+        }
+        Err(obstacle)
     }
 
     /// Returns the cluster as it would be after executing the plan.
@@ -563,15 +632,18 @@ impl Move {
     /// Looks up this move's partition in `cluster`. Fails if the partition no longer exists, or if
     /// anything other than this plan has changed its replica assignment.
     pub(crate) fn locate<'a>(&self, cluster: &'a Cluster) -> Result<&'a Partition, Obstacle> {
-        let partition = cluster
+        let topic = cluster
             .topics
             .get(&self.topic)
-            .filter(|topic| {
-                self.topic_id
-                    .zip(topic.id)
-                    .is_none_or(|(old, new)| old == new)
-            })
-            .ok_or(Obstacle::TopicDeleted)?
+            .ok_or(Obstacle::TopicDeleted)?;
+        let is_recreated = self
+            .topic_id
+            .zip(topic.id)
+            .is_some_and(|(old, new)| old != new);
+        if is_recreated {
+            return Err(Obstacle::TopicDeleted);
+        }
+        let partition = topic
             .partition(self.partition)
             .ok_or(Obstacle::UnknownPartition)?;
         let is_expected = if self.applied {

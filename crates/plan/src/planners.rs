@@ -45,17 +45,19 @@ pub struct BalanceOptions {
 /// count. Partitions that are offline or being reassigned are not changed.
 pub fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, PlanError> {
     require_other_broker(cluster, &options.excluded)?;
+
     let mut in_preferred_rack = BTreeSet::new();
     for rack in &options.preferred_racks {
         let members = cluster
             .brokers
             .iter()
-            .filter(|(_, r)| r.as_deref() == Some(rack));
+            .filter(|(_, broker_rack)| broker_rack.as_deref() == Some(rack));
         if members.clone().next().is_none() {
             return Err(PlanError::UnknownRack(rack.clone()));
         }
         in_preferred_rack.extend(members.map(|(&id, _)| id));
     }
+
     let problem = Problem::new(cluster, |name, partition, candidates| {
         candidates.extend(
             partition
@@ -103,8 +105,10 @@ pub fn transfer_partitions(
     partitions: impl IntoIterator<Item = i32>,
     leader: BrokerId,
 ) -> Result<Plan, PlanError> {
+    let partitions: BTreeSet<_> = partitions.into_iter().collect();
+
     let mut moves = Vec::new();
-    for partition in BTreeSet::from_iter(partitions) {
+    for partition in partitions {
         let change = find(cluster, topic, partition)?;
         if !change.original.contains(&leader) {
             return Err(PlanError::NotAReplica {
@@ -122,15 +126,14 @@ pub fn elect<'a>(
     cluster: &Cluster,
     partitions: impl IntoIterator<Item = (&'a str, i32)>,
 ) -> Result<Plan, PlanError> {
-    let moves = BTreeSet::from_iter(partitions)
-        .into_iter()
-        .map(|(topic, index)| {
-            Ok(Move {
-                elect: true,
-                ..find(cluster, topic, index)?
-            })
-        })
-        .collect::<Result<_, _>>()?;
+    let partitions: BTreeSet<_> = partitions.into_iter().collect();
+
+    let mut moves = Vec::new();
+    for (topic, index) in partitions {
+        let mut change = find(cluster, topic, index)?;
+        change.elect = true;
+        moves.push(change);
+    }
     Ok(Plan::new(cluster, Operation::Elect, moves))
 }
 
@@ -168,7 +171,7 @@ pub(crate) fn prefer_eligible(
         let obstacle = evidence.may_lead(topic, partition, id).err();
         // Any broker may replace a failed leader, but one with a working address is still better.
         let has_bad_address = obstacle == Some(Obstacle::BadAddress(id))
-            || evidence.has_bad_address(id) && !evidence.has_working_leader(partition);
+            || (evidence.has_bad_address(id) && !evidence.has_working_leader(partition));
         // A broker that lags on other partitions is likely to lag on this one next.
         let is_suspect = partition.leader != Some(id) && cluster.lagging.contains(&id);
         (
@@ -178,6 +181,7 @@ pub(crate) fn prefer_eligible(
             is_suspect,
         )
     };
+
     let best = candidates.iter().map(rank).min();
     candidates.retain(|id| Some(rank(id)) == best);
 }

@@ -88,12 +88,11 @@ impl PlanFile {
     /// Locks and reads the file. If it does not exist, [`PlanFile::save`] will create it.
     /// The file of a roll that has left a broker drained yields that drain.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
-        let (file, content) = LockedFile::open(path.as_ref(), &[Kind::Plan, Kind::Roll], |text| {
-            match RollPlan::from_json(text) {
-                Ok(roll) => Ok((roll.export_drain(), Some(roll))),
-                Err(_) => Ok((Some(Plan::from_json(text)?), None)),
-            }
-        })?;
+        let parse = |text: &str| match RollPlan::from_json(text) {
+            Ok(roll) => Ok((roll.export_drain(), Some(roll))),
+            Err(_) => Ok((Some(Plan::from_json(text)?), None)),
+        };
+        let (file, content) = LockedFile::open(path.as_ref(), &[Kind::Plan, Kind::Roll], parse)?;
         let (plan, roll) = content.unwrap_or_default();
 
         if let Some(roll) = &roll {
@@ -129,6 +128,7 @@ impl PlanFile {
             }
             None => plan.to_json(),
         };
+
         self.file.replace(&text)?;
         self.plan = Some(plan.clone());
         Ok(self.file.sync_directory()?)
@@ -153,9 +153,9 @@ impl JournalFile {
         if journal.entries == self.journal.entries {
             return Ok(());
         }
+
         if journal.entries.is_empty() {
-            fs::remove_file(&self.file.path)?;
-            self.file.file = None;
+            self.file.remove()?;
         } else {
             fs::create_dir_all(self.file.directory())?;
             self.file.replace(&journal.to_json())?;
@@ -231,6 +231,7 @@ impl LockedFile {
         if is_replaced(&file, &path)? {
             return Err(PlanFileError::Locked);
         }
+
         let content = read(&file, expected, parse)?;
         let file = Some(file);
         Ok((Self { path, file }, Some(content)))
@@ -245,6 +246,7 @@ impl LockedFile {
         let mut temporary = tempfile::Builder::new()
             .prefix(".klamm-plan-")
             .make_in(self.directory(), |path| File::create_new(path))?;
+        // The lock is taken before the rename, so that the path never names an unlocked file.
         lock(temporary.as_file())?;
         if let Some(old) = &self.file {
             temporary
@@ -253,11 +255,20 @@ impl LockedFile {
         }
         temporary.write_all(text.as_bytes())?;
         temporary.as_file().sync_all()?;
+
         let persisted = match self.file {
             Some(_) => temporary.persist(&self.path),
+            // No lock has kept another process from creating the file in the meantime.
             None => temporary.persist_noclobber(&self.path),
         };
         self.file = Some(persisted.map_err(io::Error::from)?);
+        Ok(())
+    }
+
+    /// The removal is durable only after [`Self::sync_directory`].
+    fn remove(&mut self) -> io::Result<()> {
+        fs::remove_file(&self.path)?;
+        self.file = None;
         Ok(())
     }
 
@@ -289,10 +300,10 @@ fn read<T>(
     let text = klamm_config::decode_text(&bytes).map_err(invalid)?;
 
     parse(&text).map_err(|error| {
-        match KINDS
+        let found = KINDS
             .iter()
-            .find(|(_, key, _)| text.contains(&format!("\"{key}\"")))
-        {
+            .find(|(_, key, _)| text.contains(&format!("\"{key}\"")));
+        match found {
             Some((kind, _, name)) if !expected.contains(kind) => PlanFileError::OtherKind(name),
             _ => invalid(error),
         }

@@ -47,7 +47,9 @@ impl ReassignmentJournalFile {
             // The next run must not inherit the rate of a finished one.
             journal.throttle = None;
         }
-        if !journal.is_empty() || !journal.refusals.is_empty() {
+
+        let needs_file = !journal.is_empty() || !journal.refusals.is_empty();
+        if needs_file {
             fs::create_dir_all(self.file.directory())?;
             match self.file.replace(&journal.to_json()) {
                 // Another first run has created the file since this one began.
@@ -57,11 +59,11 @@ impl ReassignmentJournalFile {
                 result => result?,
             }
         } else if self.file.file.is_some() {
-            fs::remove_file(&self.file.path)?;
-            self.file.file = None;
+            self.file.remove()?;
         } else {
             return Ok(());
         }
+
         self.journal = journal;
         Ok(self.file.sync_directory()?)
     }
