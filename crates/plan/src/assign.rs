@@ -51,7 +51,7 @@ impl<'a> Problem<'a> {
         cluster: &'a Cluster,
         list_candidates: impl Fn(&SmallString, &Partition, &mut Vec<BrokerId>),
     ) -> Self {
-        let (mut brokers, mut items, mut candidates) = (Vec::new(), Vec::new(), Vec::new());
+        let mut brokers = Vec::new();
         let mut indexes = BTreeMap::new();
         let mut index_of = |id| {
             *indexes.entry(id).or_insert_with(|| {
@@ -59,6 +59,9 @@ impl<'a> Problem<'a> {
                 brokers.len() - 1
             })
         };
+
+        let mut items = Vec::new();
+        let mut candidates = Vec::new();
         let mut listed = Vec::new();
         for (topic, (name, contents)) in cluster.topics.iter().enumerate() {
             for partition in &contents.partitions {
@@ -71,6 +74,7 @@ impl<'a> Problem<'a> {
                 if listed.is_empty() {
                     listed.push(leader);
                 }
+
                 let start = candidates.len();
                 candidates.extend(listed.drain(..).map(&mut index_of));
                 items.push(Item {
@@ -96,11 +100,12 @@ impl<'a> Problem<'a> {
             Goal::Brokers => greedy::truncate(self, exact::balance(self, false), limit),
             Goal::BrokersThenTopics => greedy::truncate(self, exact::balance(self, true), limit),
         };
+
         let mut chosen = chosen.into_iter().map(|broker| self.brokers[broker]);
         let leaders = self
             .cluster
             .partitions()
-            .map(|(_, _, p)| p.leader.and_then(|_| chosen.next()));
+            .map(|(_, _, partition)| partition.leader.and_then(|_| chosen.next()));
         Solution {
             leaders: leaders.collect(),
             is_partial,

@@ -30,8 +30,8 @@ pub struct PlacementOptions {
     /// Whether a partition with more replicas than a nonzero factor loses the others. The view must
     /// then have the min ISRs.
     ///
-    /// In order of priority, the partition keeps its leader, working in-sync replicas, its racks and
-    /// its preferred leader. The brokers with the most replicas of the topic lose theirs first.
+    /// In order of priority, the partition keeps its leader, working in-sync replicas, its racks
+    /// and its preferred leader. The brokers with the most replicas of the topic lose theirs first.
     pub allow_lower: bool,
 }
 
@@ -125,21 +125,27 @@ pub fn place_replicas(
     options: &PlacementOptions,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Vec<Assignment>, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
-    let mut candidates = BTreeSet::from_iter(view.brokers.keys().copied());
-    candidates.retain(|&id| view.accepts_replicas(id) && !options.remove.contains(&id));
+    let candidates: BTreeSet<_> = view
+        .brokers
+        .keys()
+        .copied()
+        .filter(|&id| view.accepts_replicas(id) && !options.remove.contains(&id))
+        .collect();
     let mut spreader = Spreader::new(view, &candidates);
     let mut trimmer = options.lowers().then(|| Trimmer::new(view));
-    let mut assignments = Vec::new();
+
     let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     let mut reject = |obstacle, id| obstacles.entry(obstacle).or_default().insert(id);
-    for id in options
-        .hidden(view)
-        .filter(|(name, index)| is_selected(name, *index))
-    {
-        reject(PlacementObstacle::Hidden, id.clone());
+    for id in options.hidden(view) {
+        if is_selected(&id.0, id.1) {
+            reject(PlacementObstacle::Hidden, id.clone());
+        }
     }
+
+    let mut assignments = Vec::new();
     for (name, topic) in &view.cluster.topics {
-        let (mut changed, mut drafts) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut drafts = Vec::new();
         if let Some(trimmer) = &mut trimmer {
             trimmer.begin_topic(topic);
         }
@@ -158,16 +164,19 @@ pub fn place_replicas(
                 }
             }
         }
+
         spreader.fill(topic, &mut drafts);
-        assignments.extend(changed.into_iter().zip(drafts).map(|(partition, draft)| {
+        for (partition, draft) in changed.into_iter().zip(drafts) {
+            let id = (name.clone(), partition.index);
             let replicas = draft.slots.into_iter().flatten().collect();
-            Assignment::replacing((name.clone(), partition.index), partition, replicas)
-        }));
+            assignments.push(Assignment::replacing(id, partition, replicas));
+        }
     }
-    match obstacles.is_empty() {
-        true => Ok(assignments),
-        false => Err(obstacles),
+
+    if !obstacles.is_empty() {
+        return Err(obstacles);
     }
+    Ok(assignments)
 }
 
 impl Assignment {
@@ -218,13 +227,19 @@ impl PlacementOptions {
     /// Whether a partition meets the goal, or will once its running reassignment completes.
     fn is_met(&self, view: &View, name: &SmallString, partition: &Partition) -> bool {
         let running = view.reassignments.get(&(name.clone(), partition.index));
-        let remains = |id: &&BrokerId| running.is_none_or(|it| !it.removing.contains(id));
+        let remains = |id: &&BrokerId| running.is_none_or(|running| !running.removing.contains(id));
         let mut target = partition.replicas.iter().filter(remains);
-        let (count, factor) = (target.clone().count(), self.replication_factor);
-        (count == factor || count > factor && !self.lowers())
-            && !target.any(|id| self.remove.contains(id))
+
+        let count = target.clone().count();
+        let has_factor = if self.lowers() {
+            count == self.replication_factor
+        } else {
+            count >= self.replication_factor
+        };
+        has_factor && !target.any(|id| self.remove.contains(id))
     }
 
+    /// Returns the replicas that a partition keeps, with an empty slot for each new one.
     fn slots(
         &self,
         view: &View,
@@ -236,11 +251,12 @@ impl PlacementOptions {
         require_source(view, partition)?;
         let keep = |&id| (!self.remove.contains(&id)).then_some(id);
         let mut slots: Slots = partition.replicas.iter().map(keep).collect();
+
         if let Some(trimmer) = trimmer
             && slots.len() > self.replication_factor
         {
             trimmer.trim(partition, &mut slots, self.replication_factor);
-            let kept = Vec::from_iter(slots.iter().flatten().copied());
+            let kept: Vec<_> = slots.iter().flatten().copied().collect();
             require_successors(view, partition, &kept)?;
             let leaders = if kept.is_empty() {
                 &partition.replicas
@@ -249,11 +265,14 @@ impl PlacementOptions {
             };
             require_min_isr(&view.cluster, name, partition, slots.len(), leaders)?;
         }
+
+        // A broker that accepts no new replica can still keep its present one.
         let mut available = candidates.len();
         for &id in slots.iter().flatten().filter(|id| !candidates.contains(id)) {
             view.require_keeps_replica(id)?;
             available += 1;
         }
+
         let factor = slots.len().max(self.replication_factor);
         if available < factor {
             return Err(PlacementObstacle::TooFewBrokers(factor));
@@ -265,10 +284,17 @@ impl PlacementOptions {
     /// Iterates over the hidden partitions that may not meet the goal.
     fn hidden<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a PartitionId> {
         // A broker that did not list its replicas may host any of them.
-        let is_unread = |id| view.brokers.get(id).is_none_or(|it| it.log_dirs.is_none());
-        let all = self.replication_factor > 1 || self.lowers() || self.remove.iter().any(is_unread);
-        let brokers = view.brokers.iter();
-        let brokers = brokers.filter(move |(id, _)| all || self.remove.contains(id));
-        brokers.flat_map(|(_, broker)| &broker.hidden)
+        let is_unread = |id| {
+            view.brokers
+                .get(id)
+                .is_none_or(|broker| broker.log_dirs.is_none())
+        };
+        let may_affect_any =
+            self.replication_factor > 1 || self.lowers() || self.remove.iter().any(is_unread);
+
+        view.brokers
+            .iter()
+            .filter(move |(id, _)| may_affect_any || self.remove.contains(id))
+            .flat_map(|(_, broker)| &broker.hidden)
     }
 }

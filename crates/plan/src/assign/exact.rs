@@ -17,8 +17,8 @@
 //! groups, leadership can move only towards the busier one. No optimal solution makes such a move,
 //! so the two groups are solved independently.
 //!
-//! The other objectives are arc costs. Each partition supplies one unit of flow, which passes through
-//! a *slot* (one topic on one broker) and a broker to the sink.
+//! The other objectives are arc costs. Each partition supplies one unit of flow, which passes
+//! through a *slot* (one topic on one broker) and a broker to the sink.
 
 use super::Problem;
 use super::flow::{Arc, Network};
@@ -31,10 +31,9 @@ const TOPIC_COST: i64 = 1 << 38;
 pub(super) fn balance(problem: &Problem<'_>, per_topic: bool) -> Vec<usize> {
     let mut leaders = problem.current_leaders();
     let mut members = vec![false; problem.brokers.len()];
-    problem
-        .candidates
-        .iter()
-        .for_each(|&broker| members[broker] = true);
+    for &broker in &problem.candidates {
+        members[broker] = true;
+    }
     let mut tiers = vec![Tier {
         problem,
         members,
@@ -44,11 +43,13 @@ pub(super) fn balance(problem: &Problem<'_>, per_topic: bool) -> Vec<usize> {
         if tier.items.is_empty() {
             continue;
         }
+
         // Feasibility does not depend on costs, and is much faster to decide without them.
         if let Err(cut) = tier.assign_to_brokers(|_, _| 0, &mut leaders) {
             tiers.extend([true, false].map(|side| tier.side_of(&cut, side, &leaders)));
             continue;
         }
+
         let solved = if per_topic {
             tier.assign_to_slots(&mut leaders)
         } else {
@@ -139,11 +140,14 @@ impl Tier<'_> {
     /// Partitions with only one possible leader are counted towards that broker from the start.
     fn broker_network(&self) -> Network {
         let size = self.members.iter().filter(|&&member| member).count();
-        let (share, remainder) = (self.items.len() / size, self.items.len() % size);
+        let share = self.items.len() / size;
+        let remainder = self.items.len() % size;
         let mut network = Network::default();
         for &member in &self.members {
             network.add_node(if member { -(share as i64) } else { 0 }, 0);
         }
+
+        // Each broker can lead one partition of the remainder.
         let sink = network.add_node(-(remainder as i64), 0);
         for broker in (0..sink).filter(|&broker| self.members[broker]) {
             network.add_arc(
@@ -155,12 +159,11 @@ impl Tier<'_> {
                 },
             );
         }
-        for broker in self
-            .items
-            .iter()
-            .filter_map(|&item| self.sole_candidate(item))
-        {
-            network.nodes[broker].excess += 1;
+
+        for &item in &self.items {
+            if let Some(broker) = self.sole_candidate(item) {
+                network.nodes[broker].excess += 1;
+            }
         }
         network
     }
@@ -175,17 +178,15 @@ impl Tier<'_> {
     ) -> Result<(), Vec<bool>> {
         let mut network = self.broker_network();
         let mut first_arcs = Vec::new();
-        for &item in self
-            .items
-            .iter()
-            .filter(|&&item| self.sole_candidate(item).is_none())
-        {
+        for &item in &self.items {
+            if self.sole_candidate(item).is_some() {
+                continue;
+            }
             first_arcs.push(network.arcs.len());
-            add_choice(
-                &mut network,
-                self.candidates(item)
-                    .map(|broker| (broker, cost(item, broker))),
-            );
+            let options = self
+                .candidates(item)
+                .map(|broker| (broker, cost(item, broker)));
+            add_choice(&mut network, options);
         }
         self.solve(network, first_arcs, leaders)
     }
@@ -206,6 +207,7 @@ impl Tier<'_> {
             topic.solve()?;
             join(&mut network, &topic, &brokers);
         }
+
         // A search that starts from fewer brokers visits less of the network. After a restart, for
         // example, a few brokers lack leaders and all others have too many.
         let signs = network.nodes.iter().map(|node| node.excess.signum());
@@ -226,7 +228,8 @@ impl Tier<'_> {
         mut on_first_arc: impl FnMut(usize),
     ) -> (Network, Vec<usize>) {
         let mut slots = vec![Slot::default(); self.members.len()];
-        let (mut brokers, mut movable) = (Vec::new(), Vec::new());
+        let mut brokers = Vec::new();
+        let mut movable = Vec::new();
         for &item in items {
             if let Some(broker) = self.sole_candidate(item) {
                 slots[broker].fixed += 1;
@@ -241,15 +244,17 @@ impl Tier<'_> {
                 slots[broker].optional += 1;
             }
         }
+
         // Start from the guess that every slot ends up with `level` or `level + 1` leaders.
         let supply = movable.len() as i64;
+        let demand = |level| -> i64 {
+            brokers
+                .iter()
+                .map(|&broker| slots[broker].fill_to(level))
+                .sum()
+        };
         let mut level = 0;
-        while brokers
-            .iter()
-            .map(|&broker| slots[broker].fill_to(level + 1))
-            .sum::<i64>()
-            < supply
-        {
+        while demand(level + 1) < supply {
             level += 1;
         }
 
@@ -260,6 +265,7 @@ impl Tier<'_> {
             let option = |broker: usize| (slots[broker].node, self.cost(item, broker));
             add_choice(&mut network, self.candidates(item).map(option));
         }
+
         let sink = network.add_node(-supply, level * TOPIC_COST);
         for slot in brokers.iter().map(|&broker| slots[broker]) {
             let flow = network.nodes[slot.node]
@@ -343,8 +349,10 @@ fn join(network: &mut Network, topic: &Network, brokers: &[usize]) {
             node.potential - topic.nodes[sink].potential,
         );
     }
+
     for &arc in &topic.arcs {
-        let (tail, head) = (arc.tail as usize, arc.head as usize);
+        let tail = arc.tail as usize;
+        let head = arc.head as usize;
         let head = if head == sink {
             brokers[tail]
         } else {

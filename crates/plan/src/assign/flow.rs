@@ -60,10 +60,11 @@ impl Network {
     /// unaffected.
     pub(super) fn reverse(&mut self) {
         for node in &mut self.nodes {
-            (node.excess, node.potential) = (-node.excess, -node.potential);
+            node.excess = -node.excess;
+            node.potential = -node.potential;
         }
         for arc in &mut self.arcs {
-            (arc.tail, arc.head) = (arc.head, arc.tail);
+            std::mem::swap(&mut arc.tail, &mut arc.head);
         }
     }
 
@@ -127,6 +128,7 @@ impl<'a> Solver<'a> {
         for node in 0..nodes.len() {
             first_edge[node + 1] += first_edge[node];
         }
+
         let mut next_edge = first_edge.clone();
         let mut allocate = |node: u32| {
             next_edge[node as usize] += 1;
@@ -150,7 +152,10 @@ impl<'a> Solver<'a> {
             nodes,
             arcs,
         };
-        (0..solver.arcs.len()).for_each(|arc| solver.refresh_edges(arc));
+
+        for arc in 0..solver.arcs.len() {
+            solver.refresh_edges(arc);
+        }
         solver
     }
 
@@ -171,13 +176,13 @@ impl<'a> Solver<'a> {
     /// `cost + potential(tail) - potential(destination)`.
     fn follow(&self, tail: usize, edge: u32) -> Option<(usize, i64)> {
         let Edge { head, cost, .. } = self.edges[edge as usize];
+        if cost == INFINITE {
+            return None;
+        }
+
         let head = head as usize;
-        (cost != INFINITE).then(|| {
-            (
-                head,
-                cost + self.nodes[tail].potential - self.nodes[head].potential,
-            )
-        })
+        let reduced_cost = cost + self.nodes[tail].potential - self.nodes[head].potential;
+        Some((head, reduced_cost))
     }
 
     /// Updates the node potentials so that the cheapest paths from surplus nodes to deficit nodes
@@ -187,13 +192,14 @@ impl<'a> Solver<'a> {
     /// Fails if no deficit node is reachable. The error marks the nodes that the search reached.
     fn update_potentials(&mut self) -> Result<(), Vec<bool>> {
         self.distances.fill(INFINITE);
-        self.sources
-            .iter()
-            .for_each(|&source| self.distances[source] = 0);
+        for &source in &self.sources {
+            self.distances[source] = 0;
+        }
         // Most reduced costs are zero. Nodes at the current distance therefore bypass the heap.
         self.pending.clone_from(&self.sources);
         let mut heap = BinaryHeap::new();
-        let (mut distance, mut found) = (0, 0);
+        let mut distance = 0;
+        let mut found = 0;
         while found < self.deficits {
             let Some(node) = self.pending.pop() else {
                 let Some(Reverse((next, node))) = heap.pop() else {
@@ -205,6 +211,7 @@ impl<'a> Solver<'a> {
                 }
                 continue;
             };
+
             found += usize::from(self.nodes[node].excess < 0);
             for edge in self.first_edge[node]..self.first_edge[node + 1] {
                 let Some((head, cost)) = self.follow(node, edge) else {
@@ -220,8 +227,9 @@ impl<'a> Solver<'a> {
                 }
             }
         }
+
         if found == 0 {
-            return Err(self.distances.iter().map(|&d| d != INFINITE).collect());
+            return Err(self.distances.iter().map(|&own| own != INFINITE).collect());
         }
         for (node, &own) in self.nodes.iter_mut().zip(&self.distances) {
             node.potential += own.min(distance);
@@ -240,6 +248,7 @@ impl<'a> Solver<'a> {
             self.closed[source] = true;
         }
         self.next_edge.copy_from_slice(&self.first_edge);
+
         let mut sources = std::mem::take(&mut self.sources);
         sources.retain(|&source| {
             while self.nodes[source].excess > 0 && self.augment(source) {}
@@ -271,17 +280,22 @@ impl<'a> Solver<'a> {
             }
             self.next_edge[node] += 1;
         }
+
         while let Some(tail) = self.pending.pop() {
             self.closed[tail] = tail == source;
             let index = self.edges[self.next_edge[tail] as usize].arc as usize;
             let arc = &mut self.arcs[index];
-            (arc.flow, arc.cost) = if arc.tail as usize == tail {
-                (arc.flow + 1, arc.cost + arc.slope)
+            let is_forward = arc.tail as usize == tail;
+            if is_forward {
+                arc.flow += 1;
+                arc.cost += arc.slope;
             } else {
-                (arc.flow - 1, arc.cost - arc.slope)
-            };
+                arc.flow -= 1;
+                arc.cost -= arc.slope;
+            }
             self.refresh_edges(index);
         }
+
         self.nodes[source].excess -= 1;
         self.nodes[node].excess += 1;
         self.deficits -= usize::from(self.nodes[node].excess == 0);

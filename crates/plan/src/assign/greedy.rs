@@ -26,6 +26,7 @@ pub(super) fn truncate(
     if changed.clone().count() <= limit {
         return (optimum, false);
     }
+
     let mut groups: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for item in changed {
         groups
@@ -34,10 +35,13 @@ pub(super) fn truncate(
             .push(item);
     }
     let mut counts = vec![0_i64; problem.brokers.len()];
-    leaders.iter().for_each(|&broker| counts[broker] += 1);
+    for &broker in &leaders {
+        counts[broker] += 1;
+    }
 
     // Half of a swap makes the balance worse, so such changes are held back until they pay off.
-    let (mut held_back, mut loss) = (Vec::new(), 0);
+    let mut held_back = Vec::new();
+    let mut loss = 0;
     for _ in 0..limit {
         let (&(is_mandatory, from, to), items) = groups
             .iter_mut()
@@ -48,10 +52,11 @@ pub(super) fn truncate(
         loss += counts[to] + 1 - counts[from];
         counts[from] -= 1;
         counts[to] += 1;
+
         if is_mandatory || loss <= 0 {
-            held_back
-                .drain(..)
-                .for_each(|item| leaders[item] = optimum[item]);
+            for item in held_back.drain(..) {
+                leaders[item] = optimum[item];
+            }
             loss = 0;
         }
     }
@@ -114,8 +119,10 @@ impl<'a> Search<'a> {
         for item in mandatory {
             self.move_to_lightest(item)?;
         }
+
         let mut improved = true;
-        while std::mem::take(&mut improved) {
+        while improved {
+            improved = false;
             let mut open: Vec<_> = (0..self.loads.len()).collect();
             while let Some(busiest) = open
                 .iter()
@@ -157,14 +164,15 @@ impl<'a> Search<'a> {
     }
 
     fn move_to_lightest(&mut self, item: usize) -> Result<(), LimitReached> {
-        let (from, to, weight) = (
-            self.leaders[item],
-            self.lightest_candidate(item),
-            self.weight(item),
-        );
+        let from = self.leaders[item];
+        let to = self.lightest_candidate(item);
+        let weight = self.weight(item);
+
+        // Moving a partition again adds no leader change.
         if from == self.problem.items[item].leader {
             self.moves_left = self.moves_left.checked_sub(1).ok_or(LimitReached)?;
         }
+
         self.led[from].retain(|&other| other != item);
         self.led[to].push(item);
         self.loads[from] -= weight;

@@ -20,7 +20,8 @@ use super::shares::{Layout, Load, Measure};
 use super::{Assignment, DiskSpace, PlacementObstacle, require_source};
 use crate::{Partition, PartitionId, View};
 
-/// The result of [`fill_brokers`] and of [`ReassignmentGoal::place`](crate::ReassignmentGoal::place).
+/// The result of [`fill_brokers`] and of
+/// [`ReassignmentGoal::place`](crate::ReassignmentGoal::place).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filling {
@@ -53,13 +54,19 @@ pub(crate) fn fill_around(
     pinned: &BTreeSet<PartitionId>,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Filling, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
-    let usable = (brokers.iter()).try_for_each(|&id| require_fillable(view, id));
+    let usable = brokers
+        .iter()
+        .try_for_each(|&id| require_fillable(view, id));
     let mut filler = Filler::new(view, brokers);
     let mut topics = Vec::new();
     let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+
     for (name, topic) in &view.cluster.topics {
         let mut selected = Vec::new();
-        for partition in (topic.partitions.iter()).filter(|it| is_selected(name, it.index)) {
+        for partition in &topic.partitions {
+            if !is_selected(name, partition.index) {
+                continue;
+            }
             match usable.and_then(|()| require_movable(view, partition)) {
                 Ok(()) => selected.push(partition),
                 Err(obstacle) => {
@@ -73,18 +80,21 @@ pub(crate) fn fill_around(
     if !obstacles.is_empty() {
         return Err(obstacles);
     }
+
     let all = Scope {
         load: TOTAL,
         lists: 0..filler.lists.len(),
     };
     let mut has_moved = true;
-    while std::mem::take(&mut has_moved) {
+    while has_moved {
+        has_moved = false;
         for scope in topics.iter().chain([&all]) {
             for kind in [Move::Leadership, Move::Follower, Move::AnyReplica] {
                 has_moved |= filler.level(scope, kind);
             }
         }
     }
+
     filler.level_sizes();
     Ok(filler.finish())
 }
@@ -103,7 +113,10 @@ fn require_fillable(view: &View, id: BrokerId) -> Result<(), PlacementObstacle> 
 
 fn require_movable(view: &View, partition: &Partition) -> Result<(), PlacementObstacle> {
     require_source(view, partition)?;
-    (partition.replicas.iter()).try_for_each(|&id| view.require_keeps_replica(id))
+    partition
+        .replicas
+        .iter()
+        .try_for_each(|&id| view.require_keeps_replica(id))
 }
 
 /// The index of all topics' load in [`Filler::loads`].
@@ -169,7 +182,8 @@ impl<'a> Filler<'a> {
         partitions: &[&'a Partition],
         pinned: &BTreeSet<PartitionId>,
     ) -> Scope {
-        let (topic, start) = (self.loads.len(), self.lists.len());
+        let topic = self.loads.len();
+        let start = self.lists.len();
         self.loads.push(Load::default());
         for &partition in partitions {
             for load in [topic, TOTAL] {
@@ -200,22 +214,28 @@ impl<'a> Filler<'a> {
             Move::Follower | Move::AnyReplica => Measure::Replicas,
         };
         let offers = self.offers(scope, measure);
-        let receivers = self.incoming_bytes.keys().map(|&id| (id, offers.clone()));
-        let mut receivers = BTreeMap::from_iter(receivers);
+        let mut receivers: BTreeMap<_, _> = self
+            .incoming_bytes
+            .keys()
+            .map(|&id| (id, offers.clone()))
+            .collect();
+
         let mut has_moved = false;
         loop {
             let rank = |id| self.rank(scope.load, measure, id);
             let Some((&to, offers)) = receivers.iter_mut().min_by_key(|(id, _)| rank(**id)) else {
                 return has_moved;
             };
+
             let load = &self.loads[scope.load];
             let donors = offers.iter_mut().filter(|(from, lists)| {
-                !lists.is_empty() && load.owes(&self.layout, measure, **from, to)
+                !lists.is_empty() && load.should_move(&self.layout, measure, **from, to)
             });
             let Some((&from, lists)) = donors.max_by_key(|(id, _)| rank(**id)) else {
                 receivers.remove(&to);
                 continue;
             };
+
             while let Some(index) = lists.pop() {
                 if let Some(replicas) = self.propose(scope, kind, &self.lists[index], from, to)
                     && self.reserve_space(index, to)
@@ -234,14 +254,18 @@ impl<'a> Filler<'a> {
     /// without a new broker are next, because they leave a choice of leaderships. Ties rotate with
     /// the topic, so that topics with the same layout do not all offer the same leaderships.
     fn offers(&self, scope: &Scope, measure: Measure) -> BTreeMap<BrokerId, Vec<usize>> {
-        let mut indexes = Vec::from_iter(scope.lists.clone());
-        indexes.retain(|&index| !self.lists[index].is_pinned);
+        let mut indexes: Vec<_> = scope
+            .lists
+            .clone()
+            .filter(|&index| !self.lists[index].is_pinned)
+            .collect();
         indexes.sort_by_cached_key(|&index| {
             let replicas = &self.lists[index].replicas;
             let new = replicas.iter().filter(|&&id| !self.is_old(id)).count();
             let turn = (index + scope.load) % scope.lists.len();
             Reverse((replicas.len(), new, turn))
         });
+
         let mut offers: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for index in indexes {
             for &id in measure.holders(&self.lists[index].replicas) {
@@ -265,27 +289,31 @@ impl<'a> Filler<'a> {
         let slot = list.replicas.iter().position(|&id| id == from)?;
         match (kind, slot) {
             (Move::Leadership, 0) => self.with_leader(scope, list, to),
-            (Move::Follower, 1..) | (Move::AnyReplica, _) => {
-                (self.may_replace(scope, list, from, to)).then(|| list.with_replica(from, to))
-            }
+            (Move::Follower, 1..) | (Move::AnyReplica, _) => self
+                .may_replace(scope, list, from, to)
+                .then(|| list.with_replica(from, to)),
             (Move::Leadership | Move::Follower, _) => None,
         }
     }
 
     /// Returns the replicas of `list` with `to` in front, if that is permitted.
     fn with_leader(&self, scope: &Scope, list: &List, to: BrokerId) -> Option<Vec<BrokerId>> {
-        let (leader, topic) = (list.replicas[0], &self.loads[list.topic]);
+        let leader = list.replicas[0];
+        let topic = &self.loads[list.topic];
         let is_out_of_sync =
             list.partition.replicas.contains(&to) && !list.partition.isr.contains(&to);
         if is_out_of_sync || !topic.has_more(Measure::Leaderships, leader, to) {
             return None;
         }
+
         let mut replicas = list.replicas.clone();
         if !replicas.contains(&to) {
             // Replacing the leader leaves it no surplus of replicas that only lead.
             let load = &self.loads[scope.load];
             let is_best = |id| id == leader && load.exceeds_share(&self.layout, id);
-            let from = (replicas.iter().copied())
+            let from = replicas
+                .iter()
+                .copied()
                 .filter(|&id| self.may_replace(scope, list, id, to))
                 .max_by_key(|&id| (is_best(id), self.rank(scope.load, Measure::Replicas, id)))?;
             replicas = list.with_replica(from, to);
@@ -299,7 +327,7 @@ impl<'a> Filler<'a> {
             && !list.replicas.contains(&to)
             && self.layout.keeps_rack_spread(&list.replicas, from, to)
             && self.loads[list.topic].has_more(Measure::Replicas, from, to)
-            && self.loads[scope.load].owes(&self.layout, Measure::Replicas, from, to)
+            && self.loads[scope.load].should_move(&self.layout, Measure::Replicas, from, to)
     }
 
     /// Reserves the space for a replica on `to`, unless it has one. Returns false if there is none.
@@ -308,9 +336,10 @@ impl<'a> Filler<'a> {
         if list.replicas.contains(&to) {
             return true;
         }
+
         let incoming = self.incoming_bytes[&to].saturating_add(list.bytes);
         let space = self.space.get(&to);
-        if space.is_some_and(|it| it.is_exhausted_by(incoming)) {
+        if space.is_some_and(|space| space.is_exhausted_by(incoming)) {
             self.short_of_space.insert(to);
             return false;
         }
@@ -329,7 +358,7 @@ impl<'a> Filler<'a> {
 
     /// Orders the brokers by one load, and then by the total.
     fn rank(&self, load: usize, measure: Measure, id: BrokerId) -> [usize; 2] {
-        [load, TOTAL].map(|it| self.loads[it].count(measure, id))
+        [load, TOTAL].map(|index| self.loads[index].count(measure, id))
     }
 
     fn is_old(&self, id: BrokerId) -> bool {
@@ -337,10 +366,14 @@ impl<'a> Filler<'a> {
     }
 
     fn finish(self) -> Filling {
-        let changed = (self.lists.into_iter()).filter(|it| it.replicas != it.partition.replicas);
-        let assignments = changed.map(|it| Assignment::replacing(it.id, it.partition, it.replicas));
+        let assignments = self
+            .lists
+            .into_iter()
+            .filter(|list| list.replicas != list.partition.replicas)
+            .map(|list| Assignment::replacing(list.id, list.partition, list.replicas))
+            .collect();
         Filling {
-            assignments: assignments.collect(),
+            assignments,
             short_of_space: self.short_of_space,
         }
     }

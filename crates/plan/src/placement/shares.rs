@@ -46,7 +46,7 @@ impl Measure {
 impl Layout {
     pub(super) fn new(view: &View) -> Self {
         let brokers = &view.cluster.brokers;
-        let indexes = BTreeMap::from_iter(brokers.values().zip(0..));
+        let indexes: BTreeMap<_, _> = brokers.values().zip(0..).collect();
         let mut layout = Self {
             racks: BTreeMap::new(),
             rack_sizes: vec![0; brokers.len()],
@@ -66,9 +66,9 @@ impl Layout {
         to: BrokerId,
     ) -> bool {
         let neighbours = |id| {
-            let others = replicas.iter().filter(|&&it| it != from);
-            others
-                .filter(|it| self.racks[it] == self.racks[&id])
+            replicas
+                .iter()
+                .filter(|&&other| other != from && self.racks[&other] == self.racks[&id])
                 .count()
         };
         neighbours(to) <= neighbours(from)
@@ -101,19 +101,21 @@ impl Load {
     /// Whether `to` is below its share, and would not overtake `from` by taking one from it.
     ///
     /// A rack with few brokers has more replicas on each, so its own average counts as well.
-    pub(super) fn owes(
+    pub(super) fn should_move(
         &self,
         layout: &Layout,
         measure: Measure,
         from: BrokerId,
         to: BrokerId,
     ) -> bool {
-        let (counts, rack) = (self.counts(measure), layout.racks[&to]);
+        let counts = self.counts(measure);
+        let rack = layout.racks[&to];
         let mut share = counts.total / layout.racks.len();
         if matches!(measure, Measure::Replicas) && layout.racks[&from] == rack {
             let in_rack = counts.by_rack.get(&rack).copied().unwrap_or_default();
             share = share.max(in_rack / layout.rack_sizes[rack]);
         }
+
         let count = self.count(measure, to);
         count < share && count + 1 < self.count(measure, from)
     }

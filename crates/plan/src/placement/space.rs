@@ -36,7 +36,9 @@ impl DiskSpace {
     pub fn room(&self) -> u64 {
         let headroom = (self.volume_bytes / 100 * HEADROOM_PERCENT).min(MAX_HEADROOM_BYTES);
         let spare = self.least_free_bytes.saturating_sub(headroom);
-        (spare.max(self.negligible_bytes())).saturating_sub(self.pending_bytes)
+        spare
+            .max(self.negligible_bytes())
+            .saturating_sub(self.pending_bytes)
     }
 
     /// Estimates the percentage of the fullest directory that is in use once the broker has also
@@ -61,12 +63,18 @@ impl DiskSpace {
     }
 
     fn of(broker: &BrokerState) -> Option<Self> {
-        let dirs = broker.log_dirs.iter().flatten();
-        let dirs = dirs.filter(|dir| dir.error.is_none() && !dir.is_cordoned);
-        let volumes = dirs.filter_map(|dir| Some((dir.usable_bytes?, dir.total_bytes)));
+        let volumes = broker
+            .log_dirs
+            .iter()
+            .flatten()
+            .filter(|dir| dir.error.is_none() && !dir.is_cordoned)
+            .filter_map(|dir| Some((dir.usable_bytes?, dir.total_bytes)));
         let (least_free_bytes, volume_bytes) = volumes.clone().min()?;
+
         Some(Self {
-            free_bytes: (volumes.clone()).fold(0, |sum, (free, _)| sum.saturating_add(free)),
+            free_bytes: volumes
+                .clone()
+                .fold(0, |sum, (free, _)| sum.saturating_add(free)),
             least_free_bytes,
             pending_bytes: 0,
             volume_bytes: volume_bytes.unwrap_or_default(),
@@ -78,12 +86,14 @@ impl DiskSpace {
 impl View {
     /// Returns the disk space of the brokers that report it, as Kafka 3.3 and later do.
     pub fn disk_space(&self) -> BTreeMap<BrokerId, DiskSpace> {
-        let brokers = self.brokers.iter();
-        let mut space: BTreeMap<_, _> = brokers
+        let mut space: BTreeMap<_, _> = self
+            .brokers
+            .iter()
             .filter_map(|(&id, broker)| Some((id, DiskSpace::of(broker)?)))
             .collect();
+
         let running = self.reassignments.keys();
-        for (id, pending) in running.flat_map(|it| self.pending_bytes(it)) {
+        for (id, pending) in running.flat_map(|partition| self.pending_bytes(partition)) {
             if let Some(space) = space.get_mut(&id) {
                 space.pending_bytes = space.pending_bytes.saturating_add(pending);
             }
@@ -95,17 +105,22 @@ impl View {
     pub fn pending_bytes(&self, id: &PartitionId) -> impl Iterator<Item = (BrokerId, u64)> {
         let size = self.partition_bytes(id).unwrap_or_default();
         let running = self.reassignments.get(id).into_iter();
-        running.flat_map(|it| &it.adding).map(move |broker| {
-            let state = self.brokers.get(broker);
-            let copied = state.and_then(|it| replica_bytes(it, id));
-            (*broker, size.saturating_sub(copied.unwrap_or_default()))
-        })
+        running
+            .flat_map(|running| &running.adding)
+            .map(move |broker| {
+                let state = self.brokers.get(broker);
+                let copied = state.and_then(|state| replica_bytes(state, id));
+                (*broker, size.saturating_sub(copied.unwrap_or_default()))
+            })
     }
 
     /// Returns the size of the leader's log, or else of the largest replica that was reported.
     pub fn partition_bytes(&self, id: &PartitionId) -> Option<u64> {
         let bytes = |broker| replica_bytes(broker, id);
-        let leader = self.cluster.partition(&id.0, id.1).and_then(|it| it.leader);
+        let leader = self
+            .cluster
+            .partition(&id.0, id.1)
+            .and_then(|partition| partition.leader);
         leader
             .and_then(|leader| bytes(self.brokers.get(&leader)?))
             .or_else(|| self.brokers.values().filter_map(bytes).max())

@@ -56,16 +56,23 @@ struct Broker {
 
 impl Draft {
     pub(super) fn new(slots: Slots, bytes: u64) -> Self {
-        let open = (0..slots.len()).filter(|&it| slots[it].is_none()).collect();
+        let open = (0..slots.len())
+            .filter(|&slot| slots[slot].is_none())
+            .collect();
         Self { slots, open, bytes }
     }
 }
 
 impl Spreader {
     pub(super) fn new(view: &View, candidates: &BTreeSet<BrokerId>) -> Self {
-        let (brokers, space) = (&view.cluster.brokers, view.disk_space());
-        let indexes = BTreeMap::from_iter(brokers.values().zip(0..));
-        let racks = BTreeMap::from_iter(brokers.iter().map(|(&id, rack)| (id, indexes[rack])));
+        let brokers = &view.cluster.brokers;
+        let indexes: BTreeMap<_, _> = brokers.values().zip(0..).collect();
+        let racks: BTreeMap<_, _> = brokers
+            .iter()
+            .map(|(&id, rack)| (id, indexes[rack]))
+            .collect();
+
+        let space = view.disk_space();
         let candidates = racks.iter().filter(|(id, _)| candidates.contains(id));
         let candidates = candidates.map(|(&id, &rack)| Broker {
             id,
@@ -83,9 +90,16 @@ impl Spreader {
             in_rack: vec![0; brokers.len()],
             placed: 0,
         };
-        let lists = || view.cluster.partitions().map(|(.., it)| &it.replicas);
-        spreader.count(lists().flatten(), |it| &mut it.total);
-        spreader.count(lists().filter_map(|it| it.first()), |it| &mut it.leaders);
+
+        let lists = || {
+            view.cluster
+                .partitions()
+                .map(|(.., partition)| &partition.replicas)
+        };
+        spreader.count(lists().flatten(), |broker| &mut broker.total);
+        spreader.count(lists().filter_map(|list| list.first()), |broker| {
+            &mut broker.leaders
+        });
         spreader
     }
 
@@ -97,15 +111,20 @@ impl Spreader {
         }
         // Preferred leaders and large replicas go first, while the choice of brokers is widest.
         open.sort_by_key(|&(index, slot)| (slot > 0, Reverse(drafts[index].bytes)));
-        let replicas = topic.partitions.iter().flat_map(|it| &it.replicas);
-        self.count(replicas, |it| &mut it.in_topic);
+
+        let replicas = topic
+            .partitions
+            .iter()
+            .flat_map(|partition| &partition.replicas);
+        self.count(replicas, |broker| &mut broker.in_topic);
         self.settle(drafts, &open);
         if self.level_sizes(drafts, &open) {
             // An exchange may have made room for a replica of a nearly full broker.
             self.settle(drafts, &open);
         }
+
         self.placed += drafts.len();
-        for draft in drafts.iter_mut().filter(|it| it.open.contains(&0)) {
+        for draft in drafts.iter_mut().filter(|draft| draft.open.contains(&0)) {
             self.choose_leader(draft);
         }
     }
@@ -113,7 +132,8 @@ impl Spreader {
     /// Places the `open` slots until none has a better broker.
     fn settle(&mut self, drafts: &mut [Draft], open: &[OpenSlot]) {
         let mut has_moved = true;
-        while std::mem::take(&mut has_moved) {
+        while has_moved {
+            has_moved = false;
             for &(index, slot) in open {
                 has_moved |= self.place(&mut drafts[index], slot, self.placed + index);
             }
@@ -123,12 +143,11 @@ impl Spreader {
     /// Offers each new replica in exchange for smaller ones. Returns whether any was exchanged.
     fn level_sizes(&mut self, drafts: &mut [Draft], open: &[OpenSlot]) -> bool {
         let mut has_exchanged = false;
-        for peers in open.chunk_by(|a, b| (a.1 == 0) == (b.1 == 0)) {
+        // Preferred leaders are exchanged only with each other, and so are followers.
+        for peers in open.chunk_by(|(_, slot), (_, next)| (*slot == 0) == (*next == 0)) {
+            let step = peers.len().div_ceil(PROBES);
             for (rank, &large) in peers.iter().enumerate() {
-                for &small in peers[rank + 1..]
-                    .iter()
-                    .step_by(peers.len().div_ceil(PROBES))
-                {
+                for &small in peers[rank + 1..].iter().step_by(step) {
                     has_exchanged |= self.exchange(drafts, large, small);
                 }
             }
@@ -136,52 +155,72 @@ impl Spreader {
         has_exchanged
     }
 
+    /// Swaps the brokers of two slots, if they share a rack and that levels their bytes.
     fn exchange(&mut self, drafts: &mut [Draft], large: OpenSlot, small: OpenSlot) -> bool {
-        let difference = drafts[large.0].bytes - drafts[small.0].bytes;
         let locate = |(index, slot): OpenSlot| self.position(drafts[index].slots[slot]?);
         let Some((from, to)) = locate(large).zip(locate(small)) else {
             return false;
         };
-        let (giver, taker) = (&self.candidates[from], &self.candidates[to]);
-        let is_better = difference > 0
-            && taker.bytes() + u128::from(difference) < giver.bytes()
-            && taker.rack == giver.rack
-            && taker.load(difference).0.is_none()
-            && !drafts[large.0].slots.contains(&Some(taker.id))
-            && !drafts[small.0].slots.contains(&Some(giver.id));
-        if is_better {
-            drafts[large.0].slots[large.1] = Some(taker.id);
-            drafts[small.0].slots[small.1] = Some(giver.id);
-            self.candidates[from].incoming_bytes -= u128::from(difference);
-            self.candidates[to].incoming_bytes += u128::from(difference);
+        let giver = &self.candidates[from];
+        let taker = &self.candidates[to];
+
+        let (large_draft, large_slot) = large;
+        let (small_draft, small_slot) = small;
+        let difference = drafts[large_draft].bytes - drafts[small_draft].bytes;
+        let levels_bytes = difference > 0 && taker.bytes() + u128::from(difference) < giver.bytes();
+        if !levels_bytes || taker.rack != giver.rack {
+            return false;
         }
-        is_better
+
+        let (nearly_full_percent, _) = taker.load(difference);
+        let repeats_broker = drafts[large_draft].slots.contains(&Some(taker.id))
+            || drafts[small_draft].slots.contains(&Some(giver.id));
+        if nearly_full_percent.is_some() || repeats_broker {
+            return false;
+        }
+
+        drafts[large_draft].slots[large_slot] = Some(taker.id);
+        drafts[small_draft].slots[small_slot] = Some(giver.id);
+        self.candidates[from].incoming_bytes -= u128::from(difference);
+        self.candidates[to].incoming_bytes += u128::from(difference);
+        true
     }
 
     /// Puts the best broker in a slot, and returns whether the slot changed. Ties rotate with
     /// `turn`, so that one broker's partitions do not all fail over to the same peer.
     fn place(&mut self, draft: &mut Draft, slot: usize, turn: usize) -> bool {
-        let (slots, bytes, is_leader) = (&mut draft.slots, draft.bytes, slot == 0);
+        let slots = &mut draft.slots;
+        let bytes = draft.bytes;
+        let is_leader = slot == 0;
         let current = slots[slot].take().and_then(|id| self.position(id));
         if let Some(current) = current {
             self.candidates[current].remove(bytes, is_leader);
         }
+
         self.in_rack.fill(0);
         for &rack in slots.iter().flatten().filter_map(|id| self.racks.get(id)) {
             self.in_rack[rack] += 1;
         }
+
         let count = self.candidates.len();
         let start = (turn + turn / count) % count;
-        let (best, _) = ((start..count).chain(0..start))
+        let (best, _) = (start..count)
+            .chain(0..start)
             .map(|position| (position, &self.candidates[position]))
-            .filter(|(_, it)| !slots.contains(&Some(it.id)))
-            .min_by_key(|&(position, it)| {
+            .filter(|(_, broker)| !slots.contains(&Some(broker.id)))
+            .min_by_key(|&(position, broker)| {
                 let is_move = current != Some(position);
-                let size = (bytes > 0).then_some(it.bytes());
-                let tie_break = (is_move, is_leader.then_some(it.leaders), it.total, size);
-                (self.in_rack[it.rack], it.load(bytes), tie_break)
+                let size = (bytes > 0).then_some(broker.bytes());
+                let tie_break = (
+                    is_move,
+                    is_leader.then_some(broker.leaders),
+                    broker.total,
+                    size,
+                );
+                (self.in_rack[broker.rack], broker.load(bytes), tie_break)
             })
             .expect("the caller has counted the candidates");
+
         self.candidates[best].add(bytes, is_leader);
         slots[slot] = Some(self.candidates[best].id);
         current != Some(best)
@@ -190,10 +229,12 @@ impl Spreader {
     /// Swaps the new replica with the fewest leaderships into the first slot, which must be open.
     fn choose_leader(&mut self, draft: &mut Draft) {
         let locate = |&slot: &usize| Some((slot, self.position(draft.slots[slot]?)?));
-        let new = Vec::from_iter(draft.open.iter().filter_map(locate));
+        let new: Vec<_> = draft.open.iter().filter_map(locate).collect();
         let (_, first) = new[0];
         self.candidates[first].leaders -= 1;
-        let (slot, best) = (new.into_iter())
+
+        let (slot, best) = new
+            .into_iter()
             .min_by_key(|&(_, position)| self.candidates[position].leaders)
             .expect("the first slot has a new replica");
         self.candidates[best].leaders += 1;
@@ -206,7 +247,9 @@ impl Spreader {
         replicas: impl Iterator<Item = &'a BrokerId>,
         counter: impl Fn(&mut Broker) -> &mut usize,
     ) {
-        self.candidates.iter_mut().for_each(|it| *counter(it) = 0);
+        for broker in &mut self.candidates {
+            *counter(broker) = 0;
+        }
         for &id in replicas {
             if let Some(position) = self.position(id) {
                 *counter(&mut self.candidates[position]) += 1;
@@ -215,14 +258,16 @@ impl Spreader {
     }
 
     fn position(&self, id: BrokerId) -> Option<usize> {
-        self.candidates.binary_search_by_key(&id, |it| it.id).ok()
+        self.candidates
+            .binary_search_by_key(&id, |broker| broker.id)
+            .ok()
     }
 }
 
 fn hosted_bytes(view: &View, id: BrokerId) -> u128 {
     let dirs = view.brokers[&id].log_dirs.iter().flatten();
     dirs.flat_map(|dir| dir.replicas.values())
-        .map(|&it| u128::from(it))
+        .map(|&bytes| u128::from(bytes))
         .sum()
 }
 
@@ -234,7 +279,9 @@ impl Broker {
     /// Ranks the broker for a replica of this size. Disk usage counts only from 90%.
     fn load(&self, bytes: u64) -> (Option<u128>, usize) {
         let incoming = u64::try_from(self.incoming_bytes + u128::from(bytes)).unwrap_or(u64::MAX);
-        let percent = self.space.and_then(|it| it.nearly_full_percent(incoming));
+        let percent = self
+            .space
+            .and_then(|space| space.nearly_full_percent(incoming));
         (percent, self.in_topic)
     }
 

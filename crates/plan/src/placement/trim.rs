@@ -23,7 +23,7 @@ impl<'a> Trimmer<'a> {
         Self {
             view,
             in_topic: Counts::new(),
-            total: count(view.cluster.partitions().map(|(.., it)| it)),
+            total: count(view.cluster.partitions().map(|(.., partition)| partition)),
         }
     }
 
@@ -47,16 +47,24 @@ impl<'a> Trimmer<'a> {
 
     /// Returns the index of the replica to remove from full `slots`.
     fn least_needed(&self, now: &Partition, slots: &Slots) -> usize {
-        let (racks, replicas) = (&self.view.cluster.brokers, || slots.iter().flatten());
+        let racks = &self.view.cluster.brokers;
+        let replicas = || slots.iter().flatten();
+
         let worst = replicas().enumerate().max_by_key(|&(slot, id)| {
+            let is_follower = now.leader != Some(*id);
+            let is_out_of_sync = !now.reported_isr.contains(id);
+            let is_unfit = !self.view.is_usable(*id) || self.view.is_cordoned(*id);
+            let in_same_rack = replicas()
+                .filter(|other| racks.get(other) == racks.get(id))
+                .count();
+            let is_not_preferred = slot > 0;
+
             (
-                now.leader != Some(*id),
-                !now.reported_isr.contains(id),
-                !self.view.is_usable(*id) || self.view.is_cordoned(*id),
-                replicas()
-                    .filter(|it| racks.get(it) == racks.get(id))
-                    .count(),
-                slot > 0,
+                is_follower,
+                is_out_of_sync,
+                is_unfit,
+                in_same_rack,
+                is_not_preferred,
                 self.in_topic[id],
                 self.total[id],
             )
@@ -67,7 +75,7 @@ impl<'a> Trimmer<'a> {
 
 fn count<'p>(partitions: impl Iterator<Item = &'p Partition>) -> Counts {
     let mut counts = Counts::new();
-    for &id in partitions.flat_map(|it| &it.replicas) {
+    for &id in partitions.flat_map(|partition| &partition.replicas) {
         *counts.entry(id).or_default() += 1;
     }
     counts

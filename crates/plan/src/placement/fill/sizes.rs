@@ -47,6 +47,7 @@ impl Filler<'_> {
         for (index, list) in self.lists.iter().enumerate() {
             sizes.add(index, list);
         }
+
         for _ in 0..PASSES {
             for index in 0..self.lists.len() {
                 if let Some(change) = self.lists[index].replacement()
@@ -58,10 +59,12 @@ impl Filler<'_> {
         }
     }
 
+    /// Returns the index of an unmoved list whose size suits `change` better than that of `moved`.
     fn find_better(&self, sizes: &Sizes, moved: &List, change: Replacement) -> Option<usize> {
         let bytes = |id| sizes.by_broker.get(&id).copied().unwrap_or_default();
         let ideal = i128::from(moved.bytes) + (bytes(change.from) - bytes(change.to)) / 2;
         let ideal = u64::try_from(ideal.max(0)).unwrap_or(u64::MAX);
+
         let unmoved = sizes.unmoved.get(&moved.class(change.from))?;
         let smaller = unmoved.range(..(ideal, 0)).rev().take(PROBES);
         let larger = unmoved.range((ideal, 0)..).take(PROBES);
@@ -69,30 +72,36 @@ impl Filler<'_> {
             bytes.abs_diff(ideal) < moved.bytes.abs_diff(ideal)
                 && self.may_transfer(change, moved, &self.lists[index])
         });
-        Some(better.min_by_key(|(bytes, _)| bytes.abs_diff(ideal))?.1)
+
+        let &(_, index) = better.min_by_key(|(bytes, _)| bytes.abs_diff(ideal))?;
+        Some(index)
     }
 
     fn may_transfer(&self, change: Replacement, moved: &List, other: &List) -> bool {
         let Replacement { from, to, leader } = change;
         let incoming = self.incoming_after(to, moved, other);
+        let has_space = self
+            .space
+            .get(&to)
+            .is_none_or(|space| !space.is_exhausted_by(incoming));
+
         !other.replicas.contains(&to)
             && leader.is_none_or(|id| other.replicas[0] == id)
             && self.layout.keeps_rack_spread(&other.replicas, from, to)
-            && !self
-                .space
-                .get(&to)
-                .is_some_and(|it| it.is_exhausted_by(incoming))
+            && has_space
     }
 
     /// Undoes the `change` of one list, and applies it to the `other`.
     fn transfer(&mut self, sizes: &mut Sizes, change: Replacement, moved: usize, other: usize) {
         let incoming = self.incoming_after(change.to, &self.lists[moved], &self.lists[other]);
         self.incoming_bytes.insert(change.to, incoming);
+
         let original = self.lists[moved].partition.replicas.clone();
         let mut changed = self.lists[other].with_replica(change.from, change.to);
         if change.leader.is_some() {
             changed.sort_by_key(|&id| id != change.to);
         }
+
         for (index, replicas) in [(moved, original), (other, changed)] {
             sizes.remove(index, &self.lists[index]);
             self.replace(index, replicas);
@@ -101,7 +110,9 @@ impl Filler<'_> {
     }
 
     fn incoming_after(&self, to: BrokerId, moved: &List, other: &List) -> u64 {
-        (self.incoming_bytes[&to].saturating_sub(moved.bytes)).saturating_add(other.bytes)
+        self.incoming_bytes[&to]
+            .saturating_sub(moved.bytes)
+            .saturating_add(other.bytes)
     }
 }
 
@@ -110,7 +121,10 @@ impl Sizes {
         for &id in &list.replicas {
             *self.by_broker.entry(id).or_default() += i128::from(list.bytes);
             if !list.is_pinned && list.replicas == list.partition.replicas {
-                (self.unmoved.entry(list.class(id)).or_default()).insert((list.bytes, index));
+                self.unmoved
+                    .entry(list.class(id))
+                    .or_default()
+                    .insert((list.bytes, index));
             }
         }
     }
@@ -127,10 +141,12 @@ impl Sizes {
 
 impl List<'_> {
     fn replacement(&self) -> Option<Replacement> {
-        let (old, new) = (&self.partition.replicas, &self.replicas);
+        let old = &self.partition.replicas;
+        let new = &self.replicas;
         let mut added = new.iter().filter(|id| !old.contains(id));
         let to = *added.next()?;
         let from = *old.iter().find(|id| !new.contains(id))?;
+
         let leader = (new[0] == to).then_some(old[0]);
         let is_only_change = added.next().is_none() && [old[0], to].contains(&new[0]);
         is_only_change.then_some(Replacement { from, to, leader })
