@@ -86,48 +86,59 @@ impl NodeProfile {
             changes.extend(Change::between(ChangeKind::Release, "release", old, new));
         }
         if let (Some(old), Some(new)) = (&before.directory_id, &self.directory_id) {
-            changes.extend(Change::between(
-                ChangeKind::Directory,
-                "directory",
-                old,
-                new,
-            ));
+            let change = Change::between(ChangeKind::Directory, "directory", old, new);
+            changes.extend(change);
         }
-        let keys = BTreeSet::from_iter(before.keys().chain(self.keys()));
-        // A reassignment sets and removes its throttles at any time.
-        for key in keys.into_iter().filter(|it| !value::is_throttle(it)) {
-            changes.extend(effective_change(key, before, self));
-            if let Some(new) = self.overridden(key) {
-                let old = before
-                    .value_in(SettingSource::File, key)
-                    .unwrap_or_default();
-                changes.extend(Change::between(ChangeKind::Overridden, key, old, new));
+
+        let keys: BTreeSet<_> = before.keys().chain(self.keys()).collect();
+        for key in keys {
+            // A reassignment sets and removes its throttles at any time.
+            if value::is_throttle(key) {
+                continue;
             }
+
+            changes.extend(effective_change(key, before, self));
+            changes.extend(overridden_change(key, before, self));
         }
+
         changes.sort();
         changes
     }
 }
 
+/// Returns the change of the value that is in effect for `key`.
 fn effective_change(key: &str, before: &NodeProfile, after: &NodeProfile) -> Option<Change> {
     const DEFAULT: Option<SettingSource> = Some(SettingSource::Default);
     const FILE: Option<SettingSource> = Some(SettingSource::File);
-    let [old_file, new_file] = [before, after].map(|it| it.value_in(SettingSource::File, key));
+
+    let is_file_unchanged =
+        before.value_in(SettingSource::File, key) == after.value_in(SettingSource::File, key);
+    // Kafka withholds the value of a key that it does not know.
+    let is_known_to_one_release =
+        || before.release() != after.release() && before.is_secret(key) != after.is_secret(key);
+
     let kind = match (before.source(key), after.source(key)) {
         // Each release adds and removes dozens of keys.
         (None, DEFAULT) | (DEFAULT, None) => return None,
         (DEFAULT, DEFAULT) => ChangeKind::Default,
-        (FILE, FILE)
-            if before.release() != after.release()
-                && before.is_secret(key) != after.is_secret(key) =>
-        {
-            ChangeKind::Unrecognized
-        }
-        _ if old_file == new_file => ChangeKind::Dynamic,
+        (FILE, FILE) if is_known_to_one_release() => ChangeKind::Unrecognized,
+        _ if is_file_unchanged => ChangeKind::Dynamic,
         _ => ChangeKind::Setting,
     };
-    let [old, new] = [before, after].map(|it| it.value(key).unwrap_or_default());
+
+    let old = before.value(key).unwrap_or_default();
+    let new = after.value(key).unwrap_or_default();
     Change::between(kind, key, old, new)
+}
+
+/// Returns the change of `key` in the properties file, if a dynamic value overrides it.
+fn overridden_change(key: &str, before: &NodeProfile, after: &NodeProfile) -> Option<Change> {
+    let new = after.overridden(key)?;
+    let old = before
+        .value_in(SettingSource::File, key)
+        .unwrap_or_default();
+
+    Change::between(ChangeKind::Overridden, key, old, new)
 }
 
 impl Change {
@@ -145,15 +156,16 @@ impl Change {
         let Self { before, after, .. } = self;
         // A negative retention is unlimited.
         let limit = |value: &str| value.parse().unwrap_or(u64::MAX);
+        // Each cleanup policy removes records that the other keeps.
+        let adds_policy = || after.split(',').any(|policy| !before.contains(policy));
+
         match (self.kind, self.key.as_str()) {
             (ChangeKind::Directory, _) => Some(Hazard::NewDirectory),
             (ChangeKind::Overridden, _) => Some(Hazard::Overridden),
             (_, "log.retention.ms" | "log.retention.bytes") if limit(after) < limit(before) => {
                 Some(Hazard::ShorterRetention)
             }
-            (_, "log.cleanup.policy") if after.split(',').any(|it| !before.contains(it)) => {
-                Some(Hazard::ShorterRetention)
-            }
+            (_, "log.cleanup.policy") if adds_policy() => Some(Hazard::ShorterRetention),
             (_, "broker.rack") if after.is_empty() => Some(Hazard::LostRack),
             (_, "authorizer.class.name") if after.is_empty() => Some(Hazard::LostAuthorizer),
             _ => None,
@@ -176,15 +188,20 @@ impl Change {
 
     /// Whether `other` is this change on another node, which may have had another old value.
     pub fn is_like(&self, other: &Self) -> bool {
-        (self.kind, &self.key) == (other.kind, &other.key)
-            && (self.kind == ChangeKind::Directory || is_same(&self.key, &self.after, &other.after))
+        if self.kind != other.kind || self.key != other.key {
+            return false;
+        }
+
+        // Each node has its own directory id.
+        self.kind == ChangeKind::Directory || is_same(&self.key, &self.after, &other.after)
     }
 }
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = &self.key;
-        let (before, after) = (shown(key, &self.before), shown(key, &self.after));
+        let before = shown(key, &self.before);
+        let after = shown(key, &self.after);
         let remark = match self.kind {
             ChangeKind::Overridden => " in the file, but a dynamic value overrides it",
             ChangeKind::Default => " (new default)",

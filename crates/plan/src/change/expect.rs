@@ -67,24 +67,29 @@ impl Expectations {
         }
     }
 
-    /// Whether an expectation names the setting `key`, in any unit, or has a pattern that matches it.
+    /// Whether an expectation names the setting `key`, in any unit, or has a pattern that matches
+    /// it.
     pub fn covers_key(&self, key: &str) -> bool {
         let key = canonical_key(key);
-        let in_other_units = UNITS.iter().filter(|it| it.1 == key).map(|it| it.0);
-        let mut spellings = in_other_units.chain([key]);
-        spellings.any(|key| {
+        let mut spellings = UNITS
+            .iter()
+            .filter(|unit| unit.key_in_millis == key)
+            .map(|unit| unit.key)
+            .chain([key]);
+
+        spellings.any(|spelling| {
             self.iter()
                 .filter_map(Expectation::key)
-                .any(|it| matches_glob(it, key))
+                .any(|pattern| matches_glob(pattern, spelling))
         })
     }
 
     /// Whether a broker's `profile` proves that it has the whole change. Only values and a release
     /// can be proven.
     pub fn are_proven_by(&self, profile: &NodeProfile) -> bool {
-        let is_proven = |it: &Expectation| match it {
+        let is_proven = |expectation: &Expectation| match expectation {
             Expectation::Release(release) => profile.runs(release) == Some(true),
-            Expectation::Value(..) => it.unmet(profile, true).is_none(),
+            Expectation::Value(..) => expectation.unmet(profile, true).is_none(),
             Expectation::Nothing | Expectation::Directory | Expectation::Key(_) => false,
         };
         !self.is_empty() && self.iter().all(is_proven)
@@ -107,11 +112,23 @@ impl Expectations {
         changes: &[Change],
         is_broker: bool,
     ) -> Result<(), Mismatch> {
-        let unmet = Vec::from_iter(self.iter().filter_map(|it| it.unmet(profile, is_broker)));
-        let unexpected = Vec::from_iter(changes.iter().filter(|it| !self.allows(it)).cloned());
-        if self.is_empty() || unmet.is_empty() && unexpected.is_empty() {
+        if self.is_empty() {
             return Ok(());
         }
+
+        let unmet: Vec<_> = self
+            .iter()
+            .filter_map(|expectation| expectation.unmet(profile, is_broker))
+            .collect();
+        let unexpected: Vec<_> = changes
+            .iter()
+            .filter(|change| !self.allows(change))
+            .cloned()
+            .collect();
+        if unmet.is_empty() && unexpected.is_empty() {
+            return Ok(());
+        }
+
         Err(Mismatch {
             unmet,
             unexpected,
@@ -121,47 +138,68 @@ impl Expectations {
 
     /// Names what [`Self::judge`] cannot verify, because the node does not report it.
     pub fn unverifiable(&self, before: &NodeProfile, after: &NodeProfile) -> Vec<&'static str> {
-        let is_unknown =
-            |it: &_| matches!(it, Expectation::Release(it) if after.runs(it).is_none());
-        let mut subjects = Vec::from_iter(self.iter().any(is_unknown).then_some("release"));
+        let mut subjects = Vec::new();
+        if self.releases().any(|release| after.runs(release).is_none()) {
+            subjects.push("release");
+        }
+
         let keeps_directory = !self.is_empty() && !self.0.contains(&Expectation::Directory);
-        if keeps_directory && (before.directory_id.is_none() || after.directory_id.is_none()) {
+        let has_directory_ids = before.directory_id.is_some() && after.directory_id.is_some();
+        if keeps_directory && !has_directory_ids {
             subjects.push("directory id");
         }
+
         subjects
     }
 
+    fn releases(&self) -> impl Iterator<Item = &str> {
+        self.iter().filter_map(|expectation| match expectation {
+            Expectation::Release(release) => Some(release.as_str()),
+            _ => None,
+        })
+    }
+
     fn allows(&self, change: &Change) -> bool {
-        let expects_release = self.iter().any(|it| matches!(it, Expectation::Release(_)));
+        let expects_release = self.releases().next().is_some();
+
         match change.kind {
             ChangeKind::Release => expects_release,
             ChangeKind::Directory => self.0.contains(&Expectation::Directory),
             ChangeKind::Default | ChangeKind::Unrecognized if expects_release => true,
+            // A dynamic value can change at any time, without the restart.
             ChangeKind::Dynamic if change.hazard().is_none() => true,
             _ => self.covers_key(&change.key),
         }
     }
 
-    /// This requires no new value, because the other nodes may differ from this one.
+    /// Returns the expectations that would accept a node, if there are any. They require no new
+    /// value, because the other nodes may differ from this one.
     fn widened(&self, profile: &NodeProfile, changes: &[Change], is_broker: bool) -> Option<Self> {
         let mut widened = self.clone();
         widened.0.remove(&Expectation::Nothing);
-        for unmet in self
-            .iter()
-            .filter(|it| it.unmet(profile, is_broker).is_some())
-        {
-            widened.0.remove(unmet);
-            widened.0.insert(Expectation::Key(unmet.key()?.to_owned()));
-        }
-        for change in changes {
-            if !widened.allows(change) {
-                widened.0.insert(match change.kind {
-                    ChangeKind::Release => format!("release={}", change.after).parse().ok()?,
-                    ChangeKind::Directory => Expectation::Directory,
-                    _ => Expectation::Key(change.key.clone()),
-                });
+
+        for expectation in self.iter() {
+            if expectation.unmet(profile, is_broker).is_some() {
+                // A release has no key, so nothing accepts a missed upgrade.
+                let key = expectation.key()?;
+                widened.0.remove(expectation);
+                widened.0.insert(Expectation::Key(key.to_owned()));
             }
         }
+
+        for change in changes {
+            if widened.allows(change) {
+                continue;
+            }
+
+            let expectation = match change.kind {
+                ChangeKind::Release => format!("release={}", change.after).parse().ok()?,
+                ChangeKind::Directory => Expectation::Directory,
+                _ => Expectation::Key(change.key.clone()),
+            };
+            widened.0.insert(expectation);
+        }
+
         Some(widened)
     }
 }
@@ -185,12 +223,13 @@ impl Expectation {
         }
     }
 
+    /// Describes the required result that `profile` is known to lack, if there is one.
     fn unmet(&self, profile: &NodeProfile, is_broker: bool) -> Option<String> {
         match self {
-            Self::Release(release) if !profile.runs(release)? => Some(format!(
-                "its release is {}, not {release}",
-                profile.release()?
-            )),
+            Self::Release(release) if profile.runs(release) == Some(false) => {
+                let actual = profile.release()?;
+                Some(format!("its release is {actual}, not {release}"))
+            }
             Self::Value(key, value) if is_broker => {
                 unmet_value(profile, canonical_key(key), &canonical_value(key, value))
             }
@@ -205,7 +244,12 @@ fn unmet_value(profile: &NodeProfile, key: &str, expected: &str) -> Option<Strin
             "the value of {key} is withheld, as for a secret or an unknown key"
         ));
     }
+
     let actual = profile.value(key).unwrap_or_default();
+    if is_same(key, actual, expected) {
+        return None;
+    }
+
     let cause = match profile.source(key) {
         Some(SettingSource::Node) => ", because the broker's dynamic value overrides the file",
         Some(SettingSource::Cluster) => {
@@ -213,13 +257,9 @@ fn unmet_value(profile: &NodeProfile, key: &str, expected: &str) -> Option<Strin
         }
         _ => "",
     };
-    (!is_same(key, actual, expected)).then(|| {
-        format!(
-            "{key} is {}, not {}{cause}",
-            shown(key, actual),
-            shown(key, expected)
-        )
-    })
+    let actual = shown(key, actual);
+    let expected = shown(key, expected);
+    Some(format!("{key} is {actual}, not {expected}{cause}"))
 }
 
 impl FromStr for Expectation {
@@ -230,6 +270,7 @@ impl FromStr for Expectation {
             Some((key, value)) => (key, Some(value.trim())),
             None => (text, None),
         };
+
         match (key.trim(), value) {
             ("none", None) => Ok(Self::Nothing),
             ("directory", None) => Ok(Self::Directory),
@@ -261,9 +302,11 @@ impl fmt::Display for Expectation {
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MAX_CHANGES: usize = 5;
+
         let mut parts = self.unmet.clone();
-        let shown = self.unexpected.iter().take(MAX_CHANGES);
-        parts.extend(shown.map(|it| format!("unexpected change of {it}")));
+        for change in self.unexpected.iter().take(MAX_CHANGES) {
+            parts.push(format!("unexpected change of {change}"));
+        }
         if let more @ 1.. = self.unexpected.len().saturating_sub(MAX_CHANGES) {
             parts.push(format!("and {more} more"));
         }

@@ -47,9 +47,10 @@ impl NodeProfile {
     ) -> Self {
         let mut profile = Self::default();
         for (source, key, value) in settings {
-            if value.is_none_or(|it| may_have_credentials(key, it)) {
+            if value.is_none_or(|value| may_have_credentials(key, value)) {
                 profile.secret_keys.insert(key.to_owned());
             }
+
             let value = match value {
                 Some(url) if may_have_credentials(key, url) => without_credentials(url),
                 Some(value) => value.to_owned(),
@@ -105,7 +106,9 @@ impl NodeProfile {
     /// Whether the value of `key` is withheld, or would be under its listener prefix.
     pub(super) fn is_secret(&self, key: &str) -> bool {
         let is_prefixed = key.starts_with("listener.name.");
-        (self.secret_keys.iter()).any(|it| it == key || is_prefixed && key.ends_with(it))
+        self.secret_keys
+            .iter()
+            .any(|secret| secret == key || (is_prefixed && key.ends_with(secret)))
     }
 }
 
@@ -117,16 +120,19 @@ pub(super) fn may_have_credentials(key: &str, value: &str) -> bool {
 /// Keeps only the part between the user information and the query.
 fn without_credentials(url: &str) -> String {
     let start = url.rfind('@').map_or(0, |at| at + 1);
-    let public = url.get(start..url.find('?').unwrap_or(url.len()));
-    format!("{} {SECRET}", public.unwrap_or_default())
+    let end = url.find('?').unwrap_or(url.len());
+
+    format!("{} {SECRET}", url.get(start..end).unwrap_or_default())
 }
 
+/// Replaces each time in minutes or hours by its key in milliseconds, unless that key is set.
 fn convert_units(values: &mut BTreeMap<String, String>) {
-    for (key, in_millis, _) in UNITS {
-        if let Some(value) = values.remove(key)
-            && values.get(in_millis).is_none_or(String::is_empty)
+    for unit in UNITS {
+        if let Some(value) = values.remove(unit.key)
+            && values.get(unit.key_in_millis).is_none_or(String::is_empty)
         {
-            values.insert(in_millis.to_owned(), canonical_value(key, &value));
+            let millis = canonical_value(unit.key, &value);
+            values.insert(unit.key_in_millis.to_owned(), millis);
         }
     }
 }

@@ -26,13 +26,19 @@ impl NodeProfile {
     pub fn release(&self) -> Option<&str> {
         // This default exists until 3.9, and also in ZooKeeper mode, which has no features.
         let protocol = self.value_in(SettingSource::Default, "inter.broker.protocol.version");
-        let release = protocol.and_then(|it| Some(it.split_once("-IV")?.0));
-        release.or(self.max_metadata_version.map(of_level))
+        if let Some((release, _)) = protocol.and_then(|version| version.split_once("-IV")) {
+            return Some(release);
+        }
+
+        self.max_metadata_version.map(of_level)
     }
 
     /// Whether the node runs `release`, if that can be determined.
     pub(super) fn runs(&self, release: &str) -> Option<bool> {
-        let is_later = RELEASES.iter().all(|it| parse(it.0) < parse(release));
+        let is_later = RELEASES
+            .iter()
+            .all(|(known, _)| parse(known) < parse(release));
+
         match self.release()? {
             LATER if is_later => None,
             actual => Some(actual == release),
@@ -44,8 +50,8 @@ impl NodeProfile {
 pub(super) fn of_level(level: i16) -> &'static str {
     RELEASES
         .iter()
-        .find(|it| level <= it.1)
-        .map_or(LATER, |it| it.0)
+        .find(|&&(_, highest)| level <= highest)
+        .map_or(LATER, |&(release, _)| release)
 }
 
 /// Parses `MAJOR.MINOR`.

@@ -12,7 +12,8 @@ use crate::{Controllers, Correction, FindingKind, MaintenanceRisk, View};
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// The first `metadata.version` whose release enables eligible leader replicas when it is finalized.
+/// The first `metadata.version` whose release enables eligible leader replicas when it is
+/// finalized.
 const ELR_BY_DEFAULT: i16 = 26;
 
 /// The authorizer, and the topic defaults that applications notice when a leader changes.
@@ -46,8 +47,26 @@ impl NodeProfile {
     /// Returns the release at which the cluster is finalized, if this node runs a later one.
     pub fn finalized_before(&self) -> Option<&'static str> {
         let finalized = *self.finalized_features.get("metadata.version")?;
-        let supported = self.max_metadata_version.filter(|&it| it > finalized)?;
-        Some(release::of_level(finalized)).filter(|&it| it != release::of_level(supported))
+        let supported = self.max_metadata_version?;
+
+        let release = release::of_level(finalized);
+        let runs_later_release = supported > finalized && release::of_level(supported) != release;
+        runs_later_release.then_some(release)
+    }
+
+    /// Whether finalizing this node's release would enable eligible leader replicas.
+    fn would_enable_elr(&self) -> bool {
+        let elr_level = self
+            .finalized_features
+            .get("eligible.leader.replicas.version");
+        let is_enabled = elr_level.is_some_and(|&level| level >= 1);
+        let is_default = self.max_metadata_version >= Some(ELR_BY_DEFAULT);
+
+        self.finalized_before().is_some() && is_default && !is_enabled
+    }
+
+    fn min_isr_in(&self, source: SettingSource) -> Option<usize> {
+        self.value_in(source, MIN_ISR)?.parse().ok()
     }
 }
 
@@ -55,22 +74,25 @@ impl View {
     /// Lists the risks that the `profiles` of the brokers and of any controllers show, by kind.
     /// Like the other [maintenance risks](Self::maintenance_risks), they affect no verdict.
     pub fn change_risks(&self, profiles: &BTreeMap<BrokerId, NodeProfile>) -> Vec<MaintenanceRisk> {
-        let nodes = Profiles::from_iter(profiles.iter().map(|(&id, it)| (id, it)));
+        let nodes: Profiles<'_> = profiles
+            .iter()
+            .map(|(&id, profile)| (id, profile))
+            .collect();
         let mut brokers = nodes.clone();
         brokers.retain(|id, _| self.brokers.contains_key(id));
-        let mut risks = Vec::from_iter(unfinished_upgrade(&nodes));
+
+        let mut risks = Vec::new();
+        risks.extend(unfinished_upgrade(&nodes));
         risks.extend(self.lowered_min_isr(&nodes, &brokers));
-        risks.extend(
-            SHARED_KEYS
-                .iter()
-                .filter_map(|key| differing_setting(self, &brokers, key)),
-        );
+        for key in SHARED_KEYS {
+            risks.extend(differing_setting(self, &brokers, key));
+        }
         risks.extend(overridden_settings(&brokers));
         risks
     }
 
-    /// Enabling ELR deletes each broker's dynamic min ISR. Unless the cluster has a dynamic default,
-    /// the active controller also stores the value of its own file as one.
+    /// Enabling ELR deletes each broker's dynamic min ISR. Unless the cluster has a dynamic
+    /// default, the active controller also stores the value of its own file as one.
     fn lowered_min_isr(
         &self,
         nodes: &Profiles<'_>,
@@ -79,28 +101,24 @@ impl View {
         let Controllers::Quorum(quorum) = &self.controllers else {
             return None;
         };
-        let upgraded = brokers.values().find(|it| {
-            it.finalized_before().is_some()
-                && it.max_metadata_version >= Some(ELR_BY_DEFAULT)
-                && it
-                    .finalized_features
-                    .get("eligible.leader.replicas.version")
-                    < Some(&1)
-        })?;
-        let value = |it: &NodeProfile, source| it.value_in(source, MIN_ISR)?.parse::<usize>().ok();
-        let values = Vec::from_iter(
-            brokers
-                .values()
-                .filter_map(|it| value(it, it.source(MIN_ISR)?)),
-        );
+        let upgraded = brokers.values().find(|broker| broker.would_enable_elr())?;
+
+        let values: Vec<_> = brokers
+            .values()
+            .filter_map(|broker| broker.min_isr_in(broker.source(MIN_ISR)?))
+            .collect();
         let current = *values.iter().max()?;
 
-        let outcomes = Vec::from_iter(quorum.voters.iter().map(|id| {
-            let in_file = nodes
-                .get(id)
-                .map(|it| value(it, SettingSource::File).unwrap_or(1));
-            value(upgraded, SettingSource::Cluster).or(in_file)
-        }));
+        // Any voter may be the active controller. The outcome is `None` if its file is unknown.
+        let cluster_default = upgraded.min_isr_in(SettingSource::Cluster);
+        let in_file =
+            |id: &BrokerId| Some(nodes.get(id)?.min_isr_in(SettingSource::File).unwrap_or(1));
+        let outcomes: Vec<_> = quorum
+            .voters
+            .iter()
+            .map(|id| cluster_default.or(in_file(id)))
+            .collect();
+
         let detail = match outcomes.iter().flatten().min() {
             Some(&lowest) if lowest < current => {
                 format!("finalizing the upgrade would lower {MIN_ISR} from {current} to {lowest}")
@@ -111,11 +129,15 @@ impl View {
             ),
             _ => return None,
         };
+
         // Storing a value must change it on no broker.
-        let correction = match values == vec![current; self.brokers.len()] {
-            true => Correction::StoreMinIsr(current),
-            false => Correction::FinishRoll,
+        let is_unanimous = values == vec![current; self.brokers.len()];
+        let correction = if is_unanimous {
+            Correction::StoreMinIsr(current)
+        } else {
+            Correction::FinishRoll
         };
+
         let mut risk = risk(FindingKind::FinalizingLowersMinIsr, detail, correction);
         if !self.is_settled() {
             risk.correction = None;
@@ -125,7 +147,7 @@ impl View {
 }
 
 fn unfinished_upgrade(nodes: &Profiles<'_>) -> Option<MaintenanceRisk> {
-    if let Some(groups) = disagreement(nodes, |it| it.release().map(str::to_owned)) {
+    if let Some(groups) = disagreement(nodes, |node| node.release().map(str::to_owned)) {
         let detail = format!("the nodes run different releases: {groups}");
         return Some(risk(
             FindingKind::MixedReleases,
@@ -133,12 +155,14 @@ fn unfinished_upgrade(nodes: &Profiles<'_>) -> Option<MaintenanceRisk> {
             Correction::FinishRoll,
         ));
     }
+
     let (running, finalized) = nodes
         .values()
-        .find_map(|it| it.release().zip(it.finalized_before()))?;
+        .find_map(|node| node.release().zip(node.finalized_before()))?;
+    let ids: Vec<_> = nodes.keys().copied().collect();
     let detail = format!(
         "release {running} runs on {}, but metadata.version is that of {finalized}",
-        named(&Vec::from_iter(nodes.keys().copied()))
+        named(&ids)
     );
     Some(risk(
         FindingKind::UnfinalizedUpgrade,
@@ -148,8 +172,9 @@ fn unfinished_upgrade(nodes: &Profiles<'_>) -> Option<MaintenanceRisk> {
 }
 
 fn differing_setting(view: &View, brokers: &Profiles<'_>, key: &str) -> Option<MaintenanceRisk> {
-    let groups = disagreement(brokers, |it| Some(shown(key, it.value(key)?)))?;
+    let groups = disagreement(brokers, |broker| Some(shown(key, broker.value(key)?)))?;
     let detail = format!("the brokers disagree on {key}: {groups}");
+
     let correction = match shorter_retention(brokers, key) {
         Some(broker) => Correction::AlignRetention {
             broker,
@@ -166,6 +191,7 @@ fn shorter_retention(brokers: &Profiles<'_>, key: &str) -> Option<BrokerId> {
     for (&id, profile) in brokers {
         groups.entry(profile.value(key)?).or_default().push(id);
     }
+
     let deletes_sooner = |own: &str| {
         groups
             .keys()
@@ -173,7 +199,8 @@ fn shorter_retention(brokers: &Profiles<'_>, key: &str) -> Option<BrokerId> {
             .any(|change| change.hazard() == Some(Hazard::ShorterRetention))
     };
 
-    // Of two cleanup policies, each can delete what the other keeps. The rarer is the likelier mistake.
+    // Of two cleanup policies, each can delete what the other keeps. The rarer is the likelier
+    // mistake.
     let shorter = groups.iter().filter(|(value, _)| deletes_sooner(value));
     shorter
         .min_by_key(|(_, ids)| ids.len())
@@ -183,24 +210,29 @@ fn shorter_retention(brokers: &Profiles<'_>, key: &str) -> Option<BrokerId> {
 fn overridden_settings(brokers: &Profiles<'_>) -> Vec<MaintenanceRisk> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (&id, profile) in brokers {
-        for key in BTreeSet::from_iter(profile.keys()) {
-            if let Some(values) = profile.overridden(key).zip(profile.value(key)) {
-                groups.entry((key, values)).or_default().push(id);
+        let keys: BTreeSet<_> = profile.keys().collect();
+        for key in keys {
+            if let Some((in_file, dynamic)) = profile.overridden(key).zip(profile.value(key)) {
+                groups.entry((key, in_file, dynamic)).or_default().push(id);
             }
         }
     }
-    Vec::from_iter(groups.into_iter().map(|((key, (in_file, dynamic)), ids)| {
-        let (in_file, dynamic) = (shown(key, in_file), shown(key, dynamic));
+
+    let mut risks = Vec::new();
+    for ((key, in_file, dynamic), ids) in groups {
+        let in_file = shown(key, in_file);
+        let dynamic = shown(key, dynamic);
         let detail = format!(
             "{key} is {in_file} in the file of {}, but the dynamic value {dynamic} overrides it",
             named(&ids)
         );
-        risk(
+        risks.push(risk(
             FindingKind::OverriddenSetting,
             detail,
             Correction::ReviewOverride,
-        )
-    }))
+        ));
+    }
+    risks
 }
 
 /// Describes which nodes have which value, if there are several values.
@@ -209,14 +241,16 @@ fn disagreement(
     value: impl Fn(&NodeProfile) -> Option<String>,
 ) -> Option<String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for (value, id) in nodes.iter().filter_map(|(&id, it)| Some((value(it)?, id))) {
-        groups.entry(value).or_default().push(id);
+    for (&id, profile) in nodes {
+        if let Some(value) = value(profile) {
+            groups.entry(value).or_default().push(id);
+        }
     }
-    let parts = Vec::from_iter(
-        groups
-            .iter()
-            .map(|(value, ids)| format!("{value} on {}", named(ids))),
-    );
+
+    let parts: Vec<_> = groups
+        .iter()
+        .map(|(value, ids)| format!("{value} on {}", named(ids)))
+        .collect();
     (parts.len() > 1).then(|| parts.join("; "))
 }
 

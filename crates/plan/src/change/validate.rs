@@ -61,60 +61,46 @@ impl Expectations {
     /// listener, a plugin or a new release.
     pub fn validate(&self, profiles: &[&NodeProfile]) -> Result<Vec<String>, ExpectationError> {
         self.require_consistency()?;
-        let mut known = BTreeSet::from_iter(profiles.iter().flat_map(|it| it.keys()));
-        known.extend(UNITS.map(|it| it.0));
+
+        let mut known: BTreeSet<_> = profiles.iter().flat_map(|profile| profile.keys()).collect();
+        known.extend(UNITS.map(|unit| unit.key));
         known.extend(["none", "directory", "release"]);
+
         let mut new_keys = Vec::new();
         for expectation in self.iter() {
             let Some(key) = expectation.key() else {
                 continue;
             };
-            let has_value = matches!(expectation, Expectation::Value(..));
-            let is_url =
-                matches!(expectation, Expectation::Value(_, it) if may_have_credentials(key, it));
-            if is_url || has_value && profiles.iter().any(|it| it.is_secret(key)) {
-                return Err(ExpectationError::Secret(key.to_owned()));
-            }
+
             if let Expectation::Value(_, value) = expectation {
+                require_visible_value(key, value, profiles)?;
                 require_type(key, value, profiles)?;
             }
-            if known.iter().any(|it| matches_glob(key, it)) {
-                continue;
+
+            let is_known = known.iter().any(|known| matches_glob(key, known));
+            if !is_known {
+                require_plausible_key(expectation, key, &known)?;
+                new_keys.push(key.to_owned());
             }
-            let is_prefixed =
-                key.starts_with("listener.name.") && known.iter().any(|it| key.ends_with(it));
-            if !is_prefixed && !expectation.is_pattern() {
-                if let Some(similar) = most_similar(key, &known) {
-                    return Err(ExpectationError::Misspelt(
-                        key.to_owned(),
-                        similar.to_owned(),
-                    ));
-                }
-                if !key.contains('.') || has_value {
-                    return Err(ExpectationError::Unknown(key.to_owned()));
-                }
-            }
-            new_keys.push(key.to_owned());
         }
+
         Ok(new_keys)
     }
 
     fn require_consistency(&self) -> Result<(), ExpectationError> {
-        if self.iter().count() > 1 && self.iter().any(|it| *it == Expectation::Nothing) {
+        let expects_nothing = self
+            .iter()
+            .any(|expectation| *expectation == Expectation::Nothing);
+        if expects_nothing && self.iter().count() > 1 {
             return Err(ExpectationError::NotAlone);
         }
-        let required = Vec::from_iter(self.iter().filter_map(|it| match it {
-            Expectation::Release(release) => Some(("release", release.clone())),
-            Expectation::Value(key, value) => {
-                Some((canonical_key(key), canonical_value(key, value)))
-            }
-            _ => None,
-        }));
+
+        let required: Vec<_> = self.iter().filter_map(required_value).collect();
         for (key, value) in &required {
-            if required
+            let has_conflict = required
                 .iter()
-                .any(|it| it.0 == *key && !is_same(key, &it.1, value))
-            {
+                .any(|(other_key, other)| other_key == key && !is_same(key, other, value));
+            if has_conflict {
                 return Err(ExpectationError::Conflict((*key).to_owned()));
             }
         }
@@ -122,11 +108,63 @@ impl Expectations {
     }
 }
 
-/// Only the default shows the type: a rack or a name in the file may look like a number.
+/// Returns the canonical key and value that `expectation` requires, if it requires any.
+fn required_value(expectation: &Expectation) -> Option<(&str, String)> {
+    match expectation {
+        Expectation::Release(release) => Some(("release", release.clone())),
+        Expectation::Value(key, value) => Some((canonical_key(key), canonical_value(key, value))),
+        _ => None,
+    }
+}
+
+/// Fails if the profiles withhold the value of `key`, so that it could never be verified.
+fn require_visible_value(
+    key: &str,
+    value: &str,
+    profiles: &[&NodeProfile],
+) -> Result<(), ExpectationError> {
+    let is_secret = profiles.iter().any(|profile| profile.is_secret(key));
+    if is_secret || may_have_credentials(key, value) {
+        return Err(ExpectationError::Secret(key.to_owned()));
+    }
+    Ok(())
+}
+
+/// Fails if a `key` that no node has is more likely a mistake than a key that the restart adds.
+fn require_plausible_key(
+    expectation: &Expectation,
+    key: &str,
+    known: &BTreeSet<&str>,
+) -> Result<(), ExpectationError> {
+    let is_listener_override =
+        key.starts_with("listener.name.") && known.iter().any(|known| key.ends_with(known));
+    if is_listener_override || expectation.is_pattern() {
+        return Ok(());
+    }
+
+    if let Some(similar) = most_similar(key, known) {
+        return Err(ExpectationError::Misspelt(
+            key.to_owned(),
+            similar.to_owned(),
+        ));
+    }
+
+    let has_value = matches!(expectation, Expectation::Value(..));
+    if has_value || !key.contains('.') {
+        return Err(ExpectationError::Unknown(key.to_owned()));
+    }
+    Ok(())
+}
+
+/// Fails if `value` has another type than the default of `key`. Only the default shows the type: a
+/// rack or a name in the file may look like a number.
 fn require_type(key: &str, value: &str, profiles: &[&NodeProfile]) -> Result<(), ExpectationError> {
-    let default =
-        |it: &&NodeProfile| type_of(it.value_in(SettingSource::Default, canonical_key(key))?);
-    match profiles.iter().find_map(default) {
+    let required = profiles
+        .iter()
+        .filter_map(|profile| profile.value_in(SettingSource::Default, canonical_key(key)))
+        .find_map(type_of);
+
+    match required {
         Some(required) if type_of(value) != Some(required) => {
             Err(ExpectationError::WrongType(key.to_owned(), required))
         }
@@ -144,18 +182,24 @@ fn type_of(value: &str) -> Option<&'static str> {
     }
 }
 
-/// Besides typing errors, this recognizes most topic keys: a broker's key has the prefix `log.`, or
-/// the same words in another order.
+/// Returns the `known` key that was probably meant. Besides typing errors, this recognizes most
+/// topic keys: a broker's key has the prefix `log.`, or the same words in another order.
 fn most_similar<'a>(typed: &str, known: &BTreeSet<&'a str>) -> Option<&'a str> {
     let typed = typed.to_lowercase();
-    let distances = known.iter().map(|&key| match words(key) == words(&typed) {
-        true => (0, key),
-        false => (strsim::osa_distance(&typed, key), key),
-    });
-    let (edits, key) = distances.min()?;
+    let distance = |key: &str| {
+        if words(key) == words(&typed) {
+            0
+        } else {
+            strsim::osa_distance(&typed, key)
+        }
+    };
+
+    let (edits, key) = known.iter().map(|&key| (distance(key), key)).min()?;
     (edits <= MAX_EDITS && edits * 3 <= key.len()).then_some(key)
 }
 
 fn words(key: &str) -> BTreeSet<&str> {
-    key.split(['.', '_']).filter(|&it| it != "log").collect()
+    key.split(['.', '_'])
+        .filter(|&word| word != "log")
+        .collect()
 }

@@ -8,12 +8,35 @@ pub(super) const SECRET: &str = "(secret)";
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 
-/// The keys in other units, by precedence, each with its key in milliseconds and the factor.
-pub(super) const UNITS: [(&str, &str, i64); 4] = [
-    ("log.retention.minutes", "log.retention.ms", MINUTE),
-    ("log.retention.hours", "log.retention.ms", HOUR),
-    ("log.roll.hours", "log.roll.ms", HOUR),
-    ("log.roll.jitter.hours", "log.roll.jitter.ms", HOUR),
+/// A key that sets a time in minutes or hours.
+#[derive(Clone, Copy)]
+pub(super) struct Unit {
+    pub(super) key: &'static str,
+    /// The key of the same setting in milliseconds.
+    pub(super) key_in_millis: &'static str,
+    factor: i64,
+}
+
+impl Unit {
+    const fn new(key: &'static str, key_in_millis: &'static str, factor: i64) -> Self {
+        Self {
+            key,
+            key_in_millis,
+            factor,
+        }
+    }
+
+    fn of(key: &str) -> Option<Self> {
+        UNITS.into_iter().find(|unit| unit.key == key)
+    }
+}
+
+/// The keys in other units than milliseconds, by precedence.
+pub(super) const UNITS: [Unit; 4] = [
+    Unit::new("log.retention.minutes", "log.retention.ms", MINUTE),
+    Unit::new("log.retention.hours", "log.retention.ms", HOUR),
+    Unit::new("log.roll.hours", "log.roll.ms", HOUR),
+    Unit::new("log.roll.jitter.hours", "log.roll.jitter.ms", HOUR),
 ];
 
 /// The settings that Kafka parses as maps of `name:value` entries.
@@ -44,16 +67,14 @@ const SETS: [&str; 15] = [
 
 /// Returns the key under which a profile has this setting.
 pub(super) fn canonical_key(key: &str) -> &str {
-    UNITS.iter().find(|it| it.0 == key).map_or(key, |it| it.1)
+    Unit::of(key).map_or(key, |unit| unit.key_in_millis)
 }
 
 /// Converts a value of `key` to the unit of its [`canonical_key`].
 pub(super) fn canonical_value(key: &str, value: &str) -> String {
-    match (
-        UNITS.iter().find(|it| it.0 == key),
-        value.trim().parse::<i64>(),
-    ) {
-        (Some(&(.., factor)), Ok(count)) => count.saturating_mul(factor).max(-1).to_string(),
+    match (Unit::of(key), value.trim().parse::<i64>()) {
+        // Any negative retention is unlimited, which is -1 in milliseconds.
+        (Some(unit), Ok(count)) => count.saturating_mul(unit.factor).max(-1).to_string(),
         _ => value.to_owned(),
     }
 }
@@ -64,17 +85,16 @@ pub(super) fn is_same(key: &str, a: &str, b: &str) -> bool {
     if MAPS.contains(&key) {
         entries(a) == entries(b)
     } else if SETS.contains(&key) {
-        BTreeSet::from_iter(items(a)) == BTreeSet::from_iter(items(b))
+        items(a).collect::<BTreeSet<_>>() == items(b).collect::<BTreeSet<_>>()
     } else {
         items(a).eq(items(b))
     }
 }
 
 fn without_listener_prefix(key: &str) -> &str {
-    let prefixed = key.strip_prefix("listener.name.");
-    prefixed
-        .and_then(|it| it.split_once('.'))
-        .map_or(key, |it| it.1)
+    key.strip_prefix("listener.name.")
+        .and_then(|rest| rest.split_once('.'))
+        .map_or(key, |(_listener, setting)| setting)
 }
 
 fn items(list: &str) -> impl Iterator<Item = String> {
@@ -91,19 +111,27 @@ fn entries(map: &str) -> BTreeMap<&str, String> {
     entries
 }
 
+/// Gives each number and each boolean one spelling.
 fn normalize(item: &str) -> String {
     let item = item.trim();
-    let integer = item.parse::<i64>().map(|it| it.to_string());
-    integer
-        .or_else(|_| item.parse::<f64>().map(|it| it.to_string()))
-        .or_else(|_| item.to_lowercase().parse::<bool>().map(|it| it.to_string()))
-        .unwrap_or_else(|_| item.to_owned())
+
+    if let Ok(integer) = item.parse::<i64>() {
+        integer.to_string()
+    } else if let Ok(number) = item.parse::<f64>() {
+        number.to_string()
+    } else if let Ok(boolean) = item.to_lowercase().parse::<bool>() {
+        boolean.to_string()
+    } else {
+        item.to_owned()
+    }
 }
 
 /// Formats a value for an operator, who may have configured it in hours.
 pub(super) fn shown(key: &str, value: &str) -> String {
+    let has_other_unit = UNITS.iter().any(|unit| unit.key_in_millis == key);
+
     match value.parse::<i64>() {
-        Ok(millis @ 1..) if millis % HOUR == 0 && UNITS.iter().any(|it| it.1 == key) => {
+        Ok(millis @ 1..) if has_other_unit && millis % HOUR == 0 => {
             format!("{millis} ({} h)", millis / HOUR)
         }
         _ if value.is_empty() => "(unset)".to_owned(),
