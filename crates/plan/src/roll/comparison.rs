@@ -35,9 +35,13 @@ impl RollNode {
 
     /// Iterates over the changes that are probably mistakes.
     pub fn hazards(&self) -> impl Iterator<Item = (Hazard, &Change)> {
-        let changes = self.changes().unwrap_or_default().iter();
-        let hazards = changes.filter_map(|it| Some((it.hazard()?, it)));
-        hazards.filter(|it| self.is_broker || it.0 != Hazard::ShorterRetention)
+        let changes = self.changes().unwrap_or_default();
+
+        // The retention settings have no effect on a dedicated controller.
+        changes
+            .iter()
+            .filter_map(|change| Some((change.hazard()?, change)))
+            .filter(|(hazard, _)| self.is_broker || *hazard != Hazard::ShorterRetention)
     }
 
     /// Returns the partitions, as `topic-index`, of which the broker has deleted, or may have
@@ -70,15 +74,18 @@ impl RollNode {
 
     /// Whether `profile` differs from the recorded changes in a way that needs a restart.
     pub fn has_new_changes(&self, profile: &NodeProfile) -> bool {
-        let recorded = self.changes().unwrap_or_default().iter();
-        let needs_restart = |it: &&Change| it.kind != ChangeKind::Dynamic;
-        self.baseline().is_some_and(|it| {
-            profile
-                .changes_since(it)
-                .iter()
-                .filter(needs_restart)
-                .ne(recorded.filter(needs_restart))
-        })
+        let Some(baseline) = self.baseline() else {
+            return false;
+        };
+
+        let needs_restart = |change: &&Change| change.kind != ChangeKind::Dynamic;
+        let current = profile.changes_since(baseline);
+        let recorded = self.changes().unwrap_or_default();
+
+        current
+            .iter()
+            .filter(needs_restart)
+            .ne(recorded.iter().filter(needs_restart))
     }
 
     /// Records that the node's restart has expectations, which a later run must not drop.
@@ -101,11 +108,7 @@ impl RollNode {
 
     /// Whether the node is a broker whose retention is not known to have changed.
     pub fn has_original_retention(&self) -> bool {
-        self.is_broker
-            && !self
-                .changes()
-                .unwrap_or_default()
-                .iter()
-                .any(Change::concerns_retention)
+        let changes = self.changes().unwrap_or_default();
+        self.is_broker && !changes.iter().any(Change::concerns_retention)
     }
 }

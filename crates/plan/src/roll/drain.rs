@@ -21,17 +21,19 @@ impl RollPlan {
         }
     }
 
-    /// Returns why `broker` is [drained](Self::drained), if it is. A failure since the drain counts.
+    /// Returns why `broker` is [drained](Self::drained), if it is. A failure since the drain
+    /// counts.
     pub fn drain_reason(&self, broker: BrokerId) -> Option<DrainReason> {
         let recorded = self.drain.as_ref()?.drain_reason(broker)?;
-        Some(
-            self.node(broker)
-                .map_or(recorded, |node| self.reason_to_drain(node).max(recorded)),
-        )
+
+        match self.node(broker) {
+            Some(node) => Some(self.reason_to_drain(node).max(recorded)),
+            None => Some(recorded),
+        }
     }
 
-    /// Returns the most serious reason that the state of `node` gives for a drain. This method is only
-    /// for `klamm-client`.
+    /// Returns the most serious reason that the state of `node` gives for a drain. This method is
+    /// only for `klamm-client`.
     #[doc(hidden)]
     pub fn reason_to_drain(&self, node: &RollNode) -> DrainReason {
         if node.state != RollState::Finished && self.endangers_records(node) {
@@ -65,16 +67,26 @@ impl RollPlan {
 
     /// Replaces the recorded drain with the part of `plan` that remains to be restored.
     pub fn set_drain(&mut self, mut plan: Plan) {
-        plan.moves.retain(|it| it.reorders() && !it.restored);
-        plan.moves.iter_mut().for_each(|it| it.applied = false);
+        plan.moves
+            .retain(|change| change.reorders() && !change.restored);
+        if plan.state == State::Restored || plan.moves.is_empty() {
+            self.drain = None;
+            return;
+        }
+
+        // The record has no progress, so that it is valid after any interruption.
+        plan.state = State::Applying;
+        for change in &mut plan.moves {
+            change.applied = false;
+        }
+
         // The roll keeps these itself, because they outlast its drains.
         plan.refusals = Refusals::default();
-        let state = std::mem::replace(&mut plan.state, State::Applying);
-        self.drain = (state != State::Restored && !plan.moves.is_empty()).then_some(plan);
+        self.drain = Some(plan);
     }
 
-    /// Records and returns a drain of the selected partitions, for maintenance. The caller must store
-    /// the roll's plan before it executes the drain.
+    /// Records and returns a drain of the selected partitions, for maintenance. The caller must
+    /// store the roll's plan before it executes the drain.
     pub fn begin_drain(
         &mut self,
         cluster: &Cluster,
@@ -94,31 +106,44 @@ impl RollPlan {
         brokers: &BTreeSet<BrokerId>,
         is_selected: impl Fn(&str, i32) -> bool,
     ) -> Option<Plan> {
-        let (returning, staying) = (&self.drained() & brokers, &self.drained() - brokers);
+        let drained = self.drained();
+        let returning = &drained & brokers;
+        let staying = &drained - brokers;
         if returning.is_empty() {
             return None;
         }
+
         let mut plan = self.drain.clone()?;
         plan.reasons.retain(|id, _| returning.contains(id));
-        plan.moves
-            .retain(|it| is_due(it, brokers, &staying) && is_selected(&it.topic, it.partition));
-        (plan.operation, plan.state) = (Operation::Drain(returning), State::Restoring);
+        plan.moves.retain(|change| {
+            is_due(change, brokers, &staying) && is_selected(&change.topic, change.partition)
+        });
+        plan.operation = Operation::Drain(returning);
+        plan.state = State::Restoring;
         Some(plan)
     }
 
     /// Records that [`Self::plan_restore`] has been executed for all partitions of `brokers`.
     pub fn finish_restore(&mut self, brokers: &BTreeSet<BrokerId>) {
-        let (drained, staying) = (self.drained(), &self.drained() - brokers);
-        if let Some(mut plan) = self.drain.take_if(|_| staying != drained) {
-            plan.moves.retain(|it| !is_due(it, brokers, &staying));
-            plan.reasons.retain(|id, _| staying.contains(id));
-            plan.operation = Operation::Drain(staying);
-            self.set_drain(plan);
+        let drained = self.drained();
+        if drained.is_disjoint(brokers) {
+            return;
         }
+        let Some(mut plan) = self.drain.take() else {
+            return;
+        };
+
+        let staying = &drained - brokers;
+        plan.moves
+            .retain(|change| !is_due(change, brokers, &staying));
+        plan.reasons.retain(|id, _| staying.contains(id));
+        plan.operation = Operation::Drain(staying);
+        self.set_drain(plan);
     }
 }
 
-/// A partition waits for its `staying` brokers, unless one of the `returning` ones is to lead it.
+/// Whether the restore of the `returning` brokers includes a partition. It waits for its `staying`
+/// brokers, unless one of the returning ones is to lead it.
 fn is_due(change: &Move, returning: &BTreeSet<BrokerId>, staying: &BTreeSet<BrokerId>) -> bool {
     returning.contains(&change.original[0])
         || change.original.iter().all(|id| !staying.contains(id))
@@ -126,17 +151,20 @@ fn is_due(change: &Move, returning: &BTreeSet<BrokerId>, staying: &BTreeSet<Brok
 
 /// Embeds the drain in the format of a plan file.
 pub(super) fn serialize<S: Serializer>(plan: &Option<Plan>, to: S) -> Result<S::Ok, S::Error> {
-    let value = plan.as_ref().map(|it| it.to_json().parse::<Value>());
+    let value = plan.as_ref().map(|plan| plan.to_json().parse::<Value>());
     value.transpose().map_err(ser::Error::custom)?.serialize(to)
 }
 
 pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Plan>, D::Error> {
     let document = Value::deserialize(from)?;
     let mut plan = Plan::from_json(&document.to_string()).map_err(de::Error::custom)?;
+
     if document.get("drain_reasons").is_none() {
-        // klamm 0.6 set `needs_trial` for every drain of a roll, so only the nodes have the reasons.
+        // klamm 0.6 set `needs_trial` for every drain of a roll, so only the nodes have the
+        // reasons.
         plan.reasons.clear();
     }
+
     match &plan.operation {
         Operation::Drain(brokers) if !brokers.is_empty() => Ok(Some(plan)),
         _ => Err(de::Error::custom("the drain must name its brokers")),

@@ -35,17 +35,20 @@ impl ExternalRestart {
         let led = view
             .cluster
             .partitions()
-            .filter(|(.., it)| it.leader == Some(node.id));
-        let led = led.filter_map(|(name, _, it)| {
-            Some(LedPartition {
-                topic: name.to_string(),
-                partition: it.index,
-                leader_epoch: it.leader_epoch?.0,
+            .filter(|(.., partition)| partition.leader == Some(node.id))
+            .filter_map(|(name, _, partition)| {
+                Some(LedPartition {
+                    topic: name.to_string(),
+                    partition: partition.index,
+                    leader_epoch: partition.leader_epoch?.0,
+                })
             })
-        });
+            .take(SAMPLE_SIZE)
+            .collect();
+
         Self {
             was_down: node.is_down(view),
-            led: led.take(SAMPLE_SIZE).collect(),
+            led,
         }
     }
 
@@ -54,7 +57,8 @@ impl ExternalRestart {
         self.all_epochs_are(Ordering::Greater, view)
     }
 
-    /// Whether the node led partitions, and none has had an election since. That disproves a restart.
+    /// Whether the node led partitions, and none has had an election since. That disproves a
+    /// restart.
     pub fn has_old_epochs(&self, view: &View) -> bool {
         self.all_epochs_are(Ordering::Equal, view)
     }
@@ -64,27 +68,22 @@ impl ExternalRestart {
             let new = view.cluster.partition(&old.topic, old.partition)?;
             Some(new.leader_epoch?.0.cmp(&old.leader_epoch))
         };
-        !self.led.is_empty() && self.led.iter().all(|it| compare(it) == Some(expected))
+        !self.led.is_empty() && self.led.iter().all(|old| compare(old) == Some(expected))
     }
 }
 
 impl RollPlan {
     /// Makes node `id` wait for an external restart, unless another node is unfinished. A failed
     /// node waits only for a restart in progress, so that two failures do not block each other.
-    /// The other failed nodes then await their own restarts, so that no run waits for or elects them.
+    /// The other failed nodes then await their own restarts, so that no run waits for or elects
+    /// them.
     pub fn begin_external_restart(&mut self, id: BrokerId) -> Result<(), PlanError> {
-        let has_failed = self.node(id).is_some_and(|it| it.failure.is_some());
-        let is_blocking = |other: &RollNode| match other.phase() {
-            RollPhase::Verified => false,
-            RollPhase::Waiting if other.finished_at_ms.is_some() && other.failure.is_none() => {
-                false
-            }
-            RollPhase::Stopping if other.failure.is_none() => true,
-            _ => other.is_touched() && !has_failed,
-        };
-        if let Some(other) = self.nodes.iter().find(|it| it.id != id && is_blocking(it)) {
+        let has_failed = self.node(id).is_some_and(|node| node.failure.is_some());
+        let mut others = self.nodes.iter().filter(|other| other.id != id);
+        if let Some(other) = others.find(|other| blocks_restart(other, has_failed)) {
             return Err(PlanError::Unfinished(other.id));
         }
+
         for index in 0..self.nodes.len() {
             let node = &self.nodes[index];
             if node.is_touched() && (node.id == id || node.failure.is_some()) {
@@ -99,15 +98,33 @@ impl RollPlan {
 
     /// Accepts the caller's claim that it has restarted node `id`, which must then pass its checks.
     pub fn end_external_restart(&mut self, id: BrokerId) -> Result<(), PlanError> {
-        let is_prepared = |it: &RollNode| it.external.is_some() || it.state == RollState::Restarted;
-        let mut nodes = self.nodes.iter_mut();
-        let node = nodes.find(|it| it.id == id && is_prepared(it));
-        let node = node.ok_or(PlanError::NotPrepared(id))?;
+        let is_prepared =
+            |node: &RollNode| node.external.is_some() || node.state == RollState::Restarted;
+        let node = self
+            .nodes
+            .iter_mut()
+            .find(|node| node.id == id && is_prepared(node))
+            .ok_or(PlanError::NotPrepared(id))?;
+
+        // A failure in this phase was a missed restart, which the caller has now made up for.
         if node.phase() == RollPhase::Stopping {
-            // That failure was a missed restart.
             node.failure = None;
         }
         node.enter(RollPhase::Starting);
         Ok(())
+    }
+}
+
+/// Whether `other` must finish before the external restart of a node. `is_repair` says whether that
+/// node has failed.
+fn blocks_restart(other: &RollNode, is_repair: bool) -> bool {
+    let has_failed = other.failure.is_some();
+    match other.phase() {
+        RollPhase::Verified => false,
+        // It had finished, and has not stopped since.
+        RollPhase::Waiting if other.finished_at_ms.is_some() && !has_failed => false,
+        // Its restart is in progress.
+        RollPhase::Stopping if !has_failed => true,
+        _ => other.is_touched() && !is_repair,
     }
 }

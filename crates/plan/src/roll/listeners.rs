@@ -65,16 +65,22 @@ impl ListenerBaseline {
 
     /// Records a broker's listeners. If it has a baseline, only their addresses are noted.
     pub fn record(&mut self, broker: BrokerId, listeners: Listeners) {
-        for (name, old) in self.0.entry(broker.0).or_insert_with(|| listeners.clone()) {
-            let address = listeners.get(name).map(|it| it.address.clone());
+        let baseline = self.0.entry(broker.0).or_insert_with(|| listeners.clone());
+
+        for (name, old) in baseline {
+            let address = listeners.get(name).map(|new| new.address.clone());
             old.is_removed = address.is_none();
-            old.moved_to = address.filter(|it| *it != old.address);
+            old.moved_to = address.filter(|address| *address != old.address);
         }
     }
 
     /// Returns the names of the listeners that a broker lacks since its restart.
     pub fn removed(&self) -> BTreeSet<&str> {
-        let removed = self.0.values().flatten().filter(|(_, it)| it.is_removed);
+        let removed = self
+            .0
+            .values()
+            .flatten()
+            .filter(|(_, listener)| listener.is_removed);
         removed.map(|(name, _)| name.as_str()).collect()
     }
 
@@ -98,8 +104,10 @@ impl ListenerBaseline {
         current: &Listeners,
         name: &str,
     ) -> Result<Vec<Unverified>, (ListenerFault, String)> {
-        let own = self.of(voter).map(|it| (voter.0, it.clone()));
-        Self(own.into_iter().collect()).compare_as("controller", voter, current, |it| it == name)
+        let own = self.of(voter).map(|listeners| (voter.0, listeners.clone()));
+        let without_peers = Self(own.into_iter().collect());
+
+        without_peers.compare_as("controller", voter, current, |other| other == name)
     }
 
     fn compare_as(
@@ -110,49 +118,36 @@ impl ListenerBaseline {
         is_checked: impl Fn(&str) -> bool,
     ) -> Result<Vec<Unverified>, (ListenerFault, String)> {
         let subject = |name: &str| format!("listener {name} of {role} {broker}");
+        let unverified = |name: &str, reason| Unverified::new(Some(broker), subject(name), reason);
+
         let mut doubts = Vec::new();
         for (name, now) in current.iter().filter(|(name, _)| is_checked(name)) {
-            let before = self.of(broker).and_then(|it| it.get(name));
-            let peers = self.0.iter().filter(|&(&id, _)| id != broker.0);
-            let peers = Vec::from_iter(peers.filter_map(|(_, it)| it.get(name)));
-            // The probe shows only that some broker responds.
-            let is_same =
-                |peer: &&Listener| peer.moved_to.as_ref().unwrap_or(&peer.address) == &now.address;
-            let (subject, address) = (subject(name), &now.address);
-            let broken = |detail: &str| format!("{subject} at {address} is broken: {detail}");
-            if peers.iter().any(is_same) {
-                let detail = "another broker advertises the same address";
-                if before.is_some_and(|it| it.address != now.address) {
-                    return Err((ListenerFault::SharedAddress, broken(detail)));
-                }
-                // Either broker may be the right one, or the address may be local to each host.
-                if !now.is_in_use {
-                    doubts.push((name, format!("{address}: {detail}")));
-                }
-            }
-            for (&fault, detail) in &now.faults {
-                if before.is_some_and(|it| it.rules_out(fault))
-                    || !peers.is_empty() && peers.iter().all(|it| it.rules_out(fault))
-                {
-                    return Err((fault, broken(detail)));
-                }
-                // Applications that trusted this CA before the roll still do.
-                let mut known = before.iter().chain(&peers);
-                if fault != ListenerFault::Untrusted || !known.any(|it| it.issuer == now.issuer) {
-                    doubts.push((name, format!("{}: {detail}", now.address)));
-                }
-            }
-            if let Some(before) = before.filter(|it| it.protocol != now.protocol) {
-                let (old, new) = (&before.protocol, &now.protocol);
-                doubts.push((name, format!("its protocol changed from {old} to {new}")));
+            let before = self.of(broker).and_then(|listeners| listeners.get(name));
+            let peers = self.peers(broker, name);
+
+            let reasons = now.compare(before, &peers).map_err(|(fault, detail)| {
+                let detail = format!("{} at {} is broken: {detail}", subject(name), now.address);
+                (fault, detail)
+            })?;
+            doubts.extend(reasons.into_iter().map(|reason| unverified(name, reason)));
+        }
+
+        for name in self.of(broker).into_iter().flat_map(Listeners::keys) {
+            if is_checked(name) && !current.contains_key(name) {
+                doubts.push(unverified(name, "it was removed".to_owned()));
             }
         }
-        let names = self.of(broker).into_iter().flat_map(Listeners::keys);
-        let removed = names.filter(|&name| is_checked(name) && !current.contains_key(name));
-        doubts.extend(removed.map(|name| (name, "it was removed".to_owned())));
-        let unverified =
-            |(name, why): (&String, _)| Unverified::new(Some(broker), subject(name), why);
-        Ok(doubts.into_iter().map(unverified).collect())
+
+        Ok(doubts)
+    }
+
+    /// Returns the baselines of listener `name` on all brokers except `broker`.
+    fn peers(&self, broker: BrokerId, name: &str) -> Vec<&Listener> {
+        self.0
+            .iter()
+            .filter(|&(&id, _)| id != broker.0)
+            .filter_map(|(_, listeners)| listeners.get(name))
+            .collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -161,12 +156,71 @@ impl ListenerBaseline {
 }
 
 impl Listener {
+    /// Fails with a fault that this listener did not have `before`, or that none of its `peers`
+    /// had. Otherwise describes the old faults, and the changes that may be intended.
+    fn compare(
+        &self,
+        before: Option<&Self>,
+        peers: &[&Self],
+    ) -> Result<Vec<String>, (ListenerFault, &str)> {
+        let address = &self.address;
+        let mut doubts = Vec::new();
+
+        // The probe shows only that some broker responds.
+        if peers.iter().any(|peer| peer.latest_address() == address) {
+            let detail = "another broker advertises the same address";
+            let has_moved = before.is_some_and(|before| before.address != *address);
+            if has_moved {
+                return Err((ListenerFault::SharedAddress, detail));
+            }
+
+            // Either broker may be the right one, or the address may be local to each host.
+            if !self.is_in_use {
+                doubts.push(format!("{address}: {detail}"));
+            }
+        }
+
+        for (&fault, detail) in &self.faults {
+            let is_new = before.is_some_and(|before| before.rules_out(fault));
+            let is_unique = !peers.is_empty() && peers.iter().all(|peer| peer.rules_out(fault));
+            if is_new || is_unique {
+                return Err((fault, detail.as_str()));
+            }
+
+            // Applications that trusted this CA before the roll still do.
+            let mut baselines = before.iter().chain(peers);
+            let has_known_ca = baselines.any(|baseline| baseline.issuer == self.issuer);
+            let is_harmless = fault == ListenerFault::Untrusted && has_known_ca;
+            if !is_harmless {
+                doubts.push(format!("{address}: {detail}"));
+            }
+        }
+
+        if let Some(before) = before
+            && before.protocol != self.protocol
+        {
+            doubts.push(format!(
+                "its protocol changed from {} to {}",
+                before.protocol, self.protocol
+            ));
+        }
+
+        Ok(doubts)
+    }
+
+    /// For a baseline, returns the address that the broker last advertised.
+    fn latest_address(&self) -> &String {
+        self.moved_to.as_ref().unwrap_or(&self.address)
+    }
+
     /// Whether the probe tested for `fault`, and did not find it.
     fn rules_out(&self, fault: ListenerFault) -> bool {
-        let was_tested = matches!(
+        let needs_certificate = !matches!(
             fault,
             ListenerFault::Unreachable | ListenerFault::SharedAddress
-        ) || self.issuer.is_some();
+        );
+        let was_tested = !needs_certificate || self.issuer.is_some();
+
         was_tested && !self.faults.contains_key(&fault)
     }
 }

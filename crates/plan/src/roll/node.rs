@@ -26,11 +26,12 @@ pub struct RollNode {
     pub host: Option<String>,
     /// A broker's rack.
     pub rack: Option<String>,
-    /// How far the restart has got.
+    /// The progress of the restart.
     pub state: RollState,
     /// The phase within [`RollState::Restarted`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) phase: Option<RollPhase>,
+    /// The reason for the latest or next restart.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) purpose: Purpose,
     /// The number of the step that last restarted the node, counted from 1 over all runs.
@@ -55,7 +56,8 @@ pub struct RollNode {
     /// The fault of this node that stopped the roll, until the node finishes or restarts again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
-    /// Unlike the phase and the failure, this outlasts the request for another restart.
+    /// The result of the latest checks. Unlike the phase and the failure, it outlasts the request
+    /// for another restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_checks: Option<CheckResult>,
     /// The id of a fetch session in the old process, which the new process must lack. This field
@@ -103,6 +105,34 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl RollNode {
+    /// Creates a node without roles, whose restart has never been requested.
+    pub(super) fn pending(id: BrokerId) -> Self {
+        Self {
+            id,
+            is_broker: false,
+            is_controller: false,
+            host: None,
+            rack: None,
+            state: RollState::Pending,
+            phase: None,
+            purpose: Purpose::First,
+            step: None,
+            spent_ms: 0,
+            external: None,
+            is_reachable: false,
+            requested_at_ms: None,
+            repeated_after_ms: 0,
+            finished_at_ms: None,
+            failure: None,
+            last_checks: None,
+            old_session: None,
+            old_addresses: BTreeSet::new(),
+            is_firewalled: false,
+            led_nothing: false,
+            comparison: Comparison::default(),
+        }
+    }
+
     /// Returns the roles as `process.roles` lists them.
     pub fn roles(&self) -> &'static str {
         match (self.is_broker, self.is_controller) {
@@ -118,6 +148,7 @@ impl RollNode {
         let Some(broker) = view.brokers.get(&self.id) else {
             return (self.is_broker && was_in_sync).then(|| view.absence(self.id).1.detail);
         };
+
         let has_failed = match broker.status {
             BrokerStatus::TlsFailed => true,
             BrokerStatus::Hung | BrokerStatus::Silent => was_in_sync,
@@ -126,21 +157,30 @@ impl RollNode {
         if !has_failed {
             return None;
         }
+
         Some(view.fault(self.id)?.detail)
     }
 
     /// Whether the node serves in none of its roles.
     pub fn is_down(&self, view: &View) -> bool {
-        !view.brokers.contains_key(&self.id)
-            && !view.cluster.unlisted_brokers().contains(&self.id)
-            && match &view.controllers {
-                Controllers::Quorum(_) => !self.is_voting(view),
-                _ => !self.is_controller,
-            }
+        let is_running_broker = view.brokers.contains_key(&self.id)
+            || view.cluster.unlisted_brokers().contains(&self.id);
+        if is_running_broker {
+            return false;
+        }
+
+        match &view.controllers {
+            Controllers::Quorum(_) => !self.is_voting(view),
+            // Without the quorum, nothing shows that a controller is down.
+            _ => !self.is_controller,
+        }
     }
 
     fn is_voting(&self, view: &View) -> bool {
-        matches!(&view.controllers, Controllers::Quorum(it) if it.caught_up.contains(&self.id))
+        match &view.controllers {
+            Controllers::Quorum(quorum) => quorum.caught_up.contains(&self.id),
+            _ => false,
+        }
     }
 
     /// Says why the node is not part of the cluster now, if it is not.
@@ -158,17 +198,26 @@ impl RollNode {
     /// Describes a replica of this node that is catching up with a partition below its min ISR. A
     /// restart would prolong that outage, unless the broker is faulty.
     pub(super) fn awaited_replica(&self, view: &View) -> Option<String> {
-        let (id, cluster) = (self.id, &view.cluster);
+        let id = self.id;
+        let cluster = &view.cluster;
         let (name, _, partition) = cluster.partitions().find(|&(_, topic, partition)| {
-            partition.leader.is_some()
+            let is_catching_up = partition.leader.is_some()
                 && partition.replicas.contains(&id)
                 && !partition.isr.contains(&id)
-                && !partition.offline.contains(&id)
+                && !partition.offline.contains(&id);
+
+            is_catching_up
                 && partition.isr.len() < cluster.min_isr(topic, partition, partition.leader)
         })?;
+
+        if view.fault(id).is_some() {
+            return None;
+        }
+
         let index = partition.index;
-        (view.fault(id).is_none())
-            .then(|| format!("{name}-{index} is below its min ISR until broker {id} catches up"))
+        Some(format!(
+            "{name}-{index} is below its min ISR until broker {id} catches up"
+        ))
     }
 
     /// Says why the node is not in sync after its restart, if it is not.
@@ -176,52 +225,84 @@ impl RollNode {
         self.lag_except(view, &BTreeSet::new())
     }
 
+    /// Like [`Self::lag`], but the replication of the `ignored` partitions does not count.
     pub(super) fn lag_except(
         &self,
         view: &View,
         ignored: &BTreeSet<PartitionId>,
     ) -> Option<String> {
         let id = self.id;
-        if let Some(reason) = (self.absence(view)).or_else(|| Some(view.fault(id)?.detail)) {
+        if let Some(reason) = self.absence(view) {
             return Some(reason);
+        }
+        if let Some(fault) = view.fault(id) {
+            return Some(fault.detail);
         }
         if let Some(finding) = view.unserved(id).next() {
             return Some(finding.to_string());
         }
+
         // After a crash, the metadata lists the old process until its session expires.
         if self.is_reachable && view.status(id) == Some(BrokerStatus::Unreachable) {
             let reason = &view.brokers[&id].reason;
             return Some(format!("broker {id} does not respond: {reason}"));
         }
-        let is_awaited =
-            |it: &PartitionId| view.cluster.topics.contains_key(&it.0) && !ignored.contains(it);
-        // A follower that has left the ISR, or that is hung, does not hold up its leader.
-        let stall = view.stalled_links.iter().find(|link| {
-            let blocks_leader = link.is_in_sync && view.hung_end(link).is_none();
-            (link.follower == Some(id) || link.leader == id && blocks_leader)
-                && link.partitions.iter().any(is_awaited)
-        });
-        if let Some(link) = stall {
-            return Some(link.to_string());
-        }
+
+        self.describe_stalled_link(view, ignored)
+            .or_else(|| self.describe_missing_isrs(view, ignored))
+    }
+
+    fn describe_stalled_link(
+        &self,
+        view: &View,
+        ignored: &BTreeSet<PartitionId>,
+    ) -> Option<String> {
+        let is_awaited = |partition: &PartitionId| {
+            view.cluster.topics.contains_key(&partition.0) && !ignored.contains(partition)
+        };
+
+        let link = view.stalled_links.iter().find(|link| {
+            let is_follower = link.follower == Some(self.id);
+            // A follower that has left the ISR, or that is hung, does not hold up its leader.
+            let is_blocked_leader =
+                link.leader == self.id && link.is_in_sync && view.hung_end(link).is_none();
+
+            (is_follower || is_blocked_leader) && link.partitions.iter().any(is_awaited)
+        })?;
+        Some(link.to_string())
+    }
+
+    fn describe_missing_isrs(
+        &self,
+        view: &View,
+        ignored: &BTreeSet<PartitionId>,
+    ) -> Option<String> {
+        let id = self.id;
         let mut behind = view.cluster.partitions().filter(|&(name, _, partition)| {
-            let reassignment = || view.reassignments.get(&(name.clone(), partition.index));
-            partition.replicas.contains(&id)
-                && !partition.isr.contains(&id)
-                && (partition.leader.is_some() || partition.offline.contains(&id))
-                && !ignored.contains(&(name.clone(), partition.index))
-                && !reassignment().is_some_and(|it| it.adding.contains(&id))
+            let is_out_of_sync = partition.replicas.contains(&id) && !partition.isr.contains(&id);
+            // No replica can catch up without a leader, but the broker's own offline one counts.
+            let is_awaited = partition.leader.is_some() || partition.offline.contains(&id);
+            if !is_out_of_sync || !is_awaited {
+                return false;
+            }
+
+            let key = (name.clone(), partition.index);
+            let reassignment = view.reassignments.get(&key);
+            let is_being_added = reassignment.is_some_and(|moving| moving.adding.contains(&id));
+            !is_being_added && !ignored.contains(&key)
         });
+
         let (name, _, partition) = behind.next()?;
+        let index = partition.index;
         let more = match behind.count() {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        let index = partition.index;
-        let offsets = match view.brokers.get(&id).and_then(|it| it.lag) {
+        let offsets = match view.brokers.get(&id).and_then(|broker| broker.lag) {
             Some(lag @ 1..) => format!("; total offset lag: {lag}"),
             _ => String::new(),
         };
+
         Some(format!(
             "broker {id} is not in the ISR of {name}-{index}{more}{offsets}"
         ))

@@ -4,7 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{RollNode, RollState};
 
-/// How far the restart of a [`RollNode`] has got. A node passes through all phases in this order.
+/// The progress of the restart of a [`RollNode`]. A node passes through all phases in this order.
+///
+/// After an interruption, the next run requests the restart of a node in [`Self::Stopping`] again.
+/// A node in [`Self::Starting`] to [`Self::Leading`] is not restarted, but repeats all its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -81,6 +84,7 @@ impl RollNode {
             _ => RollState::Restarted,
         };
         self.phase = (self.state == RollState::Restarted).then_some(phase);
+
         if phase == RollPhase::Verified {
             self.failure = None;
             self.last_checks = None;
@@ -94,6 +98,7 @@ impl RollNode {
         if self.phase() == RollPhase::Verified {
             self.enter(RollPhase::Starting);
         }
+
         // A restart that has failed, or has not happened, says nothing about the node.
         if self.phase() != RollPhase::Stopping {
             self.last_checks = Some(CheckResult::Failed);
@@ -122,8 +127,9 @@ impl RollNode {
     #[doc(hidden)]
     pub fn has_failed_check(&self) -> bool {
         // A plan of klamm 0.6 or earlier has only the failure.
-        self.last_checks == Some(CheckResult::Failed)
-            || self.state == RollState::Restarted && self.failure.is_some()
+        let has_failed_since_restart = self.state == RollState::Restarted && self.failure.is_some();
+
+        self.last_checks == Some(CheckResult::Failed) || has_failed_since_restart
     }
 
     /// Whether the roll has ever requested a restart of this node, so that it may have the change.
@@ -134,7 +140,9 @@ impl RollNode {
     /// Whether the node's latest or next restart applies a correction or a revert.
     pub fn is_repeated(&self) -> bool {
         // A plan of klamm 0.5 or earlier records no purpose.
-        self.purpose != Purpose::First || self.state == RollState::Pending && self.is_touched()
+        let is_pending_again = self.state == RollState::Pending && self.is_touched();
+
+        self.purpose != Purpose::First || is_pending_again
     }
 
     /// Whether the node is waiting to be [restarted again](crate::RollPlan::repeat), or that

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{RollPhase, RollPlan, RollState};
 use crate::Unverified;
 
-/// How far a roll has got, including its earlier runs.
+/// The progress of a roll, including its earlier runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RollProgress {
@@ -35,34 +35,44 @@ pub(super) struct MissingEvidence {
 impl RollPlan {
     /// Returns the progress. The time between two runs does not count.
     pub fn progress(&self) -> RollProgress {
-        let times = self.in_state(RollState::Finished).map(|it| it.spent_ms);
-        let times = times.filter(|&it| it > 0);
-        let count = times.clone().count() as u64;
-        let mean = times.fold(0, u64::saturating_add).checked_div(count);
-        let remaining = mean.map(|mean| {
-            let open = self
-                .nodes
-                .iter()
-                .filter(|it| it.state != RollState::Finished);
-            let left = open.map(|it| mean.saturating_sub(it.spent_ms));
-            Duration::from_millis(left.fold(0, u64::saturating_add))
-        });
         let begun = self
             .nodes
             .iter()
-            .filter(|it| it.phase() > RollPhase::Waiting);
+            .filter(|node| node.phase() > RollPhase::Waiting)
+            .count();
+
         RollProgress {
             total: self.nodes.len(),
-            begun: begun.count(),
-            remaining,
+            begun,
+            remaining: self.remaining_time(),
         }
+    }
+
+    fn remaining_time(&self) -> Option<Duration> {
+        let finished_ms = self
+            .in_state(RollState::Finished)
+            .map(|node| node.spent_ms)
+            .filter(|&spent_ms| spent_ms > 0);
+        let count = finished_ms.clone().count() as u64;
+        let mean_ms = finished_ms
+            .fold(0, u64::saturating_add)
+            .checked_div(count)?;
+
+        let remaining_ms = self
+            .nodes
+            .iter()
+            .filter(|node| node.state != RollState::Finished)
+            .map(|node| mean_ms.saturating_sub(node.spent_ms))
+            .fold(0, u64::saturating_add);
+        Some(Duration::from_millis(remaining_ms))
     }
 
     /// Iterates over the evidence without which the roll has proceeded. A
     /// [repeated restart](Self::repeat) discards the items about its node.
     pub fn unverified(&self) -> impl Iterator<Item = Unverified> {
-        (self.unverified.iter())
-            .map(|it| Unverified::new(it.node.map(BrokerId), &it.subject, &it.reason))
+        self.unverified
+            .iter()
+            .map(|item| Unverified::new(item.node.map(BrokerId), &item.subject, &item.reason))
     }
 
     /// Iterates over the restarted brokers that were admitted as leaders although no trial has
@@ -74,17 +84,22 @@ impl RollPlan {
     /// Updates [`Self::untested_leaders`]. This method is only for `klamm-client`.
     #[doc(hidden)]
     pub fn set_untested(&mut self, broker: BrokerId, is_untested: bool) {
-        match is_untested {
-            true => self.untested_leaders.insert(broker.0),
-            false => self.untested_leaders.remove(&broker.0),
-        };
+        if is_untested {
+            self.untested_leaders.insert(broker.0);
+        } else {
+            self.untested_leaders.remove(&broker.0);
+        }
     }
 
     /// Adds to [`Self::unverified`], which has each subject once.
     pub fn record_unverified(&mut self, item: &Unverified) {
-        if self.unverified.iter().all(|it| it.subject != item.subject) {
+        if self
+            .unverified
+            .iter()
+            .all(|recorded| recorded.subject != item.subject)
+        {
             self.unverified.push(MissingEvidence {
-                node: item.broker.map(|it| it.0),
+                node: item.broker.map(|id| id.0),
                 subject: item.subject.clone(),
                 reason: item.reason.clone(),
             });

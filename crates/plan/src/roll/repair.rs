@@ -8,26 +8,39 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 
 use super::{RollNode, RollPlan};
-use crate::{Assessment, BrokerStatus, Cause, Cluster, PartitionId, Unverified, View};
+use crate::{Assessment, BrokerStatus, Cause, Cluster, Finding, PartitionId, Unverified, View};
 
 impl RollPlan {
     /// Returns the partitions that may get no follower back until their leader has restarted again.
-    /// A single missing follower is probably just catching up, unless the leader is known to be bad.
+    /// A single missing follower is probably just catching up, unless the leader is known to be
+    /// bad.
     pub fn stranded_partitions(&self, view: &View) -> BTreeSet<PartitionId> {
         let mut stranded = BTreeSet::new();
-        for leader in self.nodes.iter().filter(|it| it.is_repeat_pending()) {
-            for (name, topic, it) in view.cluster.partitions() {
-                let is_missing = |id: &&BrokerId| !it.isr.contains(id) && view.is_usable(**id);
-                let missing = it.replicas.iter().filter(is_missing).count();
-                let is_isolated =
-                    missing > 1 && it.isr.len() < view.cluster.min_isr(topic, it, it.leader).max(2);
-                if it.leader == Some(leader.id)
-                    && (is_isolated || missing > 0 && leader.awaits_repair())
-                {
-                    stranded.insert((name.clone(), it.index));
+        for leader in self.nodes.iter().filter(|node| node.is_repeat_pending()) {
+            for (name, topic, partition) in view.cluster.partitions() {
+                if partition.leader != Some(leader.id) {
+                    continue;
+                }
+
+                let missing_followers = partition
+                    .replicas
+                    .iter()
+                    .filter(|&&id| !partition.isr.contains(&id) && view.is_usable(id))
+                    .count();
+                // A leader that is alone in its ISR counts even if the min ISR is 1.
+                let is_isolated = missing_followers > 1
+                    && partition.isr.len()
+                        < view
+                            .cluster
+                            .min_isr(topic, partition, partition.leader)
+                            .max(2);
+
+                if is_isolated || (missing_followers > 0 && leader.awaits_repair()) {
+                    stranded.insert((name.clone(), partition.index));
                 }
             }
         }
+
         stranded
     }
 
@@ -37,63 +50,77 @@ impl RollPlan {
         node.lag_except(view, &self.stranded_partitions(view))
     }
 
-    /// Returns the [missing follower](View::missing_follower) of leader `id`, among the brokers that
-    /// work. That proves nothing while a repair is pending, because the follower may need it.
+    /// Returns the [missing follower](View::missing_follower) of leader `id`, among the brokers
+    /// that work. That proves nothing while a repair is pending, because the follower may need it.
     #[doc(hidden)]
     pub fn missing_follower(&self, id: BrokerId, view: &View) -> Option<String> {
         if self.nodes.iter().any(RollNode::is_repeat_pending) {
             return None;
         }
-        view.missing_follower(id, &view.faulty_brokers().map(|(id, _)| id).collect())
+
+        let faulty = view.faulty_brokers().map(|(id, _)| id).collect();
+        view.missing_follower(id, &faulty)
     }
 }
 
 impl RollNode {
-    /// Like [`View::check_stop`], for a repeated restart of this node, which has two exemptions.
+    /// Like [`View::check_stop`], for a repeated restart of this node, which has three exemptions.
     ///
     /// - The node may lead partitions below their min ISR, if a responding replica would take them
     ///   over. `with_elr` has their eligible leader replicas.
     /// - Its followers may have stalled, because waiting would only let its ISRs shrink.
+    /// - The node itself may be faulty, if the view's metadata is current.
     pub fn check_repeated_stop(&self, view: &View, with_elr: &Cluster) -> Assessment {
         let exempt = self.unwritable_with_successor(view, with_elr);
         let mut assessment = view.check_stop(&[self.id].into());
-        assessment.problems.retain(|(cause, finding)| match cause {
-            Cause::NotServing(_) => true,
-            Cause::BrokerFaulty(id, _) if *id == self.id && finding.partition.is_none() => {
-                !view.has_current_metadata()
-            }
-            Cause::ReplicationStalled { leader, .. } if finding.partition.is_none() => {
-                *leader != self.id
-            }
-            _ => (finding.partition.as_ref()).is_none_or(|it| !exempt.contains(it)),
-        });
-        let risk = exempt.first().map(|it| self.risk_of_loss(it));
-        assessment.unverified.extend(risk);
+
+        let is_exempt = |cause: &Cause, finding: &Finding| match (cause, &finding.partition) {
+            (Cause::NotServing(_), _) => false,
+            (_, Some(partition)) => exempt.contains(partition),
+            (Cause::BrokerFaulty(id, _), None) => *id == self.id && view.has_current_metadata(),
+            (Cause::ReplicationStalled { leader, .. }, None) => *leader == self.id,
+            (_, None) => false,
+        };
+        assessment
+            .problems
+            .retain(|(cause, finding)| !is_exempt(cause, finding));
+
+        if let Some(example) = exempt.first() {
+            assessment.unverified.push(self.risk_of_loss(example));
+        }
         assessment
     }
 
     fn unwritable_with_successor(&self, view: &View, with_elr: &Cluster) -> BTreeSet<PartitionId> {
-        let mut exempt = self.unwritable(view);
-        exempt.retain(|(name, index)| {
-            let partitions = view
-                .cluster
-                .partition(name, *index)
-                .zip(with_elr.partition(name, *index));
-            partitions.is_some_and(|(partition, described)| {
-                // The controller elects the first live candidate, even if that broker hangs.
-                let candidates = match partition.isr == [self.id] {
-                    true => described.elr.as_deref().unwrap_or_default(),
-                    false => &partition.isr,
-                };
-                let successor = partition.replicas.iter().find(|&&id| {
-                    id != self.id
-                        && candidates.contains(&id)
-                        && view.cluster.is_online(partition, id)
-                });
-                successor.and_then(|&id| view.status(id)) == Some(BrokerStatus::Responding)
-            })
+        let mut unwritable = self.unwritable(view);
+        unwritable.retain(|partition| {
+            let successor = self.successor(partition, view, with_elr);
+            successor.and_then(|id| view.status(id)) == Some(BrokerStatus::Responding)
         });
-        exempt
+        unwritable
+    }
+
+    /// Returns the replica that the controller will elect when this node, the leader, stops.
+    fn successor(
+        &self,
+        (name, index): &PartitionId,
+        view: &View,
+        with_elr: &Cluster,
+    ) -> Option<BrokerId> {
+        let partition = view.cluster.partition(name, *index)?;
+        let described = with_elr.partition(name, *index)?;
+
+        // The controller turns to the ELR only once the ISR is empty.
+        let candidates = if partition.isr == [self.id] {
+            described.elr.as_deref().unwrap_or_default()
+        } else {
+            &partition.isr
+        };
+
+        // It elects the first live candidate, even if that broker hangs.
+        partition.replicas.iter().copied().find(|&id| {
+            id != self.id && candidates.contains(&id) && view.cluster.is_online(partition, id)
+        })
     }
 
     fn risk_of_loss(&self, (name, index): &PartitionId) -> Unverified {
@@ -114,11 +141,14 @@ impl RollNode {
 impl RollNode {
     /// Returns the partitions that this node leads below their min ISR.
     pub fn unwritable(&self, view: &View) -> BTreeSet<PartitionId> {
-        let unwritable = view.cluster.partitions().filter(|&(_, topic, it)| {
-            it.leader == Some(self.id) && it.isr.len() < view.cluster.min_isr(topic, it, it.leader)
-        });
-        unwritable
-            .map(|(name, _, it)| (name.clone(), it.index))
+        let cluster = &view.cluster;
+        cluster
+            .partitions()
+            .filter(|(.., partition)| partition.leader == Some(self.id))
+            .filter(|&(_, topic, partition)| {
+                partition.isr.len() < cluster.min_isr(topic, partition, partition.leader)
+            })
+            .map(|(name, _, partition)| (name.clone(), partition.index))
             .collect()
     }
 
@@ -126,12 +156,14 @@ impl RollNode {
     /// would take over, and records the risk. Prefer [`Self::check_repeated_stop`].
     pub fn exempt_unwritable(&self, view: &mut View, with_elr: &Cluster) {
         let exempt = self.unwritable_with_successor(view, with_elr);
-        view.unverified
-            .extend(exempt.first().map(|it| self.risk_of_loss(it)));
+        if let Some(example) = exempt.first() {
+            view.unverified.push(self.risk_of_loss(example));
+        }
+
         for (name, topic) in &mut view.cluster.topics {
             topic
                 .partitions
-                .retain(|it| !exempt.contains(&(name.clone(), it.index)));
+                .retain(|partition| !exempt.contains(&(name.clone(), partition.index)));
         }
     }
 }

@@ -1,0 +1,180 @@
+//! Chooses the nodes that a roll restarts next.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+
+use klamm_protocol::BrokerId;
+
+use super::{RollNode, RollPlan, RollState};
+use crate::{BrokerStatus, View};
+
+impl RollPlan {
+    /// Returns a node that is to be [restarted again](Self::repeat) and is down. Its restart stops
+    /// nothing, so it needs no check.
+    pub fn next_repair(&self, view: &View) -> Option<&RollNode> {
+        self.nodes
+            .iter()
+            .find(|node| node.is_repeat_pending() && node.is_down(view))
+    }
+
+    /// Returns the nodes to restart next, which is none at the end. The caller must wait until
+    /// [`View::check_stop`] accepts them.
+    ///
+    /// [Repairs](Self::next_repair) come first, then interrupted and repeated restarts. A running
+    /// broker that is out of sync is next if it can stop, because its peers often cannot. Brokers
+    /// follow by rack, then dedicated controllers, and the `active` controller. A step has up to
+    /// `parallel` brokers of one rack that can stop together. An unreachable broker restarts alone:
+    /// the client may depend on it to see the others restart.
+    pub fn next_step(
+        &self,
+        view: &View,
+        active: Option<BrokerId>,
+        parallel: NonZeroUsize,
+    ) -> BTreeSet<BrokerId> {
+        if let Some(node) = self.next_repair(view) {
+            return [node.id].into();
+        }
+
+        // An earlier run has requested these restarts together, and has not confirmed them.
+        let interrupted: BTreeSet<_> = self
+            .in_state(RollState::Restarting)
+            .map(|node| node.id)
+            .collect();
+        if !interrupted.is_empty() {
+            return interrupted;
+        }
+
+        let mut pending: Vec<_> = self.in_state(RollState::Pending).collect();
+        pending.sort_by_key(|&node| (Some(node.id) == active, !node.is_broker, &node.rack));
+        let Some((first, others)) = pending.split_first() else {
+            return BTreeSet::new();
+        };
+
+        if let Some(id) = most_urgent_repeat(&pending, view) {
+            return [id].into();
+        }
+        if let Some(id) = stoppable_impaired_broker(&pending, view) {
+            return [id].into();
+        }
+
+        let is_unreachable = |id| view.status(id) == Some(BrokerStatus::Unreachable);
+        let mut step = BTreeSet::from([first.id]);
+        if is_unreachable(first.id) {
+            return step;
+        }
+
+        for node in others {
+            let is_reachable_broker =
+                view.brokers.contains_key(&node.id) && !is_unreachable(node.id);
+            let may_join =
+                is_reachable_broker && node.rack == first.rack && Some(node.id) != active;
+            if !may_join || step.len() >= parallel.get() {
+                continue;
+            }
+
+            let mut larger = step.clone();
+            larger.insert(node.id);
+            if view.check_stop(&larger).problems.is_empty() {
+                step = larger;
+            }
+        }
+
+        step
+    }
+
+    /// Names a node for which `step` must wait even if [`View::check_stop`] accepts it, and says
+    /// why. `initial` is the view at the start of the roll.
+    pub fn obstacle(
+        &self,
+        step: &BTreeSet<BrokerId>,
+        view: &View,
+        initial: &View,
+    ) -> Option<(BrokerId, String)> {
+        for node in self.nodes.iter().filter(|node| step.contains(&node.id)) {
+            // A bad change may be what keeps this node down, or out of sync.
+            if node.is_repeat_pending() {
+                continue;
+            }
+
+            if let Some(absence) = node.absence(view) {
+                let reason = format!("{absence}; a roll restarts only running nodes");
+                return Some((node.id, reason));
+            }
+            if let Some(reason) = node.awaited_replica(view) {
+                return Some((node.id, reason));
+            }
+        }
+
+        if let Some(id) = self.awaiting_copy().find(|id| !step.contains(id)) {
+            let reason = format!("a failover could elect the incomplete replicas of broker {id}");
+            return Some((id, reason));
+        }
+
+        // The step's partitions could fail over to a broker that clients cannot reach.
+        for &id in view.brokers.keys().filter(|id| !step.contains(id)) {
+            // Waiting does not help if that broker awaits its own repair.
+            let is_repeat_pending = self.node(id).is_some_and(RollNode::is_repeat_pending);
+            if !is_repeat_pending && let Some(finding) = view.newly_unreachable(initial, id) {
+                return Some((id, finding.detail));
+            }
+        }
+
+        None
+    }
+}
+
+/// Returns the first of the `pending` nodes to be restarted again.
+///
+/// A faulty broker keeps the others from stopping, even if the roll has stopped at one of them. So
+/// can one that is out of sync, for which an interrupted run records no failure.
+fn most_urgent_repeat(pending: &[&RollNode], view: &View) -> Option<BrokerId> {
+    let repeated = pending.iter().filter(|node| node.is_touched());
+    let most_urgent = repeated.min_by_key(|node| {
+        let is_faulty = view.fault(node.id).is_some();
+        let has_failed = node.failure.is_some();
+        let is_out_of_sync = node.lag(view).is_some();
+
+        Reverse((is_faulty, has_failed, is_out_of_sync))
+    })?;
+
+    Some(most_urgent.id)
+}
+
+/// Returns the first of the `pending` nodes that is an [impaired broker](impaired_brokers), and can
+/// stop now.
+fn stoppable_impaired_broker(pending: &[&RollNode], view: &View) -> Option<BrokerId> {
+    let impaired = impaired_brokers(view);
+    let can_stop = |node: &RollNode| {
+        node.absence(view).is_none()
+            && node.awaited_replica(view).is_none()
+            && view.check_stop(&[node.id].into()).problems.is_empty()
+    };
+
+    pending
+        .iter()
+        .find(|node| impaired.contains(&node.id) && can_stop(node))
+        .map(|node| node.id)
+}
+
+/// Returns the running brokers that are faulty, or are missing from an ISR outside a reassignment.
+fn impaired_brokers(view: &View) -> BTreeSet<BrokerId> {
+    let mut impaired: BTreeSet<_> = view.faulty_brokers().map(|(id, _)| id).collect();
+
+    for (&id, broker) in &view.brokers {
+        if !broker.unserved.is_empty() {
+            impaired.insert(id);
+        }
+    }
+
+    for (_, _, partition) in view.cluster.partitions() {
+        let has_usable_leader = partition.leader.is_some_and(|id| view.is_usable(id));
+        if has_usable_leader && !partition.reassigning {
+            let replicas = partition.replicas.iter();
+            impaired.extend(replicas.filter(|id| !partition.isr.contains(id)));
+        }
+    }
+
+    impaired.retain(|&id| view.status(id) != Some(BrokerStatus::Silent));
+    impaired
+}
