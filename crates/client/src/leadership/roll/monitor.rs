@@ -19,15 +19,24 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The nodes whose new processes have failed, each with the evidence.
 pub(super) type Failures = BTreeMap<BrokerId, (StopCause, String)>;
 
+/// A sign that the fetch session cache of a node was full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FullCache {
+    /// The first response after the restart granted no session.
+    NoSession,
+    /// A connection closed later, and no session could rule out a crash.
+    PossibleCrash,
+}
+
+/// The signs of full caches, in the order in which the watches have reported them.
+type FullCaches = Vec<(BrokerId, FullCache)>;
+
 /// Collects the failures of new processes. A [`Watch`] shows a crash even if a service manager
 /// restarts the node between two views. The views show the other failures.
 #[derive(Default)]
 pub(super) struct Monitor {
     failures: Sender<Failures>,
-    /// The nodes that are watched without a fetch session.
-    sessionless: Sender<BTreeSet<BrokerId>>,
-    /// The crashes that the closed watches could not rule out.
-    doubts: Sender<Vec<Unverified>>,
+    full_caches: Sender<FullCaches>,
     tasks: JoinSet<()>,
     /// Ends the `tasks`.
     closing: Sender<()>,
@@ -47,29 +56,39 @@ impl Monitor {
     /// Watches the next process of `node` that responds.
     pub(super) fn connect(&mut self, roll: &Roll<'_>, node: &RollNode) {
         let id = node.id;
-        if !node.is_reachable || !self.connected.insert(id) {
+        if !node.is_reachable || self.connected.contains(&id) {
             return;
         }
+        self.connected.insert(id);
+
         let attach = Watch::attach(roll.admin, node, roll.addresses.get(&id), &roll.view);
-        let (failures, mut closing) = (self.failures.clone(), self.closing.subscribe());
-        let (sessionless, doubts) = (self.sessionless.clone(), self.doubts.clone());
+        let failures = self.failures.clone();
+        let full_caches = self.full_caches.clone();
+        let mut closing = self.closing.subscribe();
+
         self.tasks.spawn(async move {
             let mut watch = tokio::select! {
                 biased;
                 _ = closing.changed() => return,
                 watch = attach => watch,
             };
-            sessionless.send_if_modified(|it| watch.session().is_none() && it.insert(id));
+            if watch.session().is_none() {
+                full_caches.send_modify(|signs| signs.push((id, FullCache::NoSession)));
+            }
+
             tokio::select! {
                 biased;
                 _ = closing.changed() => {
-                    doubts.send_modify(|it| it.extend(doubt(&watch)));
-                    return watch.close().await;
+                    if watch.may_have_missed_exit() {
+                        full_caches.send_modify(|signs| signs.push((id, FullCache::PossibleCrash)));
+                    }
+                    watch.close().await;
                 }
-                () = watch.ended() => {}
+                () = watch.ended() => {
+                    let detail = format!("node {id} crashed or was stopped after its restart");
+                    record(&failures, id, StopCause::NodeFailed, detail);
+                }
             }
-            let detail = format!("node {id} crashed or was stopped after its restart");
-            record(&failures, id, StopCause::NodeFailed, detail);
         });
     }
 
@@ -77,12 +96,20 @@ impl Monitor {
     pub(super) async fn close(self) -> Vec<Unverified> {
         self.closing.send_replace(());
         let _ = timeout(CLOSE_TIMEOUT, self.tasks.join_all()).await;
-        self.doubts.send_replace(Vec::new())
+
+        let signs = self.full_caches.borrow();
+        signs
+            .iter()
+            .filter(|&&(_, sign)| sign == FullCache::PossibleCrash)
+            .map(|&(id, _)| possible_crash(id))
+            .collect()
     }
 
     /// Whether the first response of broker `id` after its restart granted no fetch session.
     pub(super) fn has_found_full_cache(&self, id: BrokerId) -> bool {
-        self.sessionless.borrow().contains(&id)
+        self.full_caches
+            .borrow()
+            .contains(&(id, FullCache::NoSession))
     }
 
     pub(super) fn mark_running(&mut self, node: BrokerId) {
@@ -90,13 +117,15 @@ impl Monitor {
     }
 
     /// Records the failure of an unverified broker that stays hidden from this client. It must be
-    /// drained long before the wait for its start expires, because Kafka's rebalancer would elect it.
+    /// drained long before the wait for its start expires, because Kafka's rebalancer would elect
+    /// it.
     pub(super) fn inspect_listener(&mut self, node: &RollNode, view: &View) {
         let id = node.id;
         if node.state != RollState::Restarted || !is_hidden(node, view) {
             self.hidden_since.remove(&id);
             return;
         }
+
         let since = self.hidden_since.entry(id).or_insert_with(Instant::now);
         if since.elapsed() >= LISTENER_TIMEOUT
             && let Some(reason) = node.lag(view)
@@ -109,65 +138,85 @@ impl Monitor {
 
     /// Records the failure of a restarted node, if `view` shows one.
     pub(super) fn inspect(&self, node: &RollNode, view: &View) {
-        let isolation = isolation(node.id, view);
-        let is_stuck = isolation.is_some()
-            || (view.brokers.get(&node.id))
-                .is_some_and(|it| it.status == BrokerStatus::Hung && !it.is_unconfirmed);
+        let id = node.id;
+        let isolation = isolation(id, view);
+        let is_hung = view
+            .brokers
+            .get(&id)
+            .is_some_and(|broker| broker.status == BrokerStatus::Hung && !broker.is_unconfirmed);
+        let is_not_replicating = isolation.is_some() || is_hung;
+
         // An interrupted run or the automatic rebalancer may have elected the broker already.
-        let has_followers = || {
-            view.cluster
-                .partitions()
-                .any(|(_, _, it)| it.leader == Some(node.id) && it.isr.len() > 1)
+        let was_in_sync =
+            self.running.contains(&id) || (is_not_replicating && leads_followers(id, view));
+
+        let fault = match (node.fault(view, was_in_sync), isolation) {
+            (Some(fault), _) => fault,
+            (None, Some(isolation)) if was_in_sync => isolation,
+            (None, _) => return,
         };
-        let was_in_sync = self.running.contains(&node.id) || is_stuck && has_followers();
-        let fault = node.fault(view, was_in_sync);
-        let Some(fault) = fault.or(isolation.filter(|_| was_in_sync)) else {
-            return;
-        };
-        let cause = if is_stuck {
+
+        let cause = if is_not_replicating {
             StopCause::NotReplicating
         } else {
             StopCause::NodeFailed
         };
         let detail = format!("after its restart, {fault}");
-        record(&self.failures, node.id, cause, detail);
+        record(&self.failures, id, cause, detail);
     }
 }
 
 /// Describes a leader that several followers cannot reach, and that serves no other. The view calls
 /// it hung only if it is on every stalled link, but all brokers of a step can have the same fault.
 fn isolation(id: BrokerId, view: &View) -> Option<String> {
-    let links = view.stalled_links.iter();
-    let mut cut = links.filter(|it| it.leader == id && it.follower.is_some() && !it.is_partial);
-    let first = cut.next()?;
-    let is_isolated = cut.next().is_some() && !view.proven_leaders(|_, _| true).contains(&id);
+    let mut stalled = view
+        .stalled_links
+        .iter()
+        .filter(|link| link.leader == id && link.follower.is_some() && !link.is_partial);
+    let first = stalled.next()?;
+    let has_several = stalled.next().is_some();
+
+    let is_isolated = has_several && !view.proven_leaders(|_, _| true).contains(&id);
     is_isolated.then(|| format!("broker {id} serves no follower; {first}"))
+}
+
+/// Whether broker `id` leads a partition that has an in-sync follower.
+pub(super) fn leads_followers(id: BrokerId, view: &View) -> bool {
+    view.cluster
+        .partitions()
+        .any(|(.., partition)| partition.leader == Some(id) && partition.isr.len() > 1)
 }
 
 /// Whether this client no longer reaches a broker that leads or has caught up. Until then, a load
 /// balancer may rightly withhold it.
 fn is_hidden(node: &RollNode, view: &View) -> bool {
     let id = node.id;
+    let was_reachable = node.is_reachable;
     let is_unreachable = match view.status(id) {
         Some(status) => status == BrokerStatus::Unreachable,
         None => view.cluster.unlisted_brokers().contains(&id),
     };
+    if !was_reachable || !is_unreachable {
+        return false;
+    }
+
     let hosted = || {
-        let partitions = view.cluster.partitions().map(|(.., it)| it);
-        partitions.filter(|it| it.replicas.contains(&id))
+        view.cluster
+            .partitions()
+            .map(|(.., partition)| partition)
+            .filter(|partition| partition.replicas.contains(&id))
     };
-    node.is_reachable
-        && is_unreachable
-        && (hosted().any(|it| it.leader == Some(id))
-            || hosted().all(|it| it.reported_isr.contains(&id)))
+    hosted().any(|partition| partition.leader == Some(id))
+        || hosted().all(|partition| partition.reported_isr.contains(&id))
 }
 
-fn doubt(watch: &Watch) -> Option<Unverified> {
-    let subject = format!("that the process of node {} has kept running", watch.node);
+fn possible_crash(id: BrokerId) -> Unverified {
+    let subject = format!("that the process of node {id} has kept running");
     let reason = "a connection to it closed while its fetch session cache was full";
-    (watch.may_have_missed_exit()).then(|| Unverified::new(Some(watch.node), subject, reason))
+    Unverified::new(Some(id), subject, reason)
 }
 
+/// Records the first failure of `node`, and wakes the run.
 fn record(failures: &Sender<Failures>, node: BrokerId, cause: StopCause, detail: String) {
     failures.send_modify(|failures| {
         failures.entry(node).or_insert((cause, detail));
