@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node has to stop after [`RestartError::Disconnected`].
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The process of a node.
+/// Watches one process of a node, in order to detect its exit.
 pub(super) struct Watch {
     pub(super) node: BrokerId,
     /// Whether klamm reaches the node at its advertised address.
@@ -33,6 +33,7 @@ pub(super) struct Watch {
     evidence: Evidence,
 }
 
+/// What shows the exit of a process.
 enum Evidence {
     /// The node is down already, so there is nothing to prove.
     Down,
@@ -42,7 +43,7 @@ enum Evidence {
 
 /// The end of a node's process.
 pub(super) struct Stop {
-    /// Whether the restart command had returned before.
+    /// Whether the restart command returned before the process ended.
     pub(super) is_after_command: bool,
     /// The error of a restart command that lost its connection.
     pub(super) disconnect: Option<String>,
@@ -56,39 +57,42 @@ impl Watch {
         address: Option<&ServerAddress>,
         view: &View,
     ) -> impl Future<Output = Self> + use<> {
-        let (id, status, was_reachable) = (node.id, view.status(node.id), node.is_reachable);
+        let admin = forwarder(admin);
+        let id = node.id;
+        let status = view.status(id);
+        let responds = status == Some(BrokerStatus::Responding);
+        let is_hidden = status == Some(BrokerStatus::Unreachable);
         let is_voter_only = node.is_controller && status.is_none();
-        let (is_down, is_hidden) = (
-            node.is_down(view),
-            status == Some(BrokerStatus::Unreachable),
-        );
+        let is_down = node.is_down(view);
+        let was_reachable = node.is_reachable;
+        let is_tunneled = !view.brokers.values().any(|broker| broker.status.responds());
+
         let may_respond = !is_down && (!is_hidden || was_reachable);
-        let address = if may_respond { address } else { None };
-        let (admin, address) = (forwarder(admin), address.cloned());
+        let address = address.filter(|_| may_respond).cloned();
         let presence = Box::new(Presence::new(admin.clone(), id, &view.cluster));
-        let is_tunneled = !view.brokers.values().any(|it| it.status.responds());
+
         async move {
-            let responds = status == Some(BrokerStatus::Responding);
             let stream = match &address {
                 Some(address) if !responds => Some(connect(&admin, address).await),
                 _ => None,
             };
-            let is_reachable = responds || !is_hidden && matches!(stream, Some(Ok(_)));
-            // The cluster lists a crashed broker until it is fenced, and a poll can miss that.
-            let evidence =
-                if is_down || was_reachable && matches!(stream, Some(Err(Cause::Refused))) {
-                    Evidence::Down
-                } else if is_voter_only {
-                    Evidence::Controller(address.zip(stream.and_then(Result::ok)))
-                } else {
-                    let address = if is_reachable { address } else { None };
-                    let probe = Probe::new(&admin, id, address.as_ref(), None).await;
-                    let mut probe = probe.filter(|it| it.is_identified || is_tunneled);
-                    if let Some(probe) = &mut probe {
-                        probe.mark().await;
-                    }
-                    Evidence::Broker(probe, presence)
-                };
+            let is_connected = matches!(stream, Some(Ok(_)));
+            let is_reachable = responds || (is_connected && !is_hidden);
+
+            // The cluster lists a crashed broker until it is fenced, and a poll can miss that. A
+            // firewall may be what refuses, unless klamm has reached the node before.
+            let has_crashed = was_reachable && matches!(stream, Some(Err(Cause::Refused)));
+
+            let evidence = if is_down || has_crashed {
+                Evidence::Down
+            } else if is_voter_only {
+                Evidence::Controller(address.zip(stream.and_then(Result::ok)))
+            } else {
+                let advertised = if is_reachable { address } else { None };
+                let probe = mark_broker(&admin, id, advertised.as_ref(), is_tunneled).await;
+                Evidence::Broker(probe, presence)
+            };
+
             Self {
                 node: id,
                 is_reachable,
@@ -105,31 +109,24 @@ impl Watch {
         address: Option<&ServerAddress>,
         view: &View,
     ) -> impl Future<Output = Self> + use<> {
-        let (admin, id, old_session) = (forwarder(admin), node.id, node.old_session);
-        let voter = if node.is_broker {
-            None
-        } else {
-            address.cloned()
-        };
+        let admin = forwarder(admin);
+        let id = node.id;
+        let old_session = node.old_session;
+        let controller_address = address.filter(|_| !node.is_broker).cloned();
         let mut presence = Box::new(Presence::new(admin.clone(), id, &view.cluster));
+
         async move {
-            let evidence = loop {
-                if let Some(address) = &voter {
-                    match connect(&admin, address).await {
-                        Ok(stream) => {
-                            break Evidence::Controller(Some((address.clone(), stream)));
-                        }
-                        Err(_) => sleep(POLL_INTERVAL).await,
-                    }
-                } else if let address = presence.next_address().await
-                    && let Some(mut probe) =
-                        Probe::new(&admin, id, Some(&address), old_session).await
-                    && (old_session.is_none() || probe.poll().await == Mark::Lost)
-                    && probe.mark().await
-                {
-                    break Evidence::Broker(Some(probe), presence);
+            let evidence = match controller_address {
+                Some(address) => {
+                    let stream = wait_for_connection(&admin, &address).await;
+                    Evidence::Controller(Some((address, stream)))
+                }
+                None => {
+                    let probe = mark_new_process(&admin, id, old_session, &mut presence).await;
+                    Evidence::Broker(Some(probe), presence)
                 }
             };
+
             Self {
                 node: id,
                 is_reachable: true,
@@ -149,7 +146,7 @@ impl Watch {
 
     /// Whether a full session cache may have hidden a restart.
     pub(super) fn may_have_missed_exit(&self) -> bool {
-        matches!(&self.evidence, Evidence::Broker(_, it) if it.may_have_restarted)
+        matches!(&self.evidence, Evidence::Broker(_, presence) if presence.may_have_restarted)
     }
 
     /// Waits up to `wait` until `command` has succeeded and the process has ended, in either order.
@@ -158,18 +155,23 @@ impl Watch {
         command: impl Future<Output = Result<(), RestartError>>,
         wait: Duration,
     ) -> Result<Stop, String> {
-        let (deadline, waited) = (Deadline::after(wait).at, klamm_net::seconds(wait));
+        let deadline = Deadline::after(wait).at;
+
         // A lost connection counts as a reboot only because the node then stops.
         let can_stop = !matches!(self.evidence, Evidence::Down);
         let mut command = pin!(async {
-            let result = timeout_at(deadline, command).await;
-            let expired = format!("the restart command still runs after {waited}");
-            match result.map_err(|_| expired)? {
+            let Ok(result) = timeout_at(deadline, command).await else {
+                let waited = klamm_net::seconds(wait);
+                return Err(format!("the restart command still runs after {waited}"));
+            };
+
+            match result {
                 Ok(()) => Ok(None),
                 Err(RestartError::Disconnected(cause)) if can_stop => Ok(Some(cause)),
                 Err(error) => Err(error.to_string()),
             }
         });
+
         let admin = self.admin.clone();
         let mut ended = pin!(self.ended());
         let (disconnect, is_after_command) = tokio::select! {
@@ -214,6 +216,54 @@ impl Watch {
     }
 }
 
+/// Marks the running process of broker `id`, if an address leads to it.
+async fn mark_broker(
+    admin: &Admin,
+    id: BrokerId,
+    advertised: Option<&ServerAddress>,
+    is_tunneled: bool,
+) -> Option<Probe> {
+    let mut probe = Probe::new(admin, id, advertised, None).await?;
+
+    // An unidentified address may lead to any broker. It is used only if no broker responds at its
+    // advertised address.
+    if !probe.is_identified && !is_tunneled {
+        return None;
+    }
+
+    probe.mark().await;
+    Some(probe)
+}
+
+/// Waits until a process of broker `id` responds without the `old_session`, and marks it.
+async fn mark_new_process(
+    admin: &Admin,
+    id: BrokerId,
+    old_session: Option<i32>,
+    presence: &mut Presence,
+) -> Probe {
+    loop {
+        let address = presence.next_address().await;
+        let Some(mut probe) = Probe::new(admin, id, Some(&address), old_session).await else {
+            continue;
+        };
+
+        let is_new_process = old_session.is_none() || probe.poll().await == Mark::Lost;
+        if is_new_process && probe.mark().await {
+            return probe;
+        }
+    }
+}
+
+async fn wait_for_connection(admin: &Admin, address: &ServerAddress) -> Box<dyn Transport> {
+    loop {
+        match connect(admin, address).await {
+            Ok(stream) => return stream,
+            Err(_) => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
 /// Explains a successful restart command after which no exit was seen for `wait`.
 async fn describe_missing_exit(admin: &Admin, wait: Duration) -> String {
     let waited = klamm_net::seconds(wait);
@@ -233,9 +283,12 @@ pub(super) async fn connect(
     admin: &Admin,
     address: &ServerAddress,
 ) -> Result<Box<dyn Transport>, Cause> {
-    let (connector, after) = (admin.client.pool().unsecured(), CONNECT_TIMEOUT);
-    let result = timeout(after, connector.connect(address)).await;
-    result.unwrap_or(Err(Cause::ConnectTimeout { after }))
+    let connector = admin.client.pool().unsecured();
+
+    let result = timeout(CONNECT_TIMEOUT, connector.connect(address)).await;
+    result.unwrap_or(Err(Cause::ConnectTimeout {
+        after: CONNECT_TIMEOUT,
+    }))
 }
 
 #[cfg(test)]
@@ -258,7 +311,8 @@ mod tests {
         let mut node = plan.unwrap().nodes.remove(0);
         // A firewall may be what refuses, unless klamm has reached the node before.
         let statuses = [BrokerStatus::Silent, BrokerStatus::Unreachable].into_iter();
-        for (status, was_reachable) in statuses.flat_map(|it| [(it, true), (it, false)]) {
+        for (status, was_reachable) in statuses.flat_map(|status| [(status, true), (status, false)])
+        {
             view.brokers.get_mut(&node.id).unwrap().status = status;
             node.is_reachable = was_reachable;
             let mut watch = Watch::start(&admin, &node, Some(&closed), &view).await;

@@ -38,51 +38,83 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
         Some(probe) if probe.is_identified => probe,
         tunnel => return left(tunnel, presence).await,
     };
+
     let mut found_at = Instant::now();
     loop {
+        // The broker may return at another address.
         if probe.is_direct
             && let Some(address) = presence.address()
         {
             probe.address = address;
         }
-        // A whole restart can fit into the timeout of a poll.
+
+        // A whole restart can fit into the timeout of a poll, so the metadata is read meanwhile.
         let mark = tokio::select! {
             biased;
             mark = probe.poll() => mark,
             never = async { loop { presence.tick().await } } => never,
         };
+
         match mark {
             Mark::Found => {
                 found_at = Instant::now();
                 presence.reset();
             }
-            Mark::Lost if presence.refresh().await => {
-                let has_witness = probe.is_direct && presence.earlier.brokers.len() > 1;
-                let may_be_unseen =
-                    presence.led().next().is_none() && found_at.elapsed() < MAX_UNSEEN_RESTART;
-                if presence.has_departed()
-                    || presence.had_outage && !has_witness
-                    || may_be_unseen && probe.rules_out_eviction().await
-                {
-                    return;
+            Mark::Lost => {
+                // Only metadata from after the loss can tell an exit from an eviction.
+                if presence.refresh().await {
+                    if is_lost_by_exit(probe, presence, found_at).await {
+                        return;
+                    }
+                    probe.mark().await;
                 }
-                presence.may_have_restarted |= may_be_unseen && probe.is_disconnected();
-                probe.mark().await;
             }
             Mark::Unreachable if presence.has_left => return,
             Mark::Unreachable => presence.had_outage = true,
-            _ => {}
+            Mark::Unknown => {}
         }
+
         presence.tick().await;
     }
+}
+
+/// Decides whether an exit explains the loss of a mark that was last `found_at`. If an exit is
+/// neither proven nor ruled out, records that in `presence`.
+async fn is_lost_by_exit(probe: &Probe, presence: &mut Presence, found_at: Instant) -> bool {
+    if presence.has_departed() {
+        return true;
+    }
+
+    // An outage replaces the departure only if no other broker could have reported one.
+    let has_witness = probe.is_direct && presence.earlier.brokers.len() > 1;
+    if presence.had_outage && !has_witness {
+        return true;
+    }
+
+    // The metadata would have shown the restart of a leader, and any slow restart.
+    let may_be_unseen = !presence.was_leader() && found_at.elapsed() < MAX_UNSEEN_RESTART;
+    if !may_be_unseen {
+        return false;
+    }
+
+    if probe.rules_out_eviction().await {
+        return true;
+    }
+    presence.may_have_restarted |= probe.is_disconnected();
+    false
 }
 
 /// Waits until a broker without a probe of its own leaves the cluster. If it leads nothing, the
 /// only trace of a restart during an outage is a new process at the end of the `tunnel`.
 async fn left(tunnel: Option<&mut Probe>, presence: &mut Presence) {
-    let is_leader = presence.led().next().is_some();
-    let mut tunnel = if is_leader { None } else { tunnel };
-    while presence.is_listed() && !(presence.had_outage && presence.has_departed()) {
+    let mut tunnel = if presence.was_leader() { None } else { tunnel };
+
+    loop {
+        let has_departed_in_outage = presence.had_outage && presence.has_departed();
+        if !presence.is_listed() || has_departed_in_outage {
+            return;
+        }
+
         if let Some(probe) = &mut tunnel {
             match probe.poll().await {
                 Mark::Lost if presence.had_outage => return,
@@ -92,6 +124,7 @@ async fn left(tunnel: Option<&mut Probe>, presence: &mut Presence) {
                 Mark::Unknown => {}
             }
         }
+
         presence.tick().await;
     }
 }
@@ -102,9 +135,10 @@ pub(super) struct Presence {
     broker: BrokerId,
     topics: TopicSelection,
     started: Instant,
+    /// The sampled topics when the process was last found.
     earlier: Cluster,
     latest: Cluster,
-    /// A broker that is still starting cannot leave its ISRs.
+    /// Whether the broker has been in an ISR. One that is still starting cannot leave its ISRs.
     was_in_sync: bool,
     /// Whether the broker was unlisted, or had left all its ISRs.
     has_left: bool,
@@ -115,22 +149,10 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    /// Samples the topics of `cluster`, preferring those in which `broker` leads a partition.
+    /// Begins with the metadata in `cluster`, of which it keeps a [sample](sample_topics).
     pub(super) fn new(admin: Admin, broker: BrokerId, cluster: &Cluster) -> Self {
-        let ranked = cluster.topics.iter().filter_map(|(name, topic)| {
-            let hosted = topic
-                .partitions
-                .iter()
-                .filter(|it| it.replicas.contains(&broker));
-            Some((hosted.map(|it| it.leader != Some(broker)).min()?, name))
-        });
-        let mut sample = Cluster::new(&cluster.id);
-        sample.brokers.clone_from(&cluster.brokers);
-        for (_, name) in BTreeSet::from_iter(ranked).into_iter().take(SAMPLED_TOPICS) {
-            sample
-                .topics
-                .insert(name.clone(), cluster.topics[name].clone());
-        }
+        let sample = sample_topics(cluster, broker);
+
         Self {
             admin,
             broker,
@@ -157,10 +179,14 @@ impl Presence {
         }
     }
 
-    /// The pause grows with time, because a roll watches every broker that it has restarted.
+    /// Pauses, and reads the metadata. The pause grows with time, because a roll watches every
+    /// broker that it has restarted.
     async fn tick(&mut self) {
-        let longest = INTERVAL_PER_BROKER.mul_f64(self.latest.brokers.len() as f64);
-        sleep((self.started.elapsed() / 100).clamp(MIN_INTERVAL, longest.max(MAX_INTERVAL))).await;
+        let brokers = self.latest.brokers.len() as f64;
+        let longest = INTERVAL_PER_BROKER.mul_f64(brokers).max(MAX_INTERVAL);
+        let pause = (self.started.elapsed() / 100).clamp(MIN_INTERVAL, longest);
+
+        sleep(pause).await;
         self.refresh().await;
     }
 
@@ -169,19 +195,23 @@ impl Presence {
         let started = Instant::now();
         let read = read_metadata(&self.admin, Route::Avoiding(self.broker), &self.topics).await;
         self.had_outage |= read.is_err() || started.elapsed() > MAX_INTERVAL;
-        let Some(cluster) = read.ok().filter(|it| it.id == self.latest.id) else {
+
+        let Some(cluster) = read.ok().filter(|cluster| cluster.id == self.latest.id) else {
             return false;
         };
+
         self.was_in_sync |= is_in_sync(&cluster, self.broker) == Some(true);
         self.latest = cluster;
         self.has_left |= self.is_absent();
         true
     }
 
-    /// An absence still counts, because a controlled shutdown leaves the ISRs before it exits.
+    /// Forgets the evidence so far, because the process still runs.
     fn reset(&mut self) {
         self.earlier.clone_from(&self.latest);
-        (self.has_left, self.had_outage) = (self.is_absent(), false);
+        self.had_outage = false;
+        // A current absence still counts: a controlled shutdown leaves the ISRs before it exits.
+        self.has_left = self.is_absent();
     }
 
     fn address(&self) -> Option<ServerAddress> {
@@ -193,8 +223,10 @@ impl Presence {
     }
 
     fn is_absent(&self) -> bool {
-        !self.is_listed()
-            || self.was_in_sync && is_in_sync(&self.latest, self.broker) == Some(false)
+        let has_left_isrs =
+            self.was_in_sync && is_in_sync(&self.latest, self.broker) == Some(false);
+
+        !self.is_listed() || has_left_isrs
     }
 
     fn has_departed(&self) -> bool {
@@ -202,33 +234,69 @@ impl Presence {
     }
 
     /// Whether the broker led partitions, and has lost them all. This shows even a restart between
-    /// two polls. Losing and regaining a partition takes two leader epochs; before Kafka 3.6 and in
-    /// ZooKeeper mode, a mere follower's shutdown takes one.
+    /// two polls.
     fn has_lost_leadership(&self) -> bool {
-        let changes = self.led().filter_map(|(name, old)| {
+        let was_lost = |(name, old): (&str, &Partition)| {
             let new = self.latest.partition(name, old.index)?;
             let epochs = new.leader_epoch?.0.saturating_sub(old.leader_epoch?.0);
-            Some(epochs >= if new.leader == old.leader { 2 } else { 1 })
-        });
-        changes.reduce(|a, b| a && b).unwrap_or(false)
+
+            // Losing and regaining a partition takes two leader epochs. One proves nothing: before
+            // Kafka 3.6 and in ZooKeeper mode, a mere follower's shutdown takes one.
+            let required_epochs = if new.leader == old.leader { 2 } else { 1 };
+            Some(epochs >= required_epochs)
+        };
+
+        let mut losses = self.led().filter_map(was_lost).peekable();
+        losses.peek().is_some() && losses.all(|is_lost| is_lost)
+    }
+
+    fn was_leader(&self) -> bool {
+        self.led().next().is_some()
     }
 
     fn led(&self) -> impl Iterator<Item = (&str, &Partition)> {
-        let partitions = self
-            .earlier
+        self.earlier
             .partitions()
-            .map(|(name, _, it)| (name.as_str(), it));
-        partitions.filter(|(_, it)| it.leader == Some(self.broker))
+            .filter(|(.., partition)| partition.leader == Some(self.broker))
+            .map(|(name, _, partition)| (name.as_str(), partition))
     }
 }
 
 /// Whether `broker` is in the ISR of an online partition, or `None` if it has no replica.
 fn is_in_sync(cluster: &Cluster, broker: BrokerId) -> Option<bool> {
-    let is_member = |it: &Partition| it.leader.is_some() && it.isr.contains(&broker);
-    let hosted = cluster
+    let mut hosted = cluster
         .partitions()
-        .filter(|(_, _, it)| it.replicas.contains(&broker));
-    hosted.map(|(_, _, it)| is_member(it)).reduce(|a, b| a || b)
+        .map(|(.., partition)| partition)
+        .filter(|partition| partition.replicas.contains(&broker))
+        .peekable();
+    hosted.peek()?;
+
+    Some(hosted.any(|partition| partition.leader.is_some() && partition.isr.contains(&broker)))
+}
+
+/// Reduces `cluster` to a few topics of `broker`, preferring those in which it leads a partition.
+fn sample_topics(cluster: &Cluster, broker: BrokerId) -> Cluster {
+    let mut ranked = BTreeSet::new();
+    for (name, topic) in &cluster.topics {
+        let mut hosted = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.replicas.contains(&broker))
+            .peekable();
+        if hosted.peek().is_some() {
+            let only_follows = hosted.all(|partition| partition.leader != Some(broker));
+            ranked.insert((only_follows, name));
+        }
+    }
+
+    let mut sample = Cluster::new(&cluster.id);
+    sample.brokers.clone_from(&cluster.brokers);
+    for (_, name) in ranked.into_iter().take(SAMPLED_TOPICS) {
+        sample
+            .topics
+            .insert(name.clone(), cluster.topics[name].clone());
+    }
+    sample
 }
 
 #[cfg(test)]

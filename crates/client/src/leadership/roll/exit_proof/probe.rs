@@ -1,5 +1,5 @@
 //! Recognizes a broker's process by a fetch session (KIP-227). No client API reports a broker's
-//! epoch, but a session survives reconnections and pauses, and no restart.
+//! epoch, but a session survives reconnections and pauses, and never a restart.
 
 use std::sync::Arc;
 
@@ -60,9 +60,10 @@ impl Probe {
         session: Option<i32>,
     ) -> Option<Self> {
         let client = admin.client.configured(|config| {
-            (config.default_api_timeout, config.retries) = (evidence_timeout(admin), 0);
+            config.default_api_timeout = evidence_timeout(admin);
+            config.retries = 0;
         });
-        let at = |address: &ServerAddress| Self {
+        let probe_at = |address: &ServerAddress| Self {
             admin: Admin {
                 client: client.clone(),
             },
@@ -73,18 +74,27 @@ impl Probe {
             session,
             connection: client.pool().working(address),
         };
+
         if let Some(address) = advertised {
-            return Some(at(address));
+            return Some(probe_at(address));
         }
+
+        let servers = client.config().bootstrap.servers();
+        let connected: Vec<_> = servers
+            .iter()
+            .map(probe_at)
+            .filter(|probe| probe.connection.is_some())
+            .collect();
+
         let mut unidentified = None;
-        let probes = client.config().bootstrap.servers().iter().map(at);
-        for probe in Vec::from_iter(probes.filter(|it| it.connection.is_some())) {
+        for probe in connected {
             match identify(probe.pinned(), broker, None).await {
                 Identity::Verified { .. } => return Some(probe),
                 Identity::NoResponse(_) | Identity::Unknown(_) => unidentified = Some(probe),
                 Identity::OtherBroker => {}
             }
         }
+
         unidentified.map(|probe| Self {
             is_identified: false,
             ..probe
@@ -96,28 +106,32 @@ impl Probe {
         self.session = None;
         let response = self.verified_fetch(OPEN_EPOCH).await;
         self.connection = self.admin.client.pool().working(&self.address);
-        self.session = response
-            .as_ref()
-            .map(|it| it.session_id)
-            .filter(|&id| id != 0);
-        response.is_some()
+
+        let Some(response) = response else {
+            return false;
+        };
+
+        // The id 0 means that the broker has granted no session.
+        self.session = (response.session_id != 0).then_some(response.session_id);
+        true
     }
 
     /// Looks for the mark.
     pub(crate) async fn poll(&mut self) -> Mark {
-        let response = self.fetch(WRONG_EPOCH).await;
+        let result = self.fetch(WRONG_EPOCH).await;
         if self.session.is_none() {
-            return self.poll_connection(response.err());
+            return self.poll_connection(result.err());
         }
-        let mut code = response.ok().map(|it| it.error_code);
-        if code == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0) {
-            // Every other broker lacks the session too.
-            code = self
-                .verified_fetch(WRONG_EPOCH)
-                .await
-                .map(|it| it.error_code);
+
+        let error_code = |response: FetchResponse| ErrorCode(response.error_code);
+        let mut code = result.ok().map(error_code);
+
+        // Every other broker lacks the session too, so the connection must lead to the right one.
+        if code == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND) {
+            code = self.verified_fetch(WRONG_EPOCH).await.map(error_code);
         }
-        match code.map(ErrorCode) {
+
+        match code {
             Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH) => {
                 self.connection = self.admin.client.pool().working(&self.address);
                 Mark::Found
@@ -145,10 +159,13 @@ impl Probe {
 
     /// Whether the connection on which the mark was last found has closed.
     pub(super) fn is_disconnected(&self) -> bool {
-        (self.connection.as_ref()).is_some_and(|it| it.connection.is_closed())
+        self.connection
+            .as_ref()
+            .is_some_and(|peer| peer.connection.is_closed())
     }
 
-    /// A timeout does not count here, because nothing could later show that it was only a pause.
+    /// Judges a poll without a session by its `error` and its connection. A timeout does not count
+    /// here, because nothing could later show that it was only a pause.
     fn poll_connection(&self, error: Option<ClientError>) -> Mark {
         let is_closed = self.is_disconnected();
         match error {
@@ -177,6 +194,7 @@ impl Probe {
         if let Identity::OtherBroker = identify(self.pinned(), self.broker, None).await {
             pool.disconnect(&self.address);
         }
+
         pool.working(&self.address)?;
         self.fetch(epoch).await.ok()
     }
@@ -193,6 +211,7 @@ impl Probe {
             topics: topic.into_iter().collect(),
             ..Default::default()
         };
+
         let mut call = Call::new(Route::Any, Effect::Read, self.admin.deadline(None));
         call.needed = VERSIONS;
         let client = self.pinned().client;
