@@ -1,8 +1,10 @@
 //! Restarts the nodes of a cluster in steps, with a function that the caller supplies.
 //!
-//! Start reading at `phases`, which has the whole algorithm. Each of its actions has a module, `run`
-//! has the waiting that they share, and `failure` the one rule for a node that fails.
+//! Start reading at `phases`, which has the whole algorithm, and says how an interrupted roll
+//! continues. Each of its actions has a module, `run` has the waiting that they share, and
+//! `failure` the one rule for a node that fails.
 
+mod addresses;
 mod advice;
 mod baseline;
 mod compare;
@@ -29,23 +31,19 @@ mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
 
-use klamm_plan::{
-    BrokerStatus, Change, Cluster, Controllers, Partition, RollNode, RollPlan, RollState, View,
-};
+use klamm_plan::{Change, Cluster, Controllers, Partition, RollNode, RollPlan, RollState, View};
 use klamm_protocol::BrokerId;
 
 pub use self::advice::{RollAdvice, RollChoice, Waiver};
 pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
 pub use self::options::{RollOptions, RollPart};
 use self::run::Run;
-use super::read::view::forwarder;
 use super::{
     LeadershipError, MissingRecords, RollFile, ViewOptions, ViewPoller, observe_with_elr,
     read_view, require_alter,
 };
-use crate::{Admin, ClientError, ServerAddress, TopicSelection};
+use crate::{Admin, ServerAddress, TopicSelection};
 
 /// Why a restart did not succeed. Either kind ends the roll.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +78,7 @@ pub struct Roll<'a> {
     options: RollOptions,
     is_checked: Box<dyn Fn(&str) -> bool + Send + Sync + 'a>,
     plan: RollPlan,
-    /// Whether the plan continues no stored one, and has not reached its first step.
+    /// Whether there was no stored plan, and no run has reached the first step.
     is_new: bool,
     /// The view that the plan was made with.
     view: View,
@@ -121,6 +119,7 @@ impl<'a> Roll<'a> {
     ) -> Result<Self, LeadershipError> {
         let mut view = read_view(admin, ViewOptions::HEALTH).await?;
         recall_roles(&mut view, stored);
+
         if let Controllers::Unavailable(error) = &view.controllers {
             return Err(LeadershipError::unreadable("the controller quorum", error));
         }
@@ -128,13 +127,16 @@ impl<'a> Roll<'a> {
             let cause = "DescribeQuorum is denied, so only brokers can be restarted";
             return Err(LeadershipError::unreadable("the controller quorum", cause));
         }
+
         let mut plan = options.plan(&view, stored)?;
         for &id in &options.recopied {
             plan.confirm_recopy(id);
         }
+
         let mut checked = view.clone();
         checked.retain_topics(&is_checked);
         plan.verify_feasible(&checked)?;
+
         let mut roll = Self {
             admin,
             options,
@@ -152,6 +154,7 @@ impl<'a> Roll<'a> {
             stop_cause: None,
             missing_records: None,
         };
+
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners(|_| true).await?;
@@ -177,12 +180,14 @@ impl<'a> Roll<'a> {
     /// The names of the listeners that the nodes advertised before their restarts.
     pub fn listeners(&self) -> BTreeSet<&str> {
         let baselines = [&self.plan.listeners, &self.plan.voter_listeners];
-        let recorded = self
-            .nodes()
-            .iter()
-            .flat_map(|node| baselines.map(|it| it.of(node.id)))
-            .flatten();
-        recorded.flatten().map(|(name, _)| name.as_str()).collect()
+
+        let mut names = BTreeSet::new();
+        for node in self.nodes() {
+            for listeners in baselines.iter().filter_map(|baseline| baseline.of(node.id)) {
+                names.extend(listeners.keys().map(String::as_str));
+            }
+        }
+        names
     }
 
     /// The names of the listeners that a broker lacks since its restart.
@@ -227,14 +232,21 @@ impl<'a> Roll<'a> {
             RollPart::Before(id) => return vec![[id].into()],
             RollPart::After(_) => return Vec::new(),
         }
-        let (mut plan, mut view) = (self.plan.clone(), self.view.clone());
+
+        let mut plan = self.plan.clone();
+        let mut view = self.view.clone();
         view.retain_topics(&self.is_checked);
-        let steps = std::iter::from_fn(|| {
+
+        let mut steps = Vec::new();
+        loop {
             let step = plan.next_step(&view, self.active_controller, self.options.parallel);
+            if step.is_empty() {
+                return steps;
+            }
+
             plan.nodes.retain(|node| !step.contains(&node.id));
-            (!step.is_empty()).then_some(step)
-        });
-        steps.collect()
+            steps.push(step);
+        }
     }
 
     /// Restarts the remaining nodes. `restart` may return before the node has stopped, and its
@@ -275,22 +287,31 @@ impl<'a> Roll<'a> {
     {
         self.stop_cause = None;
         self.missing_records = None;
-        let is_open = |node: &RollNode| node.state != RollState::Finished;
-        if self.nodes().iter().any(|it| is_open(it) && it.is_broker) {
-            // A user that may not return leadership must not find that out after a restart.
+
+        // A user that may not return leadership must not find that out after a restart.
+        let has_unfinished_broker = self
+            .nodes()
+            .iter()
+            .any(|node| node.is_broker && node.state != RollState::Finished);
+        if has_unfinished_broker {
             require_alter(self.admin).await?;
         }
+
         let mut run = Run::new(self, file, notify);
         let mut result = run.run_phases(&mut restart, &mut verify).await;
+
         if let Err(LeadershipError::Roll { node, cause }) = &mut result
             && let Some(outcome) = run.drain_failed(*node).await
         {
             *cause = format!("{cause}; {outcome}");
         }
-        for doubt in std::mem::take(&mut run.monitor).close().await {
+
+        let doubts = std::mem::take(&mut run.monitor).close().await;
+        for doubt in doubts {
             run.emit(RollEvent::Inconclusive(doubt));
             result = result.and(run.save());
         }
+
         result
     }
 
@@ -312,43 +333,64 @@ impl<'a> Roll<'a> {
     ) -> Result<View, LeadershipError> {
         recall_roles(&mut view, Some(&self.plan));
         self.plan.verify_cluster(&view)?;
-        // A continued roll can begin with a node that an earlier run left down. A replica that
-        // lags on a running node still counts, because it may be why its topic is excluded.
-        let left_down: BTreeSet<_> = (self.nodes().iter())
-            .filter(|node| {
-                node.is_touched() && node.absence(&self.view).is_some()
-                    || self.options.part == RollPart::After(node.id)
-            })
-            .map(|node| node.id)
-            .collect();
-        let is_in_sync = |it: &Partition| {
-            let mut replicas = it.replicas.iter().filter(|id| !left_down.contains(id));
-            replicas.all(|id| it.leader.is_some() && it.isr.contains(id))
-        };
-        let was_in_sync = |name: &str| {
-            let topic = self.view.cluster.topics.get(name);
-            let mut unserved = self.view.brokers.values().flat_map(|it| &it.unserved);
-            topic.is_some_and(|topic| topic.partitions.iter().all(is_in_sync))
-                && unserved.all(|it| *it.0 != *name)
-        };
+
+        let left_down = self.left_down();
         view.retain_topics(|name| {
-            (self.is_checked)(name) || topics == Topics::Awaited && was_in_sync(name)
+            (self.is_checked)(name)
+                || (topics == Topics::Awaited && self.was_in_sync(name, &left_down))
         });
-        let repeated = self.nodes().iter().filter(|it| it.is_repeat_pending());
-        let unwritable = repeated.flat_map(|it| it.unwritable(&view));
-        let names = BTreeSet::from_iter(unwritable.map(|(name, _)| name));
-        if !names.is_empty() {
-            self.with_elr = observe_with_elr(self.admin, &TopicSelection::named(names)).await?;
+
+        let unwritable_topics: BTreeSet<_> = self
+            .nodes()
+            .iter()
+            .filter(|node| node.is_repeat_pending())
+            .flat_map(|node| node.unwritable(&view))
+            .map(|(name, _)| name)
+            .collect();
+        if !unwritable_topics.is_empty() {
+            let selection = TopicSelection::named(unwritable_topics);
+            self.with_elr = observe_with_elr(self.admin, &selection).await?;
         }
+
         Ok(view)
+    }
+
+    /// Returns the nodes that may be missing from the first view's ISRs because an earlier run, or
+    /// the caller, has restarted them.
+    fn left_down(&self) -> BTreeSet<BrokerId> {
+        self.select(|node| {
+            // A replica that lags on a running node may be why its topic is excluded, so only an
+            // absent node counts.
+            let is_absent_after_restart = node.is_touched() && node.absence(&self.view).is_some();
+            is_absent_after_restart || self.options.part == RollPart::After(node.id)
+        })
+    }
+
+    /// Whether topic `name` was served and in sync in the first view, except on `ignored` nodes.
+    fn was_in_sync(&self, name: &str, ignored: &BTreeSet<BrokerId>) -> bool {
+        let Some(topic) = self.view.cluster.topics.get(name) else {
+            return false;
+        };
+
+        let is_in_sync = |partition: &Partition| {
+            let mut replicas = partition.replicas.iter().filter(|id| !ignored.contains(id));
+            replicas.all(|id| partition.leader.is_some() && partition.isr.contains(id))
+        };
+        let mut unserved = self
+            .view
+            .brokers
+            .values()
+            .flat_map(|broker| &broker.unserved);
+
+        topic.partitions.iter().all(is_in_sync) && unserved.all(|partition| *partition.0 != *name)
     }
 
     /// Returns the ids of the nodes that satisfy `keep`.
     fn select(&self, keep: impl Fn(&RollNode) -> bool) -> BTreeSet<BrokerId> {
         self.nodes()
             .iter()
-            .filter(|it| keep(it))
-            .map(|it| it.id)
+            .filter(|node| keep(node))
+            .map(|node| node.id)
             .collect()
     }
 
@@ -362,70 +404,7 @@ impl<'a> Roll<'a> {
     }
 
     fn brokers_in(&self, nodes: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
-        self.select(|it| it.is_broker && nodes.contains(&it.id))
-    }
-
-    /// Resolves a broker's host. Clients do not cache an advertised IP address, so that has none.
-    async fn lookup(&self, id: BrokerId) -> BTreeSet<IpAddr> {
-        let address = self.addresses.get(&id);
-        match address.filter(|it| it.host().parse::<IpAddr>().is_err()) {
-            Some(address) => {
-                BTreeSet::from_iter(self.admin.client.pool().unsecured().lookup(address).await)
-            }
-            None => BTreeSet::new(),
-        }
-    }
-
-    /// Updates the active controller, and the address and rack of each node that reports them.
-    async fn locate_nodes(&mut self, view: &View) -> Result<(), ClientError> {
-        let admin = forwarder(self.admin);
-        if view.controllers == Controllers::Unknown {
-            // In ZooKeeper mode, one of the brokers is the controller.
-            let cluster = admin.describe_cluster(Default::default()).await?;
-            self.active_controller = cluster.controller;
-        } else if !matches!(view.controllers, Controllers::Denied(_)) {
-            self.locate_voters().await?;
-        }
-        self.locate_brokers(view);
-        Ok(())
-    }
-
-    async fn locate_voters(&mut self) -> Result<(), ClientError> {
-        let quorum = forwarder(self.admin).describe_quorum().await?;
-        self.active_controller = Some(quorum.leader);
-        let voters = quorum.voters.into_iter();
-        let voters = voters.filter_map(|it| Some((it.id, it.endpoints.into_values().next()?)));
-        self.addresses.extend(voters);
-        Ok(())
-    }
-
-    /// Takes the brokers' addresses and racks from `view`, and updates the host of every node.
-    fn locate_brokers(&mut self, view: &View) {
-        let brokers = view.cluster.addresses.iter();
-        let brokers = brokers.filter_map(|(&id, address)| Some((id, address.parse().ok()?)));
-        self.addresses.extend(brokers);
-        for node in &mut self.plan.nodes {
-            let broker = view.brokers.get(&node.id);
-            // A bad change may advertise a wrong host, and its revert must still reach the node.
-            let is_in_doubt = node.is_broker
-                && node.is_reachable
-                && broker.is_none_or(|it| {
-                    matches!(it.status, BrokerStatus::Unreachable | BrokerStatus::Silent)
-                });
-            if !is_in_doubt && let Some(address) = self.addresses.get(&node.id) {
-                let is_misdirected = broker.is_some_and(|it| it.is_misdirected);
-                node.host = if is_misdirected {
-                    None
-                } else {
-                    valid_host(address)
-                };
-            }
-            if let Some(rack) = view.cluster.brokers.get(&node.id) {
-                // A combined node may have been down and without replicas at first.
-                node.is_broker = true;
-                node.rack = rack.as_ref().map(ToString::to_string);
-            }
-        }
+        self.select(|node| node.is_broker && nodes.contains(&node.id))
     }
 }
 
@@ -438,36 +417,16 @@ impl fmt::Debug for Roll<'_> {
     }
 }
 
-/// A host is text from the cluster, which a command such as `ssh` must not read as an option.
-fn valid_host(address: &ServerAddress) -> Option<String> {
-    let parsed = address.to_string().parse::<ServerAddress>();
-    let is_valid = parsed.as_ref() == Ok(address) && !address.host().starts_with('-');
-    is_valid.then(|| address.host().to_owned())
-}
-
-/// A bad change can keep a broker from reporting its roles again.
+/// Adds the restarted nodes that are known to be only brokers to a `view` that could not describe
+/// the quorum. A bad change can keep a broker from reporting its roles again.
 fn recall_roles(view: &mut View, plan: Option<&RollPlan>) {
-    if let (Controllers::Denied(brokers), Some(plan)) = (&mut view.controllers, plan) {
-        let known = plan
-            .nodes
-            .iter()
-            .filter(|it| it.is_touched() && !it.is_controller);
-        brokers.extend(known.map(|it| it.id));
-    }
-}
+    let (Controllers::Denied(brokers), Some(plan)) = (&mut view.controllers, plan) else {
+        return;
+    };
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rolling_restart_accepts_only_a_valid_host_name_or_ip_address_for_a_node() {
-        let host = |text: &str| valid_host(&ServerAddress::new(text, 9093));
-        for valid in ["kafka-1.example.com", "10.0.0.1", "::1"] {
-            assert_eq!(host(valid).as_deref(), Some(valid));
-        }
-        for invalid in ["", "-v", "-oOption=x", "a b", "a;b", "user@host", "x://a"] {
-            assert_eq!(host(invalid), None, "host {invalid} must be rejected");
-        }
-    }
+    let known = plan
+        .nodes
+        .iter()
+        .filter(|node| node.is_touched() && !node.is_controller);
+    brokers.extend(known.map(|node| node.id));
 }

@@ -35,9 +35,10 @@ pub enum RollChoice {
     /// Once the drained brokers work: only restore them, by opening the plan as a
     /// [`PlanFile`](crate::leadership::PlanFile).
     Restore,
-    /// After stopping this broker, deleting its [incomplete replicas](RollNode::incomplete_replicas)
-    /// and starting it: wait until it has copied them, and continue. After compaction, the caller
-    /// must also set [`RollOptions::recopied`].
+    /// After stopping this broker, deleting its
+    /// [incomplete replicas](RollNode::incomplete_replicas) and starting it: wait until it has
+    /// copied them, and continue. After compaction, the caller must also set
+    /// [`RollOptions::recopied`].
     Recopy(BrokerId),
     /// Replaces [`Self::Continue`] if this node has failed during [`RollPart::Before`] of another.
     /// If the node is running: check it again, and then repeat the stopped run.
@@ -68,6 +69,7 @@ impl RollChoice {
             recopied: BTreeSet::new(),
             ..stopped.clone()
         };
+
         match self {
             Self::Continue | Self::Recopy(_) => {}
             Self::Recheck(id) => options.part = RollPart::After(*id),
@@ -93,39 +95,64 @@ impl RollChoice {
 impl Roll<'_> {
     /// Returns the ways to continue after the latest run.
     pub fn advice(&self) -> RollAdvice {
-        let failed = self.select(|it| it.failure.is_some() && it.phase() != RollPhase::Waiting);
-        let changed = self.select(RollNode::is_touched);
-        let mut choices = vec![self.continuation()];
-        if self.stop_cause() == Some(&StopCause::IncompleteReplicas) {
+        let failed =
+            self.select(|node| node.failure.is_some() && node.phase() != RollPhase::Waiting);
+
+        let mut choices = if self.stop_cause() == Some(&StopCause::IncompleteReplicas) {
             // No restart brings the records back.
-            choices = self.plan.awaiting_copy().map(RollChoice::Recopy).collect();
-        } else if self.options.part != RollPart::Whole {
-            // The caller restarts one node at a time, and chooses the others itself.
-            let restarted = self.select(|it| self.options.part == RollPart::After(it.id));
-            let nodes = if failed.is_empty() {
-                &restarted
-            } else {
-                &failed
-            };
-            choices.extend(nodes.iter().map(|&id| RollChoice::Correct([id].into())));
-        } else if !changed.is_empty() {
-            // No node may keep the faulty version. After a mismatch, a finished node is known not to.
-            let is_mismatch = matches!(self.stop_cause(), Some(StopCause::Mismatch(_)));
-            let correct = self.select(|it| is_mismatch && it.phase() == RollPhase::Verified);
-            choices.push(RollChoice::Correct(&changed - &correct));
-            choices.push(RollChoice::Revert(changed));
-        }
+            self.plan.awaiting_copy().map(RollChoice::Recopy).collect()
+        } else {
+            let mut choices = vec![self.continuation()];
+            choices.extend(self.further_restarts(&failed));
+            choices
+        };
+
         // A broker that may have the change must pass the roll's checks before it leads.
-        let is_suspect = |it: &RollNode| it.is_touched() && it.phase() != RollPhase::Verified;
-        if !self.drained().is_empty() && !self.nodes().iter().any(is_suspect) {
+        let has_unverified_node = self
+            .nodes()
+            .iter()
+            .any(|node| node.is_touched() && node.phase() != RollPhase::Verified);
+        if !self.drained().is_empty() && !has_unverified_node {
             choices.push(RollChoice::Restore);
         }
+
         RollAdvice {
             failed,
             choices,
             waiver: self.waiver(),
             missing_records: self.missing_records.clone(),
         }
+    }
+
+    /// Returns the choices that restart nodes again, after a correction or a revert.
+    fn further_restarts(&self, failed: &BTreeSet<BrokerId>) -> Vec<RollChoice> {
+        // The caller restarts one node at a time, and chooses the others itself.
+        if self.options.part != RollPart::Whole {
+            let restarted = self.select(|node| self.options.part == RollPart::After(node.id));
+            let nodes = if failed.is_empty() {
+                &restarted
+            } else {
+                failed
+            };
+            return nodes
+                .iter()
+                .map(|&id| RollChoice::Correct([id].into()))
+                .collect();
+        }
+
+        let changed = self.select(RollNode::is_touched);
+        if changed.is_empty() {
+            return Vec::new();
+        }
+
+        // No node may keep the faulty change. After a mismatch, a verified node is known to lack
+        // it.
+        let is_mismatch = matches!(self.stop_cause(), Some(StopCause::Mismatch(_)));
+        let unaffected = self.select(|node| is_mismatch && node.phase() == RollPhase::Verified);
+        vec![
+            RollChoice::Correct(&changed - &unaffected),
+            RollChoice::Revert(changed),
+        ]
     }
 
     fn continuation(&self) -> RollChoice {
@@ -151,30 +178,37 @@ impl Roll<'_> {
             StopCause::Unverified | StopCause::Expired(WaitReason::Unverified) => {
                 Some(Waiver::OmitStrict)
             }
-            StopCause::Expired(WaitReason::NoSuccessor) => {
-                let view = self.views.view()?;
-                let partitions = self
-                    .nodes()
-                    .iter()
-                    .flat_map(|it| self.without_successor(it.id, view));
-                let topics = partitions.map(|(name, _)| name.to_string());
-                Some(Waiver::ExcludeTopics(
-                    topics.filter(|it| (self.is_checked)(it)).collect(),
-                ))
-            }
+            StopCause::Expired(WaitReason::NoSuccessor) => self.waive_missing_successors(),
             _ => None,
         }
     }
 
-    /// Excludes the topics that have too few replicas for one of the remaining stops. They have been
-    /// created or changed since the roll was planned.
+    /// Excludes the topics whose unwritable partitions keep their leaders from restarting again.
+    fn waive_missing_successors(&self) -> Option<Waiver> {
+        let view = self.views.view()?;
+        let topics = self
+            .nodes()
+            .iter()
+            .flat_map(|node| self.without_successor(node.id, view))
+            .map(|(name, _)| name.to_string())
+            .filter(|name| (self.is_checked)(name))
+            .collect();
+
+        Some(Waiver::ExcludeTopics(topics))
+    }
+
+    /// Excludes the topics that have too few replicas for one of the remaining stops. They have
+    /// been created or changed since the roll was planned.
     pub(super) fn waive_too_few_replicas(&self) -> Option<Waiver> {
-        let waiting = self.select(|it| it.phase() <= RollPhase::Stopping);
-        let blockers = self.latest_view().roll_blockers(&waiting).into_keys();
-        let topics = blockers
-            .filter(|it| (self.is_checked)(it))
-            .map(|it| it.to_string());
-        let topics = BTreeSet::from_iter(topics);
+        let to_stop = self.select(|node| node.phase() <= RollPhase::Stopping);
+        let topics: BTreeSet<_> = self
+            .latest_view()
+            .roll_blockers(&to_stop)
+            .into_keys()
+            .filter(|name| (self.is_checked)(name))
+            .map(|name| name.to_string())
+            .collect();
+
         (!topics.is_empty()).then_some(Waiver::ExcludeTopics(topics))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use klamm_plan::{Controllers, PlanError, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 
-use super::{Roll, RollOptions, RollPart, RollWait, WaitReason};
+use super::{Roll, RollPart, RollWait, WaitReason};
 use crate::leadership::read::profile::{Profiles, read_profiles};
 use crate::leadership::read::view::forwarder;
 
@@ -16,34 +16,19 @@ impl Roll<'_> {
     pub(super) async fn validate_expectations(&mut self) -> Result<(), PlanError> {
         let expect = &self.options.expect;
         if expect.is_empty() {
-            let declared = self.select(|it| {
-                it.has_declared_change() && it.is_touched() && it.state != RollState::Finished
-            });
-            return declared
-                .first()
-                .map_or(Ok(()), |&id| Err(PlanError::Undeclared(id)));
+            return self.require_no_declared_change();
         }
+
         // A node that is down now is read before its step.
-        let running = self.select(|it| it.absence(&self.view).is_none());
+        let running = self.select(|node| node.absence(&self.view).is_none());
         let current = self.read_profiles(&self.view, &running).await;
-        let mut profiles = Vec::from_iter(current.values().flatten());
-        profiles.extend(self.nodes().iter().filter_map(RollNode::baseline));
-        for node in self
-            .nodes()
-            .iter()
-            .filter(|it| it.state != RollState::Finished)
-        {
-            let reason = match current.get(&node.id) {
-                Some(Err(reason)) if !node.is_touched() => reason,
-                // A revert must stay possible.
-                _ if node.is_repeated() && *expect == expect.reverted() => continue,
-                _ if node.is_touched() && node.baseline().is_none() => NO_BASELINE,
-                _ => continue,
-            };
-            return Err(PlanError::Incomparable(node.id, reason.to_owned()));
-        }
+        self.require_comparable_nodes(&current)?;
+
+        let baselines = self.nodes().iter().filter_map(RollNode::baseline);
+        let profiles: Vec<_> = current.values().flatten().chain(baselines).collect();
         let new_keys = expect.validate(&profiles).map_err(PlanError::Expectation)?;
         self.require_finished_nodes_to_match(&current)?;
+
         self.new_keys = new_keys;
         for (id, profile) in current {
             if !self.is_touched(id) {
@@ -53,25 +38,59 @@ impl Roll<'_> {
         Ok(())
     }
 
-    /// An earlier run may have had other expectations, or none.
+    /// A run without expectations must not finish a node that was restarted with some.
+    fn require_no_declared_change(&self) -> Result<(), PlanError> {
+        let declared = self.select(|node| {
+            node.has_declared_change() && node.is_touched() && node.state != RollState::Finished
+        });
+
+        match declared.first() {
+            Some(&id) => Err(PlanError::Undeclared(id)),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if an unfinished node lacks the baseline for its comparison.
+    fn require_comparable_nodes(&self, current: &Profiles) -> Result<(), PlanError> {
+        let expect = &self.options.expect;
+        for node in self.nodes() {
+            if node.state == RollState::Finished {
+                continue;
+            }
+
+            if !node.is_touched()
+                && let Some(Err(reason)) = current.get(&node.id)
+            {
+                return Err(PlanError::Incomparable(node.id, reason.clone()));
+            }
+
+            // A revert must stay possible.
+            let is_revert = node.is_repeated() && *expect == expect.reverted();
+            if node.is_touched() && node.baseline().is_none() && !is_revert {
+                return Err(PlanError::Incomparable(node.id, NO_BASELINE.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a selected node has finished without the expected change. An earlier run may have
+    /// had other expectations, or none.
     fn require_finished_nodes_to_match(&self, current: &Profiles) -> Result<(), PlanError> {
-        let RollOptions {
-            expect,
-            nodes,
-            part,
-            ..
-        } = &self.options;
-        let is_selected =
-            |id: &BrokerId| *part == RollPart::Whole && (nodes.is_empty() || nodes.contains(id));
-        for node in self
-            .plan
-            .in_state(RollState::Finished)
-            .filter(|it| is_selected(&it.id))
-        {
-            if let Some(Ok(profile)) = current.get(&node.id) {
-                let judged =
-                    expect.judge(profile, node.changes().unwrap_or_default(), node.is_broker);
-                judged.map_err(|it| PlanError::FinishedWithout(node.id, it.to_string()))?;
+        let options = &self.options;
+        if options.part != RollPart::Whole {
+            return Ok(());
+        }
+
+        for node in self.plan.in_state(RollState::Finished) {
+            let is_selected = options.nodes.is_empty() || options.nodes.contains(&node.id);
+            if is_selected && let Some(Ok(profile)) = current.get(&node.id) {
+                let changes = node.changes().unwrap_or_default();
+                options
+                    .expect
+                    .judge(profile, changes, node.is_broker)
+                    .map_err(|mismatch| {
+                        PlanError::FinishedWithout(node.id, mismatch.to_string())
+                    })?;
             }
         }
         Ok(())
@@ -84,9 +103,11 @@ impl Roll<'_> {
         view: &View,
         step: &BTreeSet<BrokerId>,
     ) -> Result<(), RollWait> {
+        let has_expectations = !self.options.expect.is_empty();
         let profiles = self.read_profiles(view, step).await;
+
         for node in &mut self.plan.nodes {
-            if step.contains(&node.id) && !self.options.expect.is_empty() {
+            if has_expectations && step.contains(&node.id) {
                 node.declare_change();
             }
         }
@@ -94,35 +115,41 @@ impl Roll<'_> {
         for (id, profile) in profiles {
             match profile {
                 Ok(profile) => self.plan.record_profile(id, Some(&profile)),
-                Err(reason) if !self.is_touched(id) && !self.options.expect.is_empty() => {
+                // After the first restart, it would be too late to read a baseline.
+                Err(reason) if has_expectations && !self.is_touched(id) => {
                     return Err(WaitReason::Unreadable.at(id, unreadable(id, &reason)));
                 }
-                _ => {}
+                Err(_) => {}
             }
         }
         Ok(())
     }
 
     pub(super) async fn read_profiles(&self, view: &View, nodes: &BTreeSet<BrokerId>) -> Profiles {
+        let has_expectations = !self.options.expect.is_empty();
         let mut quorum = match view.controllers {
             Controllers::Unknown | Controllers::Denied(_) => None,
             _ => match forwarder(self.admin).describe_quorum().await {
                 Ok(quorum) => Some(quorum),
-                Err(_) if self.options.expect.is_empty() => None,
-                Err(error) => {
+                Err(error) if has_expectations => {
                     return nodes
                         .iter()
                         .map(|&id| (id, Err(error.to_string())))
                         .collect();
                 }
+                Err(_) => None,
             },
         };
+
         // A listener that did not respond before the roll would only cost another timeout.
-        for voter in quorum.iter_mut().flat_map(|it| &mut it.voters) {
-            if self.options.expect.is_empty() && self.plan.voter_listeners.of(voter.id).is_none() {
-                voter.endpoints.clear();
+        if !has_expectations && let Some(quorum) = &mut quorum {
+            for voter in &mut quorum.voters {
+                if self.plan.voter_listeners.of(voter.id).is_none() {
+                    voter.endpoints.clear();
+                }
             }
         }
+
         read_profiles(self.admin, view, quorum.as_ref(), nodes).await
     }
 }

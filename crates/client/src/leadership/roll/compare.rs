@@ -18,6 +18,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         step: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
         self.compared.clear();
+
         for &id in step {
             match self.await_profile(id).await? {
                 Ok(profile) => {
@@ -26,12 +27,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     self.note_unverifiable(id, &profile);
                 }
                 Err(reason) => {
-                    if self.previews.get(&id) != Some(&true) {
+                    // The changes that a preview has recorded are still the best evidence.
+                    if !self.has_previewed_change(id) {
                         self.roll.plan.record_profile(id, None);
                     }
                     self.note(id, format!("what the restart changed on node {id}"), reason);
                 }
             }
+
             self.screen_repaired(id).await?;
         }
         Ok(())
@@ -40,10 +43,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Previews the brokers that respond in `view`. They can take hours to catch up, whereas a
     /// shorter retention deletes records within a minute.
     pub(super) async fn preview_brokers(&mut self, view: &View) -> Result<(), LeadershipError> {
-        self.preview(view, |it| {
-            view.status(it.id) == Some(BrokerStatus::Responding)
-        })
-        .await
+        let responds = |node: &RollNode| view.status(node.id) == Some(BrokerStatus::Responding);
+        self.preview(view, responds).await
     }
 
     /// Compares each selected node once while it is starting. The old process may still be the one
@@ -53,18 +54,20 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         view: &View,
         is_selected: impl Fn(&RollNode) -> bool,
     ) -> Result<(), LeadershipError> {
-        let mut nodes = (self.roll).select(|it| {
-            it.phase() == RollPhase::Starting && it.baseline().is_some() && is_selected(it)
+        let nodes = self.roll.select(|node| {
+            let is_comparable = node.phase() == RollPhase::Starting && node.baseline().is_some();
+            is_comparable && is_selected(node) && !self.previews.contains_key(&node.id)
         });
-        nodes.retain(|id| !self.previews.contains_key(id));
         if nodes.is_empty() {
             return Ok(());
         }
+
         for (id, profile) in self.roll.read_profiles(view, &nodes).await {
             let Ok(profile) = profile else { continue };
-            let is_new = self.node_mut(id).has_new_changes(&profile);
-            self.previews.insert(id, is_new);
-            if is_new {
+
+            let has_new_changes = self.node(id).has_new_changes(&profile);
+            self.previews.insert(id, has_new_changes);
+            if has_new_changes {
                 self.record(id, &profile)?;
                 self.judge(id, &profile)?;
             }
@@ -72,14 +75,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Reads a profile. Only a roll without expectations proceeds with the reason for its absence.
+    /// Whether the preview of node `id` has found a change that only a restart explains.
+    pub(super) fn has_previewed_change(&self, id: BrokerId) -> bool {
+        self.previews.get(&id) == Some(&true)
+    }
+
+    /// Reads the profile of node `id`. The inner error says why it cannot be compared: it has no
+    /// baseline, or is unreadable. A roll with expectations waits for an unreadable one instead.
     pub(super) async fn await_profile(
         &mut self,
         id: BrokerId,
     ) -> Result<Result<NodeProfile, String>, LeadershipError> {
-        if self.node_mut(id).baseline().is_none() {
+        if self.node(id).baseline().is_none() {
             return Ok(Err(NO_BASELINE.to_owned()));
         }
+
         let mut poller = Poller::new(self.roll.options.wait);
         loop {
             let mut profiles = self.roll.read_profiles(&self.view, &[id].into()).await;
@@ -95,21 +105,31 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     fn record(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
         self.roll.plan.record_profile(id, Some(profile));
-        let changes = self.node_mut(id).changes().unwrap_or_default().to_vec();
         self.save()?;
+
+        let changes = self.node(id).changes().unwrap_or_default().to_vec();
         self.emit(RollEvent::Compared(id, changes));
         Ok(())
     }
 
+    /// Fails if node `id` differs from the expectations, or has a hazard that is not confirmed.
     fn judge(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
-        let roll = &*self.roll;
-        let node = roll.plan.node(id).expect("a step has only planned nodes");
+        let node = self.node(id);
         let changes = node.changes().unwrap_or_default();
-        if let Err(mismatch) = roll.options.expect.judge(profile, changes, node.is_broker) {
+
+        if let Err(mismatch) = self
+            .roll
+            .options
+            .expect
+            .judge(profile, changes, node.is_broker)
+        {
             let detail = mismatch.to_string();
             return Err(self.fail(id, StopCause::Mismatch(mismatch), detail));
         }
-        let unconfirmed = node.hazards().find(|it| roll.needs_confirmation(it.1));
+
+        let unconfirmed = node
+            .hazards()
+            .find(|(_, change)| self.roll.needs_confirmation(change));
         if let Some((hazard, change)) = unconfirmed {
             let detail = format!("node {id} has returned with {hazard} ({change})");
             return Err(self.fail(id, StopCause::Hazard(change.clone()), detail));
@@ -118,35 +138,25 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     fn note_unverifiable(&mut self, id: BrokerId, profile: &NodeProfile) {
-        let baseline = self.roll.plan.node(id).and_then(RollNode::baseline);
-        let subjects = baseline.map(|it| self.roll.options.expect.unverifiable(it, profile));
-        for subject in subjects.unwrap_or_default() {
-            self.note(
-                id,
-                format!("the {subject} of node {id}"),
-                "Kafka does not report it",
-            );
+        if let Some(baseline) = self.node(id).baseline() {
+            for property in self.roll.options.expect.unverifiable(baseline, profile) {
+                let subject = format!("the {property} of node {id}");
+                self.note(id, subject, "Kafka does not report it");
+            }
         }
-        let hidden = Vec::from_iter(profile.hidden_keys()).join(", ");
+
+        let hidden = profile.hidden_keys().collect::<Vec<_>>().join(", ");
         if !hidden.is_empty() && !self.roll.options.expect.is_empty() {
             // The subject names no node, so that nodes with the same keys share one note.
             let subject = format!("the values of {hidden}");
             let reason =
                 "Kafka hides secrets and the settings of plugins, so klamm cannot compare them";
-            self.emit(RollEvent::Inconclusive(Unverified::new(
-                None, subject, reason,
-            )));
+            let item = Unverified::new(None, subject, reason);
+            self.emit(RollEvent::Inconclusive(item));
         }
     }
 
-    pub(super) fn note(&mut self, id: BrokerId, subject: String, reason: impl ToString) {
-        self.emit(RollEvent::Inconclusive(Unverified::new(
-            Some(id),
-            subject,
-            reason,
-        )));
-    }
-
+    /// Pauses before another attempt at a comparison, and checks the cluster meanwhile.
     pub(super) async fn retry_comparison(
         &mut self,
         poller: &mut Poller,
@@ -162,13 +172,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 impl Roll<'_> {
     /// A change is confirmed once: by the caller, or by an earlier run that has let a node pass.
     fn needs_confirmation(&self, change: &Change) -> bool {
+        if !self.options.confirm_hazards || !self.options.expect.is_empty() {
+            return false;
+        }
+
         let passed = self
             .nodes()
             .iter()
-            .filter(|it| it.phase() >= RollPhase::Compared);
-        let passed = passed.flat_map(RollNode::hazards).map(|it| it.1);
-        self.options.confirm_hazards
-            && self.options.expect.is_empty()
-            && !passed.chain(&self.confirmed).any(|it| it.is_like(change))
+            .filter(|node| node.phase() >= RollPhase::Compared)
+            .flat_map(RollNode::hazards)
+            .map(|(_, passed)| passed);
+        let mut confirmed = passed.chain(&self.confirmed);
+
+        !confirmed.any(|confirmed| confirmed.is_like(change))
     }
 }

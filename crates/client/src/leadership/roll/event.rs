@@ -94,9 +94,9 @@ pub enum StopCause {
     /// A broker was to receive leadership, but would delete or reject records that the present
     /// leaders keep or accept.
     Refused(Box<Admission>),
-    /// A new, strict roll has found a [drained broker](super::Roll::already_drained) with an expected
-    /// value that another broker lacks, so an earlier roll may have stopped there. The next run with
-    /// the same plan continues.
+    /// A new, strict roll has found a [drained broker](super::Roll::already_drained) with an
+    /// expected value that another broker lacks, so an earlier roll may have stopped there. The
+    /// next run with the same plan continues.
     LostPlan,
 }
 

@@ -6,21 +6,23 @@
 use std::time::Duration;
 
 use klamm_plan::{Obstacle, Operation, Plan, PlanError, RollNode, Step, Unverified, View};
-use klamm_protocol::ErrorCode;
+use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
 use super::run::{Run, first};
-use super::{RollEvent, StopCause};
+use super::{Roll, RollEvent, StopCause};
 use crate::error::is_authorization;
 use crate::leadership::admission::{Terms, incoming_of};
 use crate::leadership::{
-    AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
+    Admission, AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError,
+    Outcome,
 };
 use crate::{ClientError, ElectLeadersError, TopicPartition};
 
 /// Why a plan is executed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
+    /// A drain, a restore, or the preferred leader elections of a step.
     Move,
     /// The election of a trial. No view follows it, because the trial's requests would wait behind
     /// that view's, for longer than the ISR may last.
@@ -45,8 +47,8 @@ impl<E: Into<LeadershipError>> From<E> for Setback {
     }
 }
 
-/// Whether another attempt would fail in the same way. Each attempt plans its moves from a new view,
-/// so an error about the state of a broker or a partition is not permanent.
+/// Whether another attempt would fail in the same way. Each attempt plans its moves from a new
+/// view, so an error about the state of a broker or a partition is not permanent.
 fn is_permanent(error: &LeadershipError) -> bool {
     match error {
         LeadershipError::Client(cause)
@@ -90,41 +92,23 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if plan.moves().is_empty() {
             return Ok(());
         }
+
+        // The broker that represents a drain. This is `None` while leadership returns.
         let drained = match plan.operation() {
             Operation::Drain(brokers) if !plan.is_restore() => Some(first(brokers)),
             _ => None,
         };
-        let steps = plan.moves().iter().map(|it| plan.step(it, &view.cluster));
-        let total = steps
-            .filter(|it| matches!(it, Step::Change { elect: true, .. }))
-            .count();
+        let elections = count_elections(&plan, &view);
         let read_at = Instant::now().into_std();
+
+        // The partitions of a trial were screened before it began.
         if purpose == Purpose::Move {
             self.screen(&view, &incoming_of(&plan, &view), drained)
                 .await?;
         }
+
         let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
-        let mut terms = Terms {
-            checks_result: purpose == Purpose::Move,
-            ..Default::default()
-        };
-        if let Some(id) = drained {
-            // A successor with the same change is no worse, and must not block the repair of both.
-            let repeated = self.roll.select(RollNode::is_repeat_pending);
-            if repeated.contains(&id) {
-                terms.admitted = &repeated - &self.roll.select(|it| it.failure.is_some());
-            }
-        } else {
-            // The roll has run their trials itself.
-            terms.admitted = self.roll.select(|_| true);
-            if !self.roll.options.strict {
-                // These brokers were just as unreachable when they last led.
-                terms.firewalled = self.roll.select(|it| it.is_firewalled && !it.is_reachable);
-            }
-            if total > 0 {
-                self.emit(RollEvent::Electing { done: 0, total });
-            }
-        }
+        let terms = self.roll.terms(purpose, drained);
         // The roll does the waiting, so that it also watches the rest of the cluster.
         let options = ExecuteOptions {
             pace: self.roll.options.pace && purpose == Purpose::Move,
@@ -132,12 +116,43 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             recovery_wait: Duration::ZERO,
             ..Default::default()
         };
+
+        if drained.is_none() && elections > 0 {
+            self.emit(RollEvent::Electing {
+                done: 0,
+                total: elections,
+            });
+        }
         let mut tested = Vec::new();
-        let run = executor.run_with(options, terms, |event| match event {
-            Event::Trial { broker } => {
+        let run = executor.run_with(options, terms, |event| {
+            if let Event::Trial { broker } = event {
                 tested.push(broker);
-                self.emit(RollEvent::Trial(broker));
             }
+            self.forward(event);
+        });
+        let result = Box::pin(run).await;
+        let execution = executor.finish();
+
+        // A later error can hide a trial's result, so that result is examined first.
+        if let Some(refusal) = refusal_after_trial(&execution, &tested) {
+            let node = drained.unwrap_or(refusal.broker);
+            return Err(self.refuse_successor(node, refusal).into());
+        }
+
+        if let Err(error) = result {
+            if !tested.is_empty() {
+                self.emit(RollEvent::TrialEnded);
+            }
+            return Err(self.handle_executor_error(error));
+        }
+
+        self.require_complete(execution, drained.is_some())
+    }
+
+    /// Reports the trials and the progress of the executor.
+    fn forward(&mut self, event: Event) {
+        match event {
+            Event::Trial { broker } => self.emit(RollEvent::Trial(broker)),
             Event::TrialEnded => self.emit(RollEvent::TrialEnded),
             Event::Paced {
                 done,
@@ -149,34 +164,23 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 self.emit(RollEvent::Electing { done, total });
             }
             _ => {}
-        });
-        let result = Box::pin(run).await;
-        let execution = executor.finish();
-        // A later error can hide a trial's result. A refusal without a trial has stalled no
-        // partition, so it is retried like any other error.
-        let refusals = (execution.admissions.iter())
-            .filter(|it| !it.is_admitted() && tested.contains(&it.broker));
-        if let Some(refusal) = refusals.min_by_key(|it| it.result != AdmissionResult::Failed) {
-            let node = drained.unwrap_or(refusal.broker);
-            return Err(self.refuse_successor(node, refusal).into());
         }
-        if result.is_err() && !tested.is_empty() {
-            self.emit(RollEvent::TrialEnded);
+    }
+
+    /// Fails a restarted broker that does not serve its partitions. Any other error is no node's
+    /// failure.
+    fn handle_executor_error(&mut self, error: LeadershipError) -> Setback {
+        if let LeadershipError::NotServing { broker, .. } = error
+            && self.roll.is_touched(broker)
+        {
+            return self
+                .fail(broker, StopCause::NodeFailed, error.to_string())
+                .into();
         }
-        match result {
-            Ok(()) => self.require_complete(execution, drained.is_some()),
-            Err(error @ LeadershipError::NotServing { broker, .. })
-                if self.roll.is_touched(broker) =>
-            {
-                let detail = error.to_string();
-                Err(self.fail(broker, StopCause::NodeFailed, detail).into())
-            }
-            Err(error) => {
-                // The executor may have seen a problem that the roll's partial views lack.
-                self.roll.views.reset();
-                Err(error.into())
-            }
-        }
+
+        // The executor may have seen a problem that the roll's partial views lack.
+        self.roll.views.reset();
+        error.into()
     }
 
     /// Fails if a move that the roll needs has not happened. Reports the missing evidence.
@@ -186,14 +190,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     )]
     fn require_complete(&mut self, execution: Execution, is_drain: bool) -> Result<(), Setback> {
         // These results are final, so a strict roll would gain no evidence by stopping.
-        let mut notes = Vec::from_iter(execution.lagging_leaders.iter().map(|&id| {
+        let mut notes = Vec::new();
+        for &id in &execution.lagging_leaders {
             let subject = format!("that broker {id} has the latest acks=1 records");
             let reason = "all followers of a drained leader were behind";
-            Unverified::new(Some(id), subject, reason)
-        }));
-        let moves = execution.plan.moves().iter().zip(&execution.outcomes);
-        for (change, outcome) in moves {
-            let partition = format!("{}-{}", change.topic, change.partition);
+            notes.push(Unverified::new(Some(id), subject, reason));
+        }
+
+        for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
             match outcome {
                 // The check of the stop covers these partitions.
                 Outcome::Skipped(
@@ -208,7 +212,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     if execution.plan.is_restore() =>
                 {
                     let subject = "that all partitions have their original replica order";
-                    let reason = format!("{partition}: {obstacle}");
+                    let reason = format!("{}-{}: {obstacle}", change.topic, change.partition);
                     notes.push(Unverified::new(None, subject, reason));
                 }
                 Outcome::Skipped(Obstacle::UnknownPartition) => {}
@@ -219,12 +223,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     return Err(ElectLeadersError::Partition { partition, error }.into());
                 }
                 _ => {
-                    return Err(Setback::Retry(Execution::describe_omission(
-                        change, outcome,
-                    )));
+                    let cause = Execution::describe_omission(change, outcome);
+                    return Err(Setback::Retry(cause));
                 }
             }
         }
+
         for item in execution.view.unverified {
             self.emit(RollEvent::Unverified(item));
         }
@@ -233,4 +237,50 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         Ok(())
     }
+}
+
+impl Roll<'_> {
+    /// Returns what the executor may assume about the new leaders. `drained` is a broker that is
+    /// being drained, unless leadership is returning.
+    fn terms(&self, purpose: Purpose, drained: Option<BrokerId>) -> Terms {
+        let mut terms = Terms {
+            checks_result: purpose == Purpose::Move,
+            ..Default::default()
+        };
+
+        if let Some(id) = drained {
+            // A successor with the same change is no worse, and must not block the repair of both.
+            let repeated = self.select(RollNode::is_repeat_pending);
+            if repeated.contains(&id) {
+                terms.admitted = &repeated - &self.select(|node| node.failure.is_some());
+            }
+            return terms;
+        }
+
+        // The roll has run their trials itself.
+        terms.admitted = self.select(|_| true);
+        if !self.options.strict {
+            // These brokers were just as unreachable when they last led.
+            terms.firewalled = self.select(|node| node.is_firewalled && !node.is_reachable);
+        }
+        terms
+    }
+}
+
+fn count_elections(plan: &Plan, view: &View) -> usize {
+    plan.moves()
+        .iter()
+        .map(|change| plan.step(change, &view.cluster))
+        .filter(|step| matches!(step, Step::Change { elect: true, .. }))
+        .count()
+}
+
+/// Returns the refusal of one of the `tested` brokers, preferring one that has failed its trial. A
+/// refusal without a trial has stalled no partition, so it is retried like any other error.
+fn refusal_after_trial<'a>(execution: &'a Execution, tested: &[BrokerId]) -> Option<&'a Admission> {
+    execution
+        .admissions
+        .iter()
+        .filter(|admission| !admission.is_admitted() && tested.contains(&admission.broker))
+        .min_by_key(|admission| admission.result != AdmissionResult::Failed)
 }

@@ -16,7 +16,8 @@ use crate::leadership::moves::evacuation::Evacuation;
 use crate::leadership::{Admission, AdmissionResult, AdmissionStep, LeadershipError};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
-    /// Records that a node is at fault, so that a later run checks it again.
+    /// Like [`Self::stop`], but also saves that `node` is at fault. It is then
+    /// [drained](Self::drain_failed), and a later run checks it again.
     pub(super) fn fail(
         &mut self,
         node: BrokerId,
@@ -25,6 +26,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     ) -> LeadershipError {
         self.failed.entry(node).or_insert(cause.clone());
         self.node_mut(node).fail(detail.clone());
+
         let detail = match self.save() {
             Ok(()) => detail,
             Err(error) => format!("{detail}; {error}"),
@@ -42,7 +44,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.fail(refusal.broker, cause, refusal.detail.clone())
     }
 
-    /// Ends the run at `node`, because another trial of its successor would stall a partition again.
+    /// Ends the run at `node`, because another trial of its successor would stall a partition
+    /// again. A successor that this roll has restarted, and that has failed, is itself at fault.
     pub(super) fn refuse_successor(
         &mut self,
         node: BrokerId,
@@ -52,11 +55,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if refusal.result == AdmissionResult::Failed && self.roll.is_touched(successor) {
             return self.fail_admission(refusal);
         }
+
         let detail = refusal.to_string();
         self.stop(node, StopCause::NotAdmitted(successor), detail)
     }
 
-    /// The first cause is kept, because the run returns its first error.
+    /// Returns the error that ends the run at `node`, without blaming that node. The first cause is
+    /// kept, because the run returns its first error.
     pub(super) fn stop(
         &mut self,
         node: BrokerId,
@@ -73,35 +78,44 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if the monitor has seen a restarted node fail.
     pub(super) fn require_no_failure(&mut self) -> Result<(), LeadershipError> {
         let failures = self.monitor.failures().borrow().clone();
-        let mut result = Ok(());
+
+        // Every failure is recorded, although only the first is returned.
+        let mut first_error = None;
         for (node, (cause, detail)) in failures {
-            result = result.and(Err(self.fail(node, cause, detail)));
+            let error = self.fail(node, cause, detail);
+            first_error.get_or_insert(error);
         }
-        result
+
+        first_error.map_or(Ok(()), Err)
     }
 
-    /// Ends the run after a wait. The node has failed only if the wait was one of its own checks.
+    /// Ends the run after a wait has expired.
     pub(super) fn expire(&mut self, wait: RollWait) -> LeadershipError {
         let cause = StopCause::Expired(wait.reason);
         let waited = klamm_net::seconds(self.roll.options.wait);
         let detail = format!("after {waited}, {}", wait.detail);
-        let phase = self.roll.plan.node(wait.node).map(|it| it.phase());
-        let responds = self.roll.latest_view().status(wait.node) == Some(BrokerStatus::Responding);
-        match (wait.reason, phase) {
+
+        if self.is_at_fault(wait.node, wait.reason) {
+            self.fail(wait.node, cause, detail)
+        } else {
+            self.stop(wait.node, cause, detail)
+        }
+    }
+
+    /// Whether an expired wait was one of the checks of node `id`, rather than of the cluster.
+    fn is_at_fault(&self, id: BrokerId, reason: WaitReason) -> bool {
+        let phase = self.roll.plan.node(id).map(RollNode::phase);
+        let is_under_test = phase == Some(RollPhase::Compared);
+
+        match reason {
             // A leader that has restarted since may be what keeps this broker out of an ISR.
-            (WaitReason::NotInSync, Some(RollPhase::Verified)) if responds => {
-                self.stop(wait.node, cause, detail)
+            WaitReason::NotInSync if phase == Some(RollPhase::Verified) => {
+                self.roll.latest_view().status(id) != Some(BrokerStatus::Responding)
             }
-            (WaitReason::NotInSync | WaitReason::Comparison, _)
-            | (WaitReason::Election, Some(RollPhase::Compared)) => {
-                self.fail(wait.node, cause, detail)
-            }
-            (WaitReason::Degraded, Some(RollPhase::Compared))
-                if self.has_lost_follower(wait.node) =>
-            {
-                self.fail(wait.node, cause, detail)
-            }
-            _ => self.stop(wait.node, cause, detail),
+            WaitReason::NotInSync | WaitReason::Comparison => true,
+            WaitReason::Election => is_under_test,
+            WaitReason::Degraded => is_under_test && self.has_lost_follower(id),
+            _ => false,
         }
     }
 
@@ -112,79 +126,110 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// Drains the brokers that have failed a check, and describes the result for a roll that has
-    /// stopped at `node`. The unverified brokers of their steps have the same change, and are
-    /// drained too.
+    /// stopped at `node`.
     pub(super) async fn drain_failed(&mut self, node: BrokerId) -> Option<String> {
-        // A failed restart command says nothing about the broker.
-        let failed = self.failed.iter().filter(|it| *it.1 != StopCause::Restart);
-        // In a plan of klamm 0.5 or earlier, only the time identifies a step.
-        let step_of = |it: &RollNode| it.step.ok_or(it.requested_at_ms);
-        let steps = failed.filter_map(|(&id, _)| self.roll.plan.node(id).map(step_of));
-        let steps = BTreeSet::from_iter(steps);
-        let mut brokers = self.roll.select(|it| {
-            it.is_broker && it.state == RollState::Restarted && steps.contains(&step_of(it))
-        });
-        if self.failed.get(&node) == Some(&StopCause::IncompleteReplicas) {
-            // The broker must not copy its replicas from a leader that has the same change.
-            brokers.extend(
-                self.roll
-                    .select(|it| it.is_repeat_pending() && self.roll.plan.endangers_records(it)),
-            );
-        }
+        let brokers = self.brokers_to_drain(node);
         if brokers.is_empty() {
             return None;
         }
+
         self.emit(RollEvent::Draining(brokers.clone()));
         let evacuation = self.evacuation(brokers);
         let mut summary = match self.evacuate(node, &evacuation).await {
             Ok(summary) => summary?,
             Err(error) => format!("failed to drain it: {error}"),
         };
+
         if evacuation.is_urgent {
             summary += "; the acks=1 records that it accepted as the leader may be lost";
         }
         Some(summary)
     }
 
+    /// Returns the unverified brokers of each step with a failed node. They have the same change.
+    fn brokers_to_drain(&self, stopped_at: BrokerId) -> BTreeSet<BrokerId> {
+        let plan = &self.roll.plan;
+        // In a plan of klamm 0.5 or earlier, only the time identifies a step.
+        let step_of = |node: &RollNode| node.step.ok_or(node.requested_at_ms);
+
+        // A failed restart command says nothing about the broker.
+        let failed_steps: BTreeSet<_> = self
+            .failed
+            .iter()
+            .filter(|&(_, cause)| *cause != StopCause::Restart)
+            .filter_map(|(&id, _)| plan.node(id).map(step_of))
+            .collect();
+        let mut brokers = self.roll.select(|node| {
+            let is_unverified = node.state == RollState::Restarted;
+            node.is_broker && is_unverified && failed_steps.contains(&step_of(node))
+        });
+
+        // The broker must not copy its replicas from a leader that has the same change.
+        if self.failed.get(&stopped_at) == Some(&StopCause::IncompleteReplicas) {
+            let has_same_change =
+                |node: &RollNode| node.is_repeat_pending() && plan.endangers_records(node);
+            brokers.extend(self.roll.select(has_same_change));
+        }
+
+        brokers
+    }
+
+    fn failed_with(&self, cause: StopCause) -> BTreeSet<BrokerId> {
+        self.failed
+            .iter()
+            .filter(|&(_, recorded)| *recorded == cause)
+            .map(|(&id, _)| id)
+            .collect()
+    }
+
     fn evacuation(&self, brokers: BTreeSet<BrokerId>) -> Evacuation {
-        let failed_with = |cause: StopCause| {
-            let failed = self.failed.iter().filter(|&(_, it)| *it == cause);
-            BTreeSet::from_iter(failed.map(|(&id, _)| id))
+        let is_not_replicating = !self.failed_with(StopCause::NotReplicating).is_empty();
+        let is_not_written = !self.failed_with(StopCause::NotWritten).is_empty();
+        let reason = if is_not_replicating || is_not_written {
+            DrainReason::FailedTrial
+        } else {
+            DrainReason::FailedCheck
         };
-        let is_urgent = !failed_with(StopCause::NotReplicating).is_empty();
+
         Evacuation {
             brokers,
-            reason: match is_urgent || !failed_with(StopCause::NotWritten).is_empty() {
-                true => DrainReason::FailedTrial,
-                false => DrainReason::FailedCheck,
-            },
-            is_urgent,
-            lagging: failed_with(StopCause::Expired(WaitReason::NotInSync)),
+            reason,
+            is_urgent: is_not_replicating,
+            lagging: self.failed_with(StopCause::Expired(WaitReason::NotInSync)),
             clock: self.roll.options.clock,
         }
     }
 
-    /// Describes the result for `node`, if it is one of the drained brokers.
+    /// Runs the drain, and describes the result for `node`, if it is one of the drained brokers.
     async fn evacuate(
         &mut self,
         node: BrokerId,
         evacuation: &Evacuation,
     ) -> Result<Option<String>, LeadershipError> {
         let latest = self.roll.latest_view().clone();
-        let (is_checked, brokers) = (&*self.roll.is_checked, &evacuation.brokers);
-        let is_selected = |topic: &str, it: &Partition| is_drained(is_checked, brokers, topic, it);
+        let is_checked = &*self.roll.is_checked;
+        let is_selected = |topic: &str, partition: &Partition| {
+            is_drained(is_checked, &evacuation.brokers, topic, partition)
+        };
         let record = DrainRecord::Roll(&mut self.roll.plan, self.file);
-        let execution = (evacuation.run(self.roll.admin, record, &latest, is_selected)).await?;
-        let Some(execution) = execution.filter(|it| it.plan.drained().contains(&node)) else {
+
+        let execution = evacuation
+            .run(self.roll.admin, record, &latest, is_selected)
+            .await?;
+        let Some(execution) =
+            execution.filter(|execution| execution.plan.drained().contains(&node))
+        else {
             return Ok(None);
         };
-        let led = execution.view.leaderships(&[node].into());
-        let mut summary = match led.len() {
+
+        let still_led = execution.view.leaderships(&[node].into());
+        let mut summary = match still_led.len() {
             0 => format!("klamm has drained broker {node}"),
             count => format!("after a drain, broker {node} still leads {count} of its partitions"),
         };
+
         let kept = evacuation.kept(&latest);
-        if let Some((name, index)) = led.iter().find_map(|it| kept.get(&it.partition)) {
+        if let Some((name, index)) = still_led.iter().find_map(|led| kept.get(&led.partition)) {
             summary += &format!("; {name}-{index} needs it as the leader to keep its min ISR");
         }
         Ok(Some(summary))

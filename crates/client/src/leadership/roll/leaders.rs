@@ -23,27 +23,40 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         }
         self.roll.plan.verify_cluster(&view)?;
+
         let is_selected = |topic: &str, index| {
             let partition = view.cluster.partition(topic, index);
-            partition.is_some_and(|it| is_drained(&*self.roll.is_checked, &brokers, topic, it))
+            partition.is_some_and(|partition| {
+                is_drained(&*self.roll.is_checked, &brokers, topic, partition)
+            })
         };
         let earlier = self.roll.plan.drain().cloned();
-        let plan = (self.roll.plan).begin_drain(&view.cluster, &brokers, is_selected)?;
+        let plan = self
+            .roll
+            .plan
+            .begin_drain(&view.cluster, &brokers, is_selected)?;
+
+        // The original replica orders must be saved before any of them changes.
         self.save()?;
         self.emit(RollEvent::Draining(brokers));
         let result = self.execute(plan, view.clone(), Purpose::Move).await;
-        // Nothing has moved. After a log check the drain stays, because applying it is the override.
+
+        // Nothing has moved if a successor was refused for its settings, so the drain is discarded.
+        // After a refusal for its logs the drain stays, because applying it is the override.
         if let Some(StopCause::Refused(refusal)) = self.roll.stop_cause()
             && refusal.step == Some(AdmissionStep::Settings)
         {
             self.drain_record().reset(earlier, &view.cluster)?;
         }
+
         result
     }
 
     /// Restores the brokers that were drained for a restart that is no longer planned.
     pub(super) async fn restore_remaining(&mut self) -> Result<(), LeadershipError> {
-        let (brokers, mut poller) = (self.roll.drained(), Poller::new(self.roll.options.wait));
+        let brokers = self.roll.drained();
+        let mut poller = Poller::new(self.roll.options.wait);
+
         while let Some(&id) = self.roll.drained().first() {
             match self.restore(&brokers).await {
                 Ok(()) => {}
@@ -62,17 +75,20 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     pub(super) async fn test(&mut self, step: &BTreeSet<BrokerId>) -> Result<(), LeadershipError> {
         let brokers = self.roll.brokers_in(step);
         self.wait_for_address_caches(&brokers).await?;
-        for id in self
+
+        let voters = self
             .roll
-            .select(|it| it.is_controller && step.contains(&it.id))
-        {
+            .select(|node| node.is_controller && step.contains(&node.id));
+        for id in voters {
             self.check_voter_listeners(id).await?;
         }
         self.check_listeners(brokers.clone()).await?;
-        let mut left = self.roll.options.wait;
+
+        let mut time_left = self.roll.options.wait;
         for &id in &brokers {
             while let Err(setback) = self.admit(id).await {
-                self.prepare_retry(&[id].into(), setback, &mut left).await?;
+                self.prepare_retry(&[id].into(), setback, &mut time_left)
+                    .await?;
             }
             self.settle(id, Duration::ZERO).await?;
         }
@@ -88,10 +104,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let Some(&first) = brokers.first() else {
             return Ok(());
         };
-        let mut left = self.roll.options.wait;
+
+        let mut time_left = self.roll.options.wait;
         while let Err(setback) = self.elect_preferred(&brokers).await {
-            self.prepare_retry(&brokers, setback, &mut left).await?;
+            self.prepare_retry(&brokers, setback, &mut time_left)
+                .await?;
         }
+
         // Some faults appear only once the broker serves clients.
         self.settle(first, self.roll.options.settle).await?;
         self.wait_for_coordinators(first).await?;
@@ -103,77 +122,86 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         brokers: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
-        let result = postcondition::verify(self.roll.admin, &self.view, |_, it| {
-            it.leader.is_some_and(|id| brokers.contains(&id))
+        let result = postcondition::verify(self.roll.admin, &self.view, |_, partition| {
+            partition.leader.is_some_and(|id| brokers.contains(&id))
         });
-        let warnings = result.await.map_err(|error| match error {
-            LeadershipError::NotServing { broker, .. } => {
-                self.fail(broker, StopCause::NodeFailed, error.to_string())
+        let warnings = match result.await {
+            Ok(warnings) => warnings,
+            Err(error @ LeadershipError::NotServing { broker, .. }) => {
+                return Err(self.fail(broker, StopCause::NodeFailed, error.to_string()));
             }
-            error => error,
-        })?;
+            Err(error) => return Err(error),
+        };
+
         for warning in warnings {
             self.emit(RollEvent::Inconclusive(warning));
         }
         Ok(())
     }
 
+    /// Restores the drain of `brokers`, and elects them wherever they are the preferred leader.
     async fn elect_preferred(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
-        if !self.roll.drained().is_disjoint(brokers) {
+        let is_any_drained = !self.roll.drained().is_disjoint(brokers);
+        if is_any_drained {
             self.restore(brokers).await?;
             self.settle(first(brokers), Duration::ZERO).await?;
         }
+
         let cluster = &self.view.cluster;
-        let displaced = cluster.partitions().filter(|(_, _, it)| {
-            it.preferred_leader()
-                .is_some_and(|id| brokers.contains(&id) && it.isr.contains(&id))
-                && it.leader.is_some()
-                && !it.is_led_by_preferred()
-                && !it.reassigning
-        });
-        let displaced = displaced.map(|(name, _, it)| (name.as_str(), it.index));
+        let displaced = cluster
+            .partitions()
+            .filter(|(.., partition)| needs_election(partition, brokers))
+            .map(|(name, _, partition)| (name.as_str(), partition.index));
         let mut plan = klamm_plan::elect(cluster, displaced)?;
         plan.begin_apply(cluster)?;
+
         self.execute(plan, self.view.clone(), Purpose::Move).await
     }
 
     /// Waits until `brokers` are ready for another attempt. Only the time between the attempts is
-    /// deducted from `left`, because paced elections can take long.
+    /// deducted from `time_left`, because paced elections can take long.
     async fn prepare_retry(
         &mut self,
         brokers: &BTreeSet<BrokerId>,
         setback: Setback,
-        left: &mut Duration,
+        time_left: &mut Duration,
     ) -> Result<(), LeadershipError> {
         let detail = match setback {
             Setback::Stop(error) => return Err(error),
             Setback::Retry(cause) => format!("failed to return leadership: {cause}"),
         };
+
         let node = first(brokers);
         let started = Instant::now();
-        let mut poller = Poller::new(*left);
+        let mut poller = Poller::new(*time_left);
         self.retry(&mut poller, WaitReason::Election.at(node, detail))
             .await?;
+
         let settle = self.roll.options.settle.max(SETTLE_INTERVAL);
         self.wait_until(&mut poller, node, Topics::Awaited, settle, |_, _| Ok(()))
             .await?;
-        *left = left.saturating_sub(started.elapsed());
+        *time_left = time_left.saturating_sub(started.elapsed());
+
         self.check_listeners(brokers.clone()).await
     }
 
-    /// The brokers count as drained until they could also join the stranded partitions.
+    /// Returns the original replica orders and their leadership to the drained `brokers`.
     async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
         // The drain also covers excluded topics, which the run's own view lacks.
-        let unfiltered = self.roll.views.view().unwrap_or(&self.view);
-        let stranded = self.roll.plan.stranded_partitions(unfiltered);
+        let all_topics = self.roll.views.view().unwrap_or(&self.view);
+        let stranded = self.roll.plan.stranded_partitions(all_topics);
         let is_selected = |topic: &str, index| !stranded.contains(&(topic.into(), index));
-        if let Some(plan) = self.roll.plan.plan_restore(brokers, is_selected) {
-            let view = self.roll.view_for_return().await?;
-            self.execute(plan, view, Purpose::Move).await?;
-            if stranded.is_empty() {
-                self.roll.plan.finish_restore(brokers);
-                self.save()?;
-            }
+        let Some(plan) = self.roll.plan.plan_restore(brokers, is_selected) else {
+            return Ok(());
+        };
+
+        let view = self.roll.view_for_return().await?;
+        self.execute(plan, view, Purpose::Move).await?;
+
+        // The brokers count as drained until they could also join the stranded partitions.
+        if stranded.is_empty() {
+            self.roll.plan.finish_restore(brokers);
+            self.save()?;
         }
         Ok(())
     }
@@ -188,6 +216,18 @@ impl Roll<'_> {
             _ => read_view(self.admin, Default::default()).await,
         }
     }
+}
+
+/// Whether one of `brokers` is the in-sync preferred leader of a partition that another broker
+/// leads.
+fn needs_election(partition: &Partition, brokers: &BTreeSet<BrokerId>) -> bool {
+    let Some(preferred) = partition.preferred_leader() else {
+        return false;
+    };
+
+    let is_eligible = brokers.contains(&preferred) && partition.isr.contains(&preferred);
+    let has_other_leader = partition.leader.is_some() && !partition.is_led_by_preferred();
+    is_eligible && has_other_leader && !partition.reassigning
 }
 
 /// Whether a drain of `brokers` includes a partition. Their restore waits for their replicas, which

@@ -34,31 +34,38 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     ) -> Result<(), LeadershipError> {
         let deadline = Deadline::after(self.roll.options.wait.min(LISTENER_TIMEOUT));
         loop {
-            let mut wait = None;
-            for (id, result) in self
-                .roll
-                .probe_brokers(&self.view, std::mem::take(&mut brokers))
-                .await
-            {
+            let results = self.roll.probe_brokers(&self.view, brokers).await;
+
+            let mut unreachable = BTreeSet::new();
+            let mut first_wait = None;
+            for (id, result) in results {
                 let compared = match result {
                     Ok(current) => self.roll.accept_listeners(id, current),
-                    Err(unlisted) if !unlisted.is_transient => Ok(vec![unlisted.item]),
-                    Err(unlisted) => Err(Rejection::unlisted(unlisted.item)),
+                    Err(unlisted) if unlisted.is_transient => {
+                        Err(Rejection::unlisted(unlisted.item))
+                    }
+                    Err(unlisted) => Ok(vec![unlisted.item]),
                 };
+
                 match compared {
                     Ok(unverified) => self.warn_or_stop(id, unverified)?,
-                    Err(it) if it.is_transient && !deadline.is_over() => {
-                        brokers.insert(id);
-                        wait.get_or_insert(WaitReason::Listener.at(id, it.detail));
+                    Err(rejection) if rejection.is_transient && !deadline.is_over() => {
+                        unreachable.insert(id);
+                        first_wait.get_or_insert(WaitReason::Listener.at(id, rejection.detail));
                     }
-                    Err(it) => return Err(self.fail(id, it.cause, it.detail)),
+                    Err(rejection) => return Err(self.fail(id, rejection.cause, rejection.detail)),
                 }
             }
-            let Some(wait) = wait else { return Ok(()) };
+
+            let Some(wait) = first_wait else {
+                return Ok(());
+            };
             self.keep_watch(wait, deadline).await?;
+            brokers = unreachable;
         }
     }
 
+    /// Reports the missing evidence about node `id`. In a strict roll, the node fails instead.
     pub(super) fn warn_or_stop(
         &mut self,
         id: BrokerId,
@@ -69,8 +76,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         {
             return Err(self.fail(id, StopCause::Unverified, format!("not verified: {item}")));
         }
-        let warnings = unverified.into_iter().map(RollEvent::Unverified);
-        warnings.for_each(|it| self.emit(it));
+
+        for item in unverified {
+            self.emit(RollEvent::Unverified(item));
+        }
         Ok(())
     }
 }
@@ -79,6 +88,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 struct Rejection {
     cause: StopCause,
     detail: String,
+    /// Whether the fault may end by itself, so that the listener is probed again.
     is_transient: bool,
 }
 
@@ -110,6 +120,7 @@ impl Roll<'_> {
     ) -> Vec<Unverified> {
         let mut brokers = self.untouched_brokers(view);
         brokers.retain(|&id| is_selected(id) && self.plan.listeners.of(id).is_none());
+
         let mut unverified = Vec::new();
         for (id, result) in self.probe_brokers(view, brokers).await {
             match result {
@@ -129,21 +140,27 @@ impl Roll<'_> {
     ) -> Vec<Unverified> {
         let baseline = &self.plan.listeners;
         let doubt = |id, listeners: &Listeners| {
-            let (_, detail) = baseline
-                .compare(id, listeners, |it| self.checks_listener(it))
-                .err()?;
+            let compared = baseline.compare(id, listeners, |name| self.checks_listener(name));
+            let (_, detail) = compared.err()?;
+
             let subject = format!("that broker {id} can take over leadership");
-            Some(Unverified::new(
-                Some(id),
-                subject,
-                format!("{detail}; repair or roll that broker first"),
-            ))
+            let reason = format!("{detail}; repair or roll that broker first");
+            Some(Unverified::new(Some(id), subject, reason))
         };
+
+        // Only the brokers with a fault in their baselines are probed again.
         let mut brokers = &self.untouched_brokers(view) - step;
-        brokers.retain(|&id| baseline.of(id).is_some_and(|it| doubt(id, it).is_some()));
-        let current = self.probe_brokers(view, brokers).await.into_iter();
-        current
-            .filter_map(|(id, it)| doubt(id, &it.ok()?))
+        brokers.retain(|&id| {
+            baseline
+                .of(id)
+                .and_then(|recorded| doubt(id, recorded))
+                .is_some()
+        });
+
+        let results = self.probe_brokers(view, brokers).await;
+        results
+            .into_iter()
+            .filter_map(|(id, result)| doubt(id, &result.ok()?))
             .collect()
     }
 
@@ -157,7 +174,7 @@ impl Roll<'_> {
 
     fn checks_listener(&self, name: &str) -> bool {
         let mut excluded = self.options.excluded_listeners.iter();
-        !excluded.any(|it| it.eq_ignore_ascii_case(name))
+        !excluded.any(|excluded| excluded.eq_ignore_ascii_case(name))
     }
 
     async fn probe_brokers(
@@ -175,9 +192,10 @@ impl Roll<'_> {
         current: Listeners,
     ) -> Result<Vec<Unverified>, Rejection> {
         let baseline = &self.plan.listeners;
-        let mut names = BTreeSet::from_iter(current.keys());
+        let mut names: BTreeSet<_> = current.keys().collect();
         names.extend(baseline.of(id).into_iter().flat_map(Listeners::keys));
         names.retain(|name| self.checks_listener(name));
+
         let mut unverified = Vec::new();
         for name in names {
             let is_removable = !self.options.keep_listeners
@@ -190,9 +208,12 @@ impl Roll<'_> {
                     is_transient: false,
                 });
             }
-            let compared = baseline.compare(id, &current, |it| it == name);
-            unverified.extend(compared.map_err(|it| Rejection::broken(name, it))?);
+
+            let compared = baseline.compare(id, &current, |other| other == name);
+            unverified.extend(compared.map_err(|fault| Rejection::broken(name, fault))?);
         }
+
+        // Listeners from after the restart must not become a baseline.
         if baseline.of(id).is_some() {
             self.plan.listeners.record(id, current);
         }

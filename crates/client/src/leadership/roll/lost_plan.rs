@@ -1,8 +1,10 @@
-//! Recognizes the retry of a stopped roll whose plan is lost, as in a Kubernetes Job without a volume.
+//! Recognizes the retry of a stopped roll whose plan is lost, as in a Kubernetes Job without a
+//! volume.
 //!
-//! A new plan takes the failed broker's bad settings as its baseline, so each retry would accept one
-//! more broker. The cluster keeps two traces of the earlier roll: that broker is drained, and it is
-//! ahead of the others with the expected change. A drain alone is often deliberate, and only warns.
+//! A new plan takes the failed broker's bad settings as its baseline, so each retry would accept
+//! one more broker. The cluster keeps two traces of the earlier roll: that broker is drained, and
+//! it is ahead of the others with the expected change. A drain alone is often deliberate, and only
+//! warns.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +16,8 @@ use super::{Roll, RollEvent, StopCause};
 use crate::leadership::LeadershipError;
 
 impl Roll<'_> {
-    /// The brokers that appear drained before a new plan has begun. An earlier roll may have stopped
-    /// at one of them. A continued roll returns none.
+    /// The brokers that appear drained before a new plan has begun. An earlier roll may have
+    /// stopped at one of them. A continued roll returns none.
     pub fn already_drained(&self) -> BTreeSet<BrokerId> {
         if !self.is_new {
             return BTreeSet::new();
@@ -38,7 +40,8 @@ impl Roll<'_> {
             return None;
         }
 
-        // Either broker may be outside the plan, or may have been down when the baselines were read.
+        // Either broker may be outside the plan, or may have been down when the baselines were
+        // read.
         let brokers = view.cluster.broker_ids();
         let latest = self.read_profiles(view, &brokers).await;
         let profile = |id| match latest.get(&id) {

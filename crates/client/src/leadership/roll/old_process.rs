@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{ChangeKind, DrainReason, Expectation, RollNode, RollPhase, Unverified};
+use klamm_plan::{ChangeKind, DrainReason, Expectation, RollNode, RollPhase};
 
 use super::exit_proof::{Mark, Probe};
 use super::run::Run;
@@ -29,34 +29,49 @@ enum OldSession {
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails unless `node`, which is in sync, has a new process or needs none.
     pub(super) async fn check_process(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
-        let id = node.id;
         let session = self.find_old_session(node).await?;
-        if session != OldSession::Found && !self.has_old_epochs(node) {
-            self.note_unconfirmed_restart(node, session);
-        } else if node.external.is_none() {
-            let detail = format!("broker {id} has returned with its old process");
-            return Err(self.reject_old_process(node, detail));
-        } else if let Some(reason) = self.reason_to_keep_process(node).await? {
-            let note = Unverified::new(Some(id), format!("a restart of broker {id}"), reason);
-            self.emit(RollEvent::Inconclusive(note));
+
+        let has_old_process = session == OldSession::Found || self.has_old_epochs(node);
+        if has_old_process {
+            self.excuse_old_process(node).await?;
         } else {
-            self.undo_maintenance_drain(node).await?;
-            let detail = format!("broker {id} still runs its old process, so it has not restarted");
-            return Err(self.reject_old_process(node, detail));
+            self.note_unconfirmed_restart(node, session);
         }
-        let node = self.node_mut(id);
+
+        let node = self.node_mut(node.id);
         node.old_session = None;
         node.external = None;
         Ok(())
+    }
+
+    /// Fails unless another tool was to restart `node`, and had no reason to.
+    async fn excuse_old_process(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
+        let id = node.id;
+        if node.external.is_none() {
+            let detail = format!("broker {id} has returned with its old process");
+            return Err(self.reject_old_process(node, detail));
+        }
+
+        if let Some(reason) = self.reason_to_keep_process(node).await? {
+            self.note(id, format!("a restart of broker {id}"), reason);
+            return Ok(());
+        }
+
+        self.undo_maintenance_drain(node).await?;
+        let detail = format!("broker {id} still runs its old process, so it has not restarted");
+        Err(self.reject_old_process(node, detail))
     }
 
     async fn find_old_session(&mut self, node: &RollNode) -> Result<OldSession, LeadershipError> {
         if node.old_session.is_none() {
             return Ok(OldSession::Missing);
         }
-        let (id, mut poller) = (node.id, Poller::new(self.roll.options.wait));
+
+        let id = node.id;
+        let mut poller = Poller::new(self.roll.options.wait);
         let known = self.roll.addresses.get(&id).cloned();
         let address = if node.is_reachable { known } else { None };
+
         while let Some(mut probe) =
             Probe::new(self.roll.admin, id, address.as_ref(), node.old_session).await
         {
@@ -72,40 +87,51 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 }
             }
         }
+
         Ok(OldSession::Missing)
     }
 
     /// Whether the leader epochs disprove a restart that nothing has watched.
     fn has_old_epochs(&self, node: &RollNode) -> bool {
-        !self.was_down(node)
-            && (node.external.as_ref()).is_some_and(|it| it.has_old_epochs(&self.view))
+        let external = node.external.as_ref();
+        !self.was_down(node) && external.is_some_and(|restart| restart.has_old_epochs(&self.view))
     }
 
+    /// Whether `node` was down before its external restart, or when this run began.
     fn was_down(&self, node: &RollNode) -> bool {
-        node.external.as_ref().is_some_and(|it| it.was_down) || node.is_down(&self.roll.view)
+        node.external
+            .as_ref()
+            .is_some_and(|restart| restart.was_down)
+            || node.is_down(&self.roll.view)
     }
 
+    /// Reports a restart that nothing proves, although nothing disproves it either.
+    ///
     /// A full cache evicts an idle fetch session, so its loss alone does not prove a restart that
     /// nothing has watched. The cluster must have lost the broker too, or a setting have changed.
-    /// While the cache is full, only the setting counts: a broker can be fenced without a restart.
     fn note_unconfirmed_restart(&mut self, node: &RollNode, session: OldSession) {
-        if self.previews.get(&node.id) == Some(&true) {
+        if self.has_previewed_change(node.id) {
             return;
         }
+
+        // While the cache is full, only a setting counts: a broker can be fenced without a restart.
+        let may_be_evicted = session == OldSession::MaybeEvicted;
+        let external = node.external.as_ref();
         let was_lost = self.was_down(node)
-            || (node.external.as_ref()).is_none_or(|it| it.has_new_epochs(&self.view));
-        let reason = if session == OldSession::MaybeEvicted {
-            "its fetch session is gone, but it granted no new one, so its cache may be full"
-        } else if was_lost {
+            || external.is_none_or(|restart| restart.has_new_epochs(&self.view));
+        if was_lost && !may_be_evicted {
             return;
+        }
+
+        let reason = if may_be_evicted {
+            "its fetch session is gone, but it granted no new one, so its cache may be full"
         } else if node.old_session.is_some() {
             "its fetch session is gone, but no leader epoch confirms the restart"
         } else {
             "klamm has no fetch session by which to recognize the old one"
         };
         let subject = format!("that node {} has a new process", node.id);
-        let note = Unverified::new(Some(node.id), subject, reason);
-        self.emit(RollEvent::Inconclusive(note));
+        self.note(node.id, subject, reason);
     }
 
     /// Says why the old process needs no restart, if so. It must still pass all other checks.
@@ -114,26 +140,29 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         node: &RollNode,
     ) -> Result<Option<&'static str>, LeadershipError> {
         if node.was_verified() {
-            return Ok(Some(
-                "it still runs the process that this roll has already verified",
-            ));
+            let reason = "it still runs the process that this roll has already verified";
+            return Ok(Some(reason));
         }
-        if !node.has_failed_check()
-            && let Ok(profile) = self.await_profile(node.id).await?
-            && self.roll.options.expect.are_proven_by(&profile)
-        {
-            let mut expected = self.roll.options.expect.iter();
-            return Ok(Some(
-                match expected.any(|it| matches!(it, Expectation::Release(_))) {
-                    true => {
-                        "it still runs its old process, which already has the expected change; \
-                         klamm cannot verify its patch version"
-                    }
-                    false => "it still runs its old process, which already has the expected change",
-                },
-            ));
+        if node.has_failed_check() {
+            return Ok(None);
         }
-        Ok(None)
+
+        let profile = self.await_profile(node.id).await?;
+        let expect = &self.roll.options.expect;
+        if !profile.is_ok_and(|profile| expect.are_proven_by(&profile)) {
+            return Ok(None);
+        }
+
+        let expects_release = expect
+            .iter()
+            .any(|expectation| matches!(expectation, Expectation::Release(_)));
+        let reason = if expects_release {
+            "it still runs its old process, which already has the expected change; klamm cannot \
+             verify its patch version"
+        } else {
+            "it still runs its old process, which already has the expected change"
+        };
+        Ok(Some(reason))
     }
 
     /// Restores a broker that was drained only for the restart that it has missed.
@@ -141,16 +170,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// An earlier run may have restarted the broker without checking it. It therefore stays drained
     /// if a restart has changed its settings, and otherwise gets the usual tests.
     async fn undo_maintenance_drain(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
+        let is_maintenance = self.roll.plan.drain_reason(node.id) == Some(DrainReason::Maintenance);
         let changes = node.changes().unwrap_or_default();
-        let has_changed = changes.iter().any(|it| it.kind != ChangeKind::Dynamic);
-        if self.roll.plan.drain_reason(node.id) != Some(DrainReason::Maintenance) || has_changed {
+        let has_changed = changes
+            .iter()
+            .any(|change| change.kind != ChangeKind::Dynamic);
+        if !is_maintenance || has_changed {
             return Ok(());
         }
+
         let step = BTreeSet::from([node.id]);
         self.test(&step).await?;
         self.return_leadership(&step).await
     }
 
+    /// Ends the run, and returns `node` to `Stopping`, because it still needs its restart.
     fn reject_old_process(&mut self, node: &RollNode, detail: String) -> LeadershipError {
         self.node_mut(node.id).enter(RollPhase::Stopping);
         self.fail(node.id, StopCause::Restart, detail)

@@ -27,15 +27,17 @@ pub struct RollOptions {
     pub settle: Duration,
     /// Whether missing evidence keeps a node from being stopped, or from finishing.
     pub strict: bool,
-    /// Whether to [pace](crate::leadership::ExecuteOptions::pace) the elections. The default is true.
+    /// Whether to [pace](crate::leadership::ExecuteOptions::pace) the elections. The default is
+    /// true.
     pub pace: bool,
     /// The nodes of the stored plan to [restart again](RollPlan::repeat). If they are the only
     /// selected nodes, the run is a revert, which verifies no node before the last has restarted.
     pub again: BTreeSet<BrokerId>,
     /// Whether the run is a correction, even if it selects only the nodes of [`Self::again`].
     pub verify_each: bool,
-    /// The brokers that have copied their [incomplete replicas](klamm_plan::RollNode::incomplete_replicas)
-    /// again. Only a broker that may have compacted them needs this, because no offset shows it.
+    /// The brokers that have copied their
+    /// [incomplete replicas](klamm_plan::RollNode::incomplete_replicas) again. Only a broker that
+    /// may have compacted them needs this, because no offset shows it.
     pub recopied: BTreeSet<BrokerId>,
     /// The part of the roll to run. Half a step replaces the selection of nodes.
     pub part: RollPart,
@@ -57,7 +59,7 @@ pub struct RollOptions {
     pub clock: fn() -> SystemTime,
 }
 
-/// Cuts a step at the restart, for a caller that restarts nodes itself. Neither half calls the
+/// Splits a step at the restart, for a caller that restarts nodes itself. Neither half calls the
 /// restart function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -95,6 +97,7 @@ impl Default for RollOptions {
 }
 
 impl RollOptions {
+    /// Creates a plan, or adapts the `stored` one to these options.
     pub(super) fn plan(
         &self,
         view: &View,
@@ -112,6 +115,7 @@ impl RollOptions {
                         stored.repeat(id)?;
                     }
                 }
+
                 RollPlan::new(view, &self.nodes, self.controllers, stored.as_ref())
             }
             RollPart::Before(id) => {

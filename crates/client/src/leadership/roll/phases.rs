@@ -5,8 +5,30 @@
 //!      Restart             AwaitSync  Compare     Test     Elect     Verify
 //! ```
 //!
-//! Any failure ends the run, and `failure` then drains the broker. The next run repeats an
-//! unconfirmed restart, and takes every other unverified node from `Starting` again.
+//! Any failure ends the run, and `failure` then drains the broker.
+//!
+//! # After an interruption
+//!
+//! Each phase is saved before its next action begins, and each drain before its first request. A
+//! run that is killed or cancelled undoes nothing, and drains no failed broker. The next run
+//! continues from the saved phase of each node:
+//!
+//! - **`Waiting`:** No restart is outstanding, so the run chooses the next step anew. A broker that
+//!   is already drained stays so until its `Test` and `Elect`, or until the final `Restore`.
+//! - **`Stopping`:** The restart command may or may not have run. The run calls it again, even if
+//!   the node has restarted meanwhile, and before that of any running node in `Waiting`. It first
+//!   finishes the checks of the restarted nodes, and waits until the node runs and can stop safely.
+//!   If the node stays down, that wait expires. Only a correction or a revert restarts a node that
+//!   is down, at once and without a check of the stop: that is `Repair`.
+//! - **`Starting` to `Leading`:** The old process has ended, so the node is not restarted again.
+//!   [`Run::new`] returns it to `Starting`, and it repeats every check, including the trial. If
+//!   `AwaitSync` finds the old process after all, the run fails and leaves the node in `Stopping`.
+//! - **`Verified`:** The node is neither restarted nor tested again, but each wait requires it to
+//!   be in sync. If it fails, the run ends and leaves it in `Starting`.
+//!
+//! The options of the next run can change a saved phase before any of this applies. `again` and
+//! [`RollPart::Before`] return a node to `Waiting`, for a correction or a revert.
+//! [`RollPart::After`] moves it from `Stopping` to `Starting`, because the caller has restarted it.
 
 use std::collections::BTreeSet;
 
@@ -25,14 +47,20 @@ type Nodes = BTreeSet<BrokerId>;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Action {
-    /// Restarts a node that is down, which needs no check.
+    /// Applies a correction or a revert to a node that is down. Its restart stops nothing, so it
+    /// needs no check.
     Repair(BrokerId),
     /// Restarts the next nodes, once they can stop safely.
     Restart,
+    /// Waits until the new processes are in sync, and the cluster has settled.
     AwaitSync(Nodes),
+    /// Compares the nodes' settings with their baselines, and the logs of a repaired broker.
     Compare(Nodes),
+    /// Probes the listeners, and gives each broker its trial as a leader.
     Test(Nodes),
+    /// Restores the brokers' drains, and runs their preferred leader elections.
     Elect(Nodes),
+    /// Probes the listeners again, and runs the caller's verification.
     Verify(Nodes),
     /// Restores the brokers that are still drained at the end.
     Restore,
@@ -40,61 +68,85 @@ enum Action {
 
 /// Returns what a run does next, or `None` once it has finished.
 fn next_action(plan: &RollPlan, down: &Nodes, part: RollPart) -> Option<Action> {
-    let nodes_in = |phases: &[RollPhase]| {
-        let nodes = plan.nodes.iter().filter(|it| phases.contains(&it.phase()));
-        Some(Nodes::from_iter(nodes.map(|it| it.id))).filter(|it| !it.is_empty())
-    };
-    let to_restart = Vec::from_iter(plan.nodes.iter().filter(|it| match part {
-        RollPart::Whole => it.phase() <= Stopping,
-        RollPart::Before(id) => it.id == id && it.phase() == Waiting,
-        RollPart::After(_) => false,
-    }));
+    let to_restart = nodes_to_restart(plan, part);
 
     // 1. Other nodes may be unable to get in sync while a node that awaits its correction is down.
-    if let Some(node) = to_restart
-        .iter()
-        .find(|it| it.is_repeated() && down.contains(&it.id))
-    {
+    let needs_repair = |node: &RollNode| node.is_repeated() && down.contains(&node.id);
+    if let Some(node) = to_restart.iter().find(|node| needs_repair(node)) {
         return Some(Action::Repair(node.id));
     }
+
+    // The first half of a step ends at `Stopping`, and leaves all checks to the second.
     if let RollPart::Before(_) = part {
         return (!to_restart.is_empty()).then_some(Action::Restart);
     }
+
     // 2. The restarted nodes pass their checks before another node stops.
-    if let Some(nodes) = nodes_in(&[Starting]) {
+    if let Some(nodes) = nodes_in(plan, &[Starting]) {
         return Some(Action::AwaitSync(nodes));
     }
-    if let Some(nodes) = nodes_in(&[InSync]) {
+    if let Some(nodes) = nodes_in(plan, &[InSync]) {
         return Some(Action::Compare(nodes));
     }
-    if let Some(nodes) = nodes_in(&[Compared]) {
+    if let Some(nodes) = nodes_in(plan, &[Compared]) {
         return Some(Action::Test(nodes));
     }
-    if nodes_in(&[Tested]).is_some() {
+    if nodes_in(plan, &[Tested]).is_some() {
         // The latest repair may have let the earlier brokers into further ISRs.
-        return nodes_in(&[Tested, Leading]).map(Action::Elect);
+        return nodes_in(plan, &[Tested, Leading]).map(Action::Elect);
     }
-    // 3. A test of the whole cluster would fail while a node still has a bad change.
-    let is_deferred = to_restart.iter().any(|it| it.awaits_repair());
-    if !is_deferred && let Some(nodes) = nodes_in(&[Leading]) {
+
+    // 3. The caller's verification may test the whole cluster, and would then fail while a node
+    // still has a bad change.
+    let is_verification_deferred = to_restart.iter().any(|node| node.awaits_repair());
+    if !is_verification_deferred && let Some(nodes) = nodes_in(plan, &[Leading]) {
         return Some(Action::Verify(nodes));
     }
+
     // 4. The next step begins, or the roll ends.
     if !to_restart.is_empty() {
         return Some(Action::Restart);
     }
-    let is_complete = plan.nodes.iter().all(|it| it.phase() == Verified);
+
+    let is_complete = plan.nodes.iter().all(|node| node.phase() == Verified);
     (is_complete && !plan.drained().is_empty()).then_some(Action::Restore)
+}
+
+/// Returns the nodes whose restart this run has yet to request.
+fn nodes_to_restart(plan: &RollPlan, part: RollPart) -> Vec<&RollNode> {
+    let needs_restart = |node: &&RollNode| match part {
+        // A node is in `Stopping` here only if an earlier run has not confirmed its restart.
+        RollPart::Whole => matches!(node.phase(), Waiting | Stopping),
+        RollPart::Before(id) => node.id == id && node.phase() == Waiting,
+        RollPart::After(_) => false,
+    };
+
+    plan.nodes.iter().filter(needs_restart).collect()
+}
+
+/// Returns the nodes that are in one of the `phases`, unless there are none.
+fn nodes_in(plan: &RollPlan, phases: &[RollPhase]) -> Option<Nodes> {
+    let nodes: Nodes = plan
+        .nodes
+        .iter()
+        .filter(|node| phases.contains(&node.phase()))
+        .map(|node| node.id)
+        .collect();
+
+    (!nodes.is_empty()).then_some(nodes)
 }
 
 /// What an [`Action`] has established.
 enum Effect {
+    /// The watched nodes can be restarted now.
     MayStop(Vec<Watch>),
+    /// The nodes have reached this phase, which has yet to be saved.
     Reached(Nodes, RollPhase),
     NoNewPhase,
 }
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Performs actions until none remains, or until the first error.
     pub(super) async fn run_phases<F, V>(
         &mut self,
         restart: &mut impl FnMut(&RollNode) -> F,
@@ -105,22 +157,29 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         V: Future<Output = Result<(), String>>,
     {
         self.save()?;
+
         let mut failures = self.monitor.failures();
         while let Some(action) = next_action(&self.roll.plan, &self.down, self.roll.options.part) {
             // A failure interrupts everything except a restart, whose result must be recorded.
             let effect = tokio::select! {
                 biased;
-                _ = failures.wait_for(|it| !it.is_empty()) => Effect::NoNewPhase,
+                _ = failures.wait_for(|failed| !failed.is_empty()) => Effect::NoNewPhase,
                 effect = Box::pin(self.perform(action, verify)) => effect?,
             };
             self.require_no_failure()?;
+
             let result = match effect {
                 Effect::MayStop(watches) => self.restart(watches, restart).await,
                 Effect::Reached(nodes, phase) => self.advance(&nodes, phase),
                 Effect::NoNewPhase => Ok(()),
             };
-            result.and(self.require_no_failure())?;
+
+            // A node's failure is recorded even if another error ends the run.
+            let monitored = self.require_no_failure();
+            result?;
+            monitored?;
         }
+
         Ok(())
     }
 
@@ -210,9 +269,13 @@ mod tests {
                 Action::Verify(nodes) => (Some("verify"), nodes, Verified),
                 Action::Restore => panic!("no broker is drained"),
             };
-            let ids = String::from_iter(nodes.iter().map(|id| format!(" {id}")));
+            let ids: String = nodes.iter().map(|id| format!(" {id}")).collect();
             trace.extend(name.map(|name| format!("{name}{ids}")));
-            for node in plan.nodes.iter_mut().filter(|it| nodes.contains(&it.id)) {
+            for node in plan
+                .nodes
+                .iter_mut()
+                .filter(|node| nodes.contains(&node.id))
+            {
                 node.enter(phase);
             }
         }

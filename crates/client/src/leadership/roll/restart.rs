@@ -1,9 +1,13 @@
 //! Takes the nodes of a step through [`RollPhase::Stopping`].
+//!
+//! A node enters that phase before its restart command is called. It leaves it only once the
+//! command has returned and the old process has ended. If the run ends between the two saves, the
+//! next run calls the command again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{ExternalRestart, RollNode, RollPhase, RollState, Unverified};
+use klamm_plan::{ExternalRestart, RollNode, RollPhase, RollState};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -26,71 +30,89 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     {
         let step = self.record_request(&watches);
         self.advance(&step, RollPhase::Stopping)?;
+
+        // The caller restarts the node itself. The fetch session stays open, so that the second
+        // half can recognize the old process.
         if self.roll.options.part != RollPart::Whole {
-            // The fetch session stays open, so that the second half can recognize the old process.
             return Ok(());
         }
+
         self.emit(RollEvent::Restarting(step));
         let wait = self.roll.options.wait;
         let mut restarts = JoinSet::new();
         for mut watch in watches {
-            let command = restart(self.node_mut(watch.node));
+            let command = restart(self.node(watch.node));
             restarts.spawn(async move { (watch.supervise(command, wait).await, watch) });
         }
+
         let mut result = Ok(());
         loop {
-            match timeout(REPORT_INTERVAL, restarts.join_next()).await {
-                Ok(None) => return result,
-                Ok(Some(Ok((Ok(stop), watch)))) => {
-                    result = result.and(self.record_exit(&watch, stop))
-                }
-                Ok(Some(Ok((Err(detail), watch)))) => {
-                    result = result.and(Err(self.fail(watch.node, StopCause::Restart, detail)));
+            let Ok(joined) = timeout(REPORT_INTERVAL, restarts.join_next()).await else {
+                self.report_running_restart();
+                continue;
+            };
+            let (exit, watch) = match joined {
+                Some(Ok(supervised)) => supervised,
+                Some(Err(_)) => return Err(ClientError::Stopped.into()),
+                None => return result,
+            };
+
+            let recorded = match exit {
+                Ok(stop) => self.record_exit(&watch, stop),
+                Err(detail) => {
+                    let error = self.fail(watch.node, StopCause::Restart, detail);
                     watch.close().await;
+                    Err(error)
                 }
-                Ok(Some(Err(_))) => return Err(ClientError::Stopped.into()),
-                Err(_) => {
-                    let reason =
-                        "the restart command has not returned, or klamm has not seen the node stop";
-                    let node = self.roll.plan.in_state(RollState::Restarting).next();
-                    let node = node.expect("a restart is running").id;
-                    self.report(WaitReason::Restart.at(node, reason));
-                }
-            }
+            };
+            result = result.and(recorded);
         }
+    }
+
+    fn report_running_restart(&mut self) {
+        let node = self.roll.plan.in_state(RollState::Restarting).next();
+        let id = node.expect("a restart is running").id;
+
+        let reason = "the restart command has not returned, or klamm has not seen the node stop";
+        self.report(WaitReason::Restart.at(id, reason));
     }
 
     /// Records what a later run must know if this one ends during the restart. Returns the step.
     fn record_request(&mut self, watches: &[Watch]) -> BTreeSet<BrokerId> {
-        let now = self.unix_time_ms();
+        let now_ms = self.unix_time_ms();
         let roll = &mut *self.roll;
-        let followers = roll.select(|it| {
-            let is_first = !it.is_touched() && watches.iter().any(|watch| watch.node == it.id);
-            is_first && it.is_broker && roll.partitions_of(roll.latest_view(), it.id).is_empty()
+        let step: BTreeSet<_> = watches.iter().map(|watch| watch.node).collect();
+
+        let previous_step = roll.nodes().iter().filter_map(|node| node.step).max();
+        let step_number = previous_step.unwrap_or_default().saturating_add(1);
+        let only_followers = roll.select(|node| {
+            let is_first_restart = step.contains(&node.id) && !node.is_touched();
+            is_first_restart
+                && node.is_broker
+                && roll.partitions_of(roll.latest_view(), node.id).is_empty()
         });
-        let previous_step = roll.nodes().iter().filter_map(|it| it.step).max();
+        let is_external = roll.options.part != RollPart::Whole;
         let view = roll.views.view().unwrap_or(&self.view);
-        // An earlier command that has not stopped the node within the limit never will.
-        let is_outstanding =
-            |at: &u64| Duration::from_millis(now.abs_diff(*at)) < roll.options.wait;
+
         for node in &mut roll.plan.nodes {
-            let Some(watch) = watches.iter().find(|it| it.node == node.id) else {
+            let Some(watch) = watches.iter().find(|watch| watch.node == node.id) else {
                 continue;
             };
-            let is_interrupted = node.phase() == RollPhase::Stopping;
-            let first = (node.requested_at_ms).filter(|at| is_interrupted && is_outstanding(at));
-            let first = first.unwrap_or(now);
-            node.requested_at_ms = Some(first);
-            node.repeated_after_ms = now.abs_diff(first);
-            node.step = Some(previous_step.unwrap_or_default().saturating_add(1));
-            node.led_nothing |= followers.contains(&node.id);
+
+            let first_request_ms =
+                outstanding_request_ms(node, now_ms, roll.options.wait).unwrap_or(now_ms);
+            node.requested_at_ms = Some(first_request_ms);
+            node.repeated_after_ms = now_ms.abs_diff(first_request_ms);
+
+            node.step = Some(step_number);
+            node.led_nothing |= only_followers.contains(&node.id);
             node.failure = None;
             node.is_reachable |= watch.is_reachable;
             node.old_session = watch.session();
-            node.external =
-                (roll.options.part != RollPart::Whole).then(|| ExternalRestart::new(node, view));
+            node.external = is_external.then(|| ExternalRestart::new(node, view));
         }
-        watches.iter().map(|it| it.node).collect()
+
+        step
     }
 
     /// Records that a node's process has ended.
@@ -98,23 +120,37 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let id = watch.node;
         let node = self.node_mut(id);
         node.old_session = watch.session();
+        // Only a command that returns before the node stops can leave a second stop outstanding.
         if !stop.is_after_command {
             node.repeated_after_ms = 0;
         }
+
         let lacks_session = node.is_broker && watch.is_reachable && node.old_session.is_none();
         self.advance(&[id].into(), RollPhase::Starting)?;
+
         if lacks_session {
             let subject = format!("that broker {id} has a new process");
             let reason = "it kept no fetch session, so klamm only saw it disconnect and leave";
-            self.emit(RollEvent::Inconclusive(Unverified::new(
-                Some(id),
-                subject,
-                reason,
-            )));
+            self.note(id, subject, reason);
         }
-        stop.disconnect.map_or(Ok(()), |error| {
+
+        // The run ends, but the node is in `Starting`, so the next run does not restart it again.
+        if let Some(error) = stop.disconnect {
             let detail = format!("{error}, but the node has stopped, as in a reboot");
-            Err(self.fail(id, StopCause::Restart, detail))
-        })
+            return Err(self.fail(id, StopCause::Restart, detail));
+        }
+        Ok(())
     }
+}
+
+/// Returns when an earlier run requested a restart of `node` that may still take effect.
+fn outstanding_request_ms(node: &RollNode, now_ms: u64, wait: Duration) -> Option<u64> {
+    if node.phase() != RollPhase::Stopping {
+        return None;
+    }
+
+    // An earlier command that has not stopped the node within the limit never will.
+    let requested_at_ms = node.requested_at_ms?;
+    let age = Duration::from_millis(now_ms.abs_diff(requested_at_ms));
+    (age < wait).then_some(requested_at_ms)
 }

@@ -1,7 +1,8 @@
 //! Notices restarts that this roll did not request.
 //!
-//! Kafka has no lock for two operators. A roll is silent for one settling time before it returns
-//! leadership and for one after, so a cluster that is quiet for three has probably no other roll.
+//! Kafka has no lock for two operators. A roll changes nothing for one settling time before it
+//! returns leadership, and for one after. If no node restarts and no leader changes for three
+//! settling times, there is probably no other roll.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,28 +36,38 @@ impl Rivals {
         if matches!(view.controllers, Controllers::Unavailable(_)) {
             return Vec::new();
         }
-        let is_open = |it: &&RollNode| it.is_touched() && it.state != RollState::Finished;
-        let own = nodes.iter().filter(is_open);
+
+        let own: Vec<_> = nodes
+            .iter()
+            .filter(|node| node.is_touched() && node.state != RollState::Finished)
+            .collect();
+
+        let mut running: BTreeSet<_> = view.brokers.keys().copied().collect();
         let mut down = view.cluster.broker_ids();
         down.extend(earlier.brokers.keys());
         down.retain(|&id| matches!(view.status(id), None | Some(BrokerStatus::Silent)));
-        let mut running = BTreeSet::from_iter(view.brokers.keys());
+
         // Any voter can lag for a moment when this roll restarts the quorum leader.
-        if let Controllers::Quorum(quorum) = &view.controllers
-            && !own.clone().any(|node| node.is_controller)
-        {
+        let restarts_voter = own.iter().any(|node| node.is_controller);
+        if !restarts_voter && let Controllers::Quorum(quorum) = &view.controllers {
             down.extend(quorum.voters.difference(&quorum.caught_up));
             running.extend(&quorum.caught_up);
         }
-        down.retain(|&id| own.clone().all(|node| node.id != id));
-        let returned = self
+        down.retain(|&id| own.iter().all(|node| node.id != id));
+
+        let returned: Vec<_> = self
             .down
             .difference(&down)
-            .filter(|id| running.contains(id));
-        let returned = Vec::from_iter(returned.copied());
-        if !returned.is_empty() || self.active_at.is_some() && has_new_leader(view, earlier) {
+            .filter(|id| running.contains(id))
+            .copied()
+            .collect();
+
+        // A leader change counts only after a foreign restart.
+        let is_suspected = self.active_at.is_some();
+        if !returned.is_empty() || (is_suspected && has_new_leader(view, earlier)) {
             self.active_at = Some(Instant::now());
         }
+
         self.down = down;
         self.restarted.extend(&returned);
         returned
@@ -66,8 +77,10 @@ impl Rivals {
     pub(super) fn remaining(&mut self, settle: Duration) -> Option<Duration> {
         let quiet = settle.saturating_mul(QUIET_PERIODS);
         let left = quiet.checked_sub(self.active_at?.elapsed());
+
         if left.is_none() {
-            (self.active_at, self.restarted) = (None, BTreeSet::new());
+            self.active_at = None;
+            self.restarted.clear();
         }
         left
     }
@@ -76,6 +89,6 @@ impl Rivals {
 fn has_new_leader(view: &View, earlier: &View) -> bool {
     view.cluster.partitions().any(|(name, _, now)| {
         let before = earlier.cluster.partition(name, now.index);
-        before.is_some_and(|it| it.leader != now.leader && !it.reassigning)
+        before.is_some_and(|before| before.leader != now.leader && !before.reassigning)
     })
 }

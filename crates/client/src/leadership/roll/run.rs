@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::{PartitionId, RollNode, RollPhase, RollState, View};
+use klamm_plan::{PartitionId, RollNode, RollPhase, RollState, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +35,8 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) traffic: BTreeMap<BrokerId, TrafficWatch>,
     /// Whether a trial in this run has passed, or has waited for an idle partition's ISR to shrink.
     pub(super) has_tested_change: bool,
-    /// Whether the preview of a starting node has found a new difference.
+    /// The starting nodes that have had their [preview](Self::preview), each with whether it found
+    /// a new change.
     pub(super) previews: BTreeMap<BrokerId, bool>,
     /// The nodes that an interrupted run has restarted, but not compared.
     pub(super) unwatched: BTreeSet<BrokerId>,
@@ -55,18 +56,25 @@ pub(super) struct Run<'a, 'b, N> {
 }
 
 impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
+    /// Begins a run, which may continue an interrupted one. `phases` lists what follows from each
+    /// saved phase.
     pub(super) fn new(roll: &'a mut Roll<'b>, file: &'a mut RollFile, notify: N) -> Self {
-        // Nothing has watched these nodes since the previous run, so their checks are repeated.
+        // Nothing has watched the nodes in `Starting` to `Leading` since the previous run, so all
+        // their checks are repeated.
         for node in &mut roll.plan.nodes {
             if node.state == RollState::Restarted {
                 node.enter(RollPhase::Starting);
             }
         }
+
+        let down = roll.select(|node| node.is_down(&roll.view));
+        let unwatched = roll.select(|node| {
+            node.is_touched() && node.external.is_none() && node.changes().is_none()
+        });
         let mut run = Self {
             view: roll.view.clone(),
-            down: roll.select(|it| it.is_down(&roll.view)),
-            unwatched: roll
-                .select(|it| it.is_touched() && it.external.is_none() && it.changes().is_none()),
+            down,
+            unwatched,
             compared: Replicas::new(),
             failed: BTreeMap::new(),
             advanced_at: Instant::now(),
@@ -80,18 +88,22 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             new_addresses: BTreeMap::new(),
             file,
         };
+
         run.rivals.observe(&run.view, &run.view, run.roll.nodes());
         run.inspect_first_view();
         run
     }
 
-    /// An interrupted trial may have left a leader that does not replicate, and whose ISR would not
-    /// last for a second view. A repair comes first, though, because it may remove the cause.
+    /// Looks for a failed broker at once. An interrupted trial may have left a leader that does not
+    /// replicate, and whose ISR would shrink before the second view.
     fn inspect_first_view(&self) {
-        if !self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
-            for node in self.roll.plan.in_state(RollState::Restarted) {
-                self.monitor.inspect(node, &self.roll.view);
-            }
+        // A repeated restart comes first, because it may remove the cause.
+        if self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
+            return;
+        }
+
+        for node in self.roll.plan.in_state(RollState::Restarted) {
+            self.monitor.inspect(node, &self.roll.view);
         }
     }
 
@@ -107,9 +119,12 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             let node = self.node_mut(id);
             node.enter(phase);
             node.finished_at_ms = finished_at_ms;
-            node.spent_ms = (node.spent_ms).saturating_add(millis(elapsed) / nodes.len() as u64);
+
+            let share_ms = millis(elapsed) / nodes.len() as u64;
+            node.spent_ms = node.spent_ms.saturating_add(share_ms);
         }
         self.save()?;
+
         self.emit(RollEvent::Progress(self.roll.plan.progress()));
         for &id in nodes {
             self.emit(RollEvent::Entered(id, phase));
@@ -130,6 +145,12 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         (self.notify)(event);
     }
 
+    /// Reports evidence about node `id` that is missing, but that no roll requires.
+    pub(super) fn note(&mut self, id: BrokerId, subject: String, reason: impl ToString) {
+        let item = Unverified::new(Some(id), subject, reason);
+        self.emit(RollEvent::Inconclusive(item));
+    }
+
     /// Waits until `check` has passed for `settle`, with the restarted nodes in sync and
     /// the cluster no worse than before. After a failure, that must hold for at least the roll's
     /// settling time.
@@ -143,30 +164,32 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     ) -> Result<(), LeadershipError> {
         let mut passing_since = None;
         loop {
-            let view = self.read(node, topics).await;
-            if let Ok(view) = &view {
-                self.preview_brokers(view).await?;
-            }
-            let view = view.map_err(|error| WaitReason::Unreadable.at(node, error));
-            let checked = view.and_then(|view| {
-                self.assess(node, &view)?;
-                self.view = view;
-                check(self.roll, &self.view)
-            });
+            let checked = match self.read(node, topics).await {
+                Ok(view) => {
+                    self.preview_brokers(&view).await?;
+                    self.accept_view(node, view)
+                        .and_then(|()| check(self.roll, &self.view))
+                }
+                Err(error) => Err(WaitReason::Unreadable.at(node, error)),
+            };
             self.require_no_failure()?;
+
             if let Err(wait) = checked {
                 passing_since = None;
                 settle = settle.max(self.roll.options.settle);
                 self.retry(poller, wait).await?;
                 continue;
             }
+
             self.note_new_addresses().await;
             self.watch_traffic();
+
             let since = passing_since.get_or_insert_with(Instant::now);
             let left = settle.saturating_sub(since.elapsed());
             if left.is_zero() {
                 return Ok(());
             }
+
             let left_s = klamm_net::seconds(left);
             let detail = format!("the cluster must be stable for another {left_s}");
             self.report(WaitReason::Settling.at(node, detail));
@@ -183,6 +206,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     ) -> Result<(), LeadershipError> {
         let node = wait.node;
         self.report(wait);
+
         sleep(deadline.left().min(SETTLE_INTERVAL.max(self.pause()))).await;
         self.settle(node, Duration::ZERO).await
     }
@@ -191,27 +215,26 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         self.roll.views.pause().min(MAX_PAUSE)
     }
 
+    /// Reads a view, and updates [`Self::down`]. A long download is reported as a wait of `node`.
     pub(super) async fn read(
         &mut self,
         node: BrokerId,
         topics: Topics,
     ) -> Result<View, LeadershipError> {
+        let mut watched = self.rivals.restarted.clone();
+        let restarted = self.roll.plan.in_state(RollState::Restarted);
+        watched.extend(restarted.map(|node| node.id));
+
         let report = |event| {
             if let Event::Reading { bytes } = event {
                 let detail = format!("reading the cluster: {} MB", bytes / 1_000_000);
                 (self.notify)(RollEvent::WaitingFor(WaitReason::Reading.at(node, detail)));
             }
         };
-        let mut watched = self.rivals.restarted.clone();
-        watched.extend(
-            self.roll
-                .plan
-                .in_state(RollState::Restarted)
-                .map(|it| it.id),
-        );
         let view =
             report_download(self.roll.admin, self.roll.read(topics, &watched), report).await?;
-        self.down = self.roll.select(|it| it.is_down(&view));
+
+        self.down = self.roll.select(|node| node.is_down(&view));
         Ok(view)
     }
 
@@ -226,43 +249,80 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             .await
     }
 
-    /// Fails if a restarted node is not in sync, or if `view` is worse than [`Self::view`].
-    fn assess(&mut self, current: BrokerId, view: &View) -> Result<(), RollWait> {
-        let plan = &self.roll.plan;
-        for id in self.rivals.observe(view, &self.view, &plan.nodes) {
+    /// Replaces [`Self::view`], unless `view` is worse or a restarted node is not in sync.
+    fn accept_view(&mut self, current: BrokerId, view: View) -> Result<(), RollWait> {
+        for id in self.rivals.observe(&view, &self.view, self.roll.nodes()) {
             (self.notify)(RollEvent::ForeignRestart(id));
         }
-        let (mut own, mut lagging) = (BTreeSet::new(), None);
-        for node in plan.nodes.iter().filter(|node| node.is_touched()) {
-            own.insert(node.id);
+
+        let lagging = self.inspect_restarted_nodes(&view);
+        self.forget_partitions_awaiting_restart(&view);
+
+        // A broker without replicas may have been decommissioned.
+        let mut ignored = &self.view.cluster.broker_ids() - &view.cluster.broker_ids();
+        ignored.extend(self.roll.select(RollNode::is_touched));
+
+        if let Some(regression) = view.regression(&self.view, &ignored) {
+            // Another node's failure comes first: it can keep a restarted node from catching up.
+            let is_node_failure = regression.partition.is_none();
+            if is_node_failure || lagging.is_none() {
+                return Err(WaitReason::Degraded.at(current, regression));
+            }
+        }
+        if let Some(wait) = lagging {
+            return Err(wait);
+        }
+
+        self.view = view;
+        Ok(())
+    }
+
+    /// Has the monitor inspect each node whose old process has ended, including the verified ones.
+    /// Returns the wait for the first of them that is not in sync.
+    fn inspect_restarted_nodes(&mut self, view: &View) -> Option<RollWait> {
+        let plan = &self.roll.plan;
+        let mut first_wait = None;
+        for node in &plan.nodes {
             if node.phase() < RollPhase::Starting {
                 continue;
             }
+
             let lag = plan.lag_of(node, view);
+            let was_in_sync = node.phase() >= RollPhase::InSync;
             // An outstanding restart command may still stop the node once more.
-            if node.phase() >= RollPhase::InSync || lag.is_none() && node.repeated_after_ms == 0 {
+            let may_stop_again = node.repeated_after_ms > 0;
+            if was_in_sync || (lag.is_none() && !may_stop_again) {
                 self.monitor.mark_running(node.id);
                 self.monitor.connect(self.roll, node);
             }
+
             self.monitor.inspect(node, view);
             self.monitor.inspect_listener(node, view);
-            lagging = lagging.or(lag.map(|lag| WaitReason::NotInSync.at(node.id, lag)));
-        }
-        // Only the restart of their leader can repair these partitions, so they are not compared.
-        let repeated = plan.nodes.iter().filter(|it| it.is_repeat_pending());
-        for (name, index) in repeated.flat_map(|it| awaiting_restart(it, view)) {
-            if let Some(topic) = self.view.cluster.topics.get_mut(&name) {
-                topic.partitions.retain(|it| it.index != index);
+
+            if let Some(lag) = lag {
+                first_wait.get_or_insert_with(|| WaitReason::NotInSync.at(node.id, lag));
             }
         }
-        // A broker without replicas may have been decommissioned.
-        let mut ignored = &self.view.cluster.broker_ids() - &view.cluster.broker_ids();
-        ignored.extend(own);
-        // Another node's failure comes first: it can keep a restarted node from catching up.
-        let regression = view.regression(&self.view, &ignored);
-        let regression = regression.filter(|it| it.partition.is_none() || lagging.is_none());
-        let regression = regression.map(|finding| WaitReason::Degraded.at(current, finding));
-        regression.or(lagging).map_or(Ok(()), Err)
+
+        first_wait
+    }
+
+    /// Removes from [`Self::view`] the partitions that only another restart of their leader can
+    /// repair, so that they cannot count as a regression.
+    fn forget_partitions_awaiting_restart(&mut self, view: &View) {
+        let leaders = self
+            .roll
+            .nodes()
+            .iter()
+            .filter(|node| node.is_repeat_pending());
+
+        for (name, index) in leaders.flat_map(|leader| awaiting_restart(leader, view)) {
+            if let Some(topic) = self.view.cluster.topics.get_mut(&name) {
+                topic
+                    .partitions
+                    .retain(|partition| partition.index != index);
+            }
+        }
     }
 
     /// Reports a wait and pauses, or ends the roll if the wait has expired.
@@ -272,6 +332,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         wait: RollWait,
     ) -> Result<(), LeadershipError> {
         self.report(wait.clone());
+
         poller.postpone(self.pause());
         if poller.tick().await {
             return Ok(());
@@ -286,11 +347,20 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     }
 
     pub(super) fn save(&mut self) -> Result<(), LeadershipError> {
-        (self.file.save(&self.roll.plan)).map_err(LeadershipError::Journal)
+        self.file
+            .save(&self.roll.plan)
+            .map_err(LeadershipError::Journal)
     }
 
     pub(super) fn drain_record(&mut self) -> DrainRecord<'_> {
         DrainRecord::Roll(&mut self.roll.plan, self.file)
+    }
+
+    pub(super) fn node(&self, id: BrokerId) -> &RollNode {
+        self.roll
+            .plan
+            .node(id)
+            .expect("a step has only planned nodes")
     }
 
     pub(super) fn node_mut(&mut self, id: BrokerId) -> &mut RollNode {
@@ -315,9 +385,12 @@ fn awaiting_restart(leader: &RollNode, view: &View) -> BTreeSet<PartitionId> {
     if !leader.awaits_repair() {
         return leader.unwritable(view);
     }
-    let partitions = view.cluster.partitions();
-    let led = partitions.filter(|(.., it)| it.leader == Some(leader.id));
-    led.map(|(name, _, it)| (name.clone(), it.index)).collect()
+
+    view.cluster
+        .partitions()
+        .filter(|(.., partition)| partition.leader == Some(leader.id))
+        .map(|(name, _, partition)| (name.clone(), partition.index))
+        .collect()
 }
 
 fn millis(duration: Duration) -> u64 {

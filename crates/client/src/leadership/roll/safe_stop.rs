@@ -1,18 +1,22 @@
 //! Chooses the nodes of the next step, and waits until they can stop.
 //!
 //! A step can stop once the check of `klamm check --stop` accepts it, also after the drain, and no
-//! partition below its min ISR waits for one of its nodes.
+//! partition below its min ISR waits for one of its nodes. [`Run::wait_for_safe_stop`] has the
+//! order of the checks, and [`Roll::check_step`] the rules that a single view decides.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Assessment, BrokerStatus, Cause, Finding, PartitionId, Unverified, View};
+use klamm_plan::{
+    Assessment, BrokerStatus, Cause, Finding, PartitionId, RollNode, Unverified, View,
+};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::execute::Setback;
 use super::exit_proof::Watch;
+use super::monitor::leads_followers;
 use super::rivals::QUIET_PERIODS;
 use super::run::{Run, first};
 use super::{Roll, RollEvent, RollPart, RollWait, Topics, WaitReason};
@@ -22,8 +26,21 @@ use crate::leadership::{LeadershipError, Poller};
 /// The brokers are read again after a confirmation of the voters that took longer than this.
 const MAX_QUORUM_TIME: Duration = Duration::from_secs(1);
 
-/// The nodes of a step, and the evidence that their stop lacks.
-type Step = (BTreeSet<BrokerId>, Vec<Unverified>);
+/// The nodes that are to stop together.
+struct Step {
+    nodes: BTreeSet<BrokerId>,
+    /// The evidence that their stop lacks.
+    unverified: Vec<Unverified>,
+}
+
+/// The result of [`Run::prepare_stop`].
+enum Preparation {
+    /// The watched nodes can stop now.
+    Ready(Vec<Watch>),
+    /// These nodes have just been drained, so their stop must be checked again.
+    Drained(BTreeSet<BrokerId>),
+    Blocked(RollWait),
+}
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Begins to watch node `id` if it is still down. Its restart then stops nothing.
@@ -31,26 +48,32 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         id: BrokerId,
     ) -> Result<Option<Watch>, LeadershipError> {
-        // The repair proceeds even if this drain is incomplete, or the controller refuses it.
-        if self.roll.endangers_records(id)
-            && !self.roll.drained().contains(&id)
-            && let Err(Setback::Stop(error)) = self.drain(&[id].into()).await
-            && matches!(
-                error,
-                LeadershipError::Roll { .. } | LeadershipError::Journal(_)
-            )
-        {
-            return Err(error);
+        // Kafka could elect the broker as soon as it returns, before its logs are compared.
+        if self.roll.endangers_records(id) && !self.roll.drained().contains(&id) {
+            let result = self.drain(&[id].into()).await;
+
+            // The repair proceeds even if the drain is incomplete, or the controller refuses it.
+            if let Err(Setback::Stop(error)) = result
+                && matches!(
+                    error,
+                    LeadershipError::Roll { .. } | LeadershipError::Journal(_)
+                )
+            {
+                return Err(error);
+            }
         }
+
         self.roll.views.reset();
         let view = self.read(id, Topics::Checked).await?;
-        let roll = &*self.roll;
-        Ok(match roll.plan.node(id).filter(|it| it.is_down(&view)) {
-            Some(node) => {
-                Some(Watch::start(roll.admin, node, roll.addresses.get(&id), &view).await)
-            }
-            None => None,
-        })
+        let node = self.node(id);
+        if !node.is_down(&view) {
+            return Ok(None);
+        }
+
+        let address = self.roll.addresses.get(&id);
+        Ok(Some(
+            Watch::start(self.roll.admin, node, address, &view).await,
+        ))
     }
 
     /// Waits until the nodes of the next step can stop, and begins to watch them.
@@ -60,134 +83,204 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut drained = BTreeSet::new();
         self.compared.clear();
         self.roll.views.reset();
+
         loop {
-            let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
-            self.wait_until(&mut poller, first, Topics::Checked, Duration::ZERO, check)
-                .await?;
+            let can_stop = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
+            self.wait_until(
+                &mut poller,
+                first,
+                Topics::Checked,
+                Duration::ZERO,
+                can_stop,
+            )
+            .await?;
+
+            // Another roll could stop a node at the same moment as this one.
             if let Some(left) = self.rivals.remaining(self.roll.options.settle) {
                 let left = klamm_net::seconds(left);
                 let detail = format!("no node may restart and no leader change for another {left}");
                 self.report(WaitReason::OtherRoll.at(first, detail));
+
                 poller.postpone(self.roll.views.pause());
                 if poller.tick().await {
                     continue;
                 }
-                // Leader changes alone must not fail the roll, so only a restart counts now.
+
+                // The wait has expired. Leader changes alone must not fail the roll, so only a
+                // restart counts now.
                 let quiet = self.roll.options.settle.saturating_mul(QUIET_PERIODS);
-                self.wait_until(&mut poller, first, Topics::Checked, quiet, check)
+                self.wait_until(&mut poller, first, Topics::Checked, quiet, can_stop)
                     .await?;
             }
+
             self.require_no_lost_plan().await?;
-            let view = self.view.clone();
-            let wait = match self.choose_step(first, &view).await {
-                Ok((step, _)) if self.roll.needs_drain(&step) && step != drained => {
-                    match self.drain(&step).await {
-                        // The stop is checked again, and the drain does not count as waiting.
-                        Ok(()) => {
-                            (drained, poller) = (step, Poller::new(self.roll.options.wait));
-                            continue;
-                        }
-                        Err(Setback::Retry(cause)) => {
-                            WaitReason::Drain.at(first, format!("failed to drain: {cause}"))
-                        }
-                        Err(Setback::Stop(error)) => return Err(error),
-                    }
+
+            match self.prepare_stop(first, &drained).await? {
+                Preparation::Ready(watches) => return Ok(watches),
+                Preparation::Drained(nodes) => {
+                    drained = nodes;
+                    // The drain does not count as waiting.
+                    poller = Poller::new(self.roll.options.wait);
                 }
-                Ok(step) => match self.screen_stop(&step.0).await {
-                    Ok(()) => match self.watch(first, step, &view).await {
-                        Ok(watches) => return Ok(watches),
-                        Err(wait) => wait,
-                    },
-                    Err(Setback::Retry(cause)) => WaitReason::Unverified.at(first, cause),
-                    Err(Setback::Stop(error)) => return Err(error),
-                },
-                Err(wait) => wait,
-            };
-            self.retry(&mut poller, wait).await?;
+                Preparation::Blocked(wait) => self.retry(&mut poller, wait).await?,
+            }
         }
     }
 
-    async fn choose_step(&mut self, first: BrokerId, view: &View) -> Result<Step, RollWait> {
-        let located = self.roll.locate_nodes(view).await;
-        located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
-        let (step, mut unverified) = self.roll.safe_step(view)?;
-        let recorded = self.roll.record_recovered_voters(&step).await;
-        recorded.map_err(|error| WaitReason::Unreadable.at(first, error))?;
-        unverified.extend(self.roll.doubtful_successors(view, &step).await);
-        unverified.extend(self.roll.doubtful_voters(&step).await);
-        self.roll.require_evidence(first, &unverified)?;
-        self.roll.record_profiles(view, &step).await?;
-        for &id in &step {
-            let is_refusing = view.brokers.get(&id).is_some_and(|it| it.is_refusing);
-            let mut partitions = view.cluster.partitions();
-            self.node_mut(id).is_firewalled |=
-                is_refusing && partitions.any(|(.., it)| it.leader == Some(id) && it.isr.len() > 1);
-        }
-        Ok((step, unverified))
-    }
-
-    async fn watch(
+    /// Chooses a step, and drains it if it needs a drain and is not the one already `drained`.
+    /// Otherwise, makes the last checks before its stop.
+    async fn prepare_stop(
         &mut self,
         first: BrokerId,
-        (step, mut unverified): Step,
+        drained: &BTreeSet<BrokerId>,
+    ) -> Result<Preparation, LeadershipError> {
+        let view = self.view.clone();
+        let step = match self.choose_step(first, &view).await {
+            Ok(step) => step,
+            Err(wait) => return Ok(Preparation::Blocked(wait)),
+        };
+
+        if self.roll.needs_drain(&step.nodes) && step.nodes != *drained {
+            return match self.drain(&step.nodes).await {
+                Ok(()) => Ok(Preparation::Drained(step.nodes)),
+                Err(Setback::Retry(cause)) => {
+                    let wait = WaitReason::Drain.at(first, format!("failed to drain: {cause}"));
+                    Ok(Preparation::Blocked(wait))
+                }
+                Err(Setback::Stop(error)) => Err(error),
+            };
+        }
+
+        match self.screen_stop(&step.nodes).await {
+            Ok(()) => {}
+            Err(Setback::Retry(cause)) => {
+                return Ok(Preparation::Blocked(
+                    WaitReason::Unverified.at(first, cause),
+                ));
+            }
+            Err(Setback::Stop(error)) => return Err(error),
+        }
+
+        match self.watch_and_confirm(first, step, &view).await {
+            Ok(watches) => Ok(Preparation::Ready(watches)),
+            Err(wait) => Ok(Preparation::Blocked(wait)),
+        }
+    }
+
+    /// Returns the next step if it can stop, and records its nodes' state from before the restart.
+    async fn choose_step(&mut self, first: BrokerId, view: &View) -> Result<Step, RollWait> {
+        let unreadable = |error| WaitReason::Unreadable.at(first, error);
+
+        // The order of the nodes depends on the active controller, which may have changed.
+        self.roll.locate_nodes(view).await.map_err(unreadable)?;
+        let Step {
+            nodes,
+            mut unverified,
+        } = self.roll.safe_step(view)?;
+        self.roll
+            .record_recovered_voters(&nodes)
+            .await
+            .map_err(unreadable)?;
+
+        unverified.extend(self.roll.doubtful_successors(view, &nodes).await);
+        unverified.extend(self.roll.doubtful_voters(&nodes).await);
+        self.roll.require_evidence(first, &unverified)?;
+
+        self.roll.record_profiles(view, &nodes).await?;
+        for &id in &nodes {
+            self.node_mut(id).is_firewalled |= is_firewalled_leader(id, view);
+        }
+
+        Ok(Step { nodes, unverified })
+    }
+
+    /// Begins to watch the processes of `step`, and then confirms that it can still stop.
+    async fn watch_and_confirm(
+        &mut self,
+        first: BrokerId,
+        step: Step,
         view: &View,
     ) -> Result<Vec<Watch>, RollWait> {
-        for &id in &step {
-            let (addresses, node) = (self.roll.lookup(id).await, self.node_mut(id));
-            if node.is_broker && node.old_addresses.is_empty() {
-                node.old_addresses = addresses;
-            }
-        }
-        unverified.extend(
-            self.roll
-                .record_listeners(view, |id| step.contains(&id))
-                .await,
-        );
-        let view = match self.roll.views.is_large() {
-            true => {
-                &self
-                    .roll
-                    .recheck_large(first, &step, &mut unverified, view)
-                    .await?
-            }
-            false => view,
+        let Step {
+            nodes,
+            mut unverified,
+        } = step;
+
+        self.record_old_addresses(&nodes).await;
+        let unlisted = self
+            .roll
+            .record_listeners(view, |id| nodes.contains(&id))
+            .await;
+        unverified.extend(unlisted);
+
+        let view = if self.roll.views.is_large() {
+            &self
+                .roll
+                .recheck_large(first, &nodes, &mut unverified, view)
+                .await?
+        } else {
+            view
         };
-        let nodes = self.roll.nodes().iter().filter(|it| step.contains(&it.id));
-        let (admin, addresses) = (self.roll.admin, &self.roll.addresses);
-        let watches = nodes.map(|node| Watch::start(admin, node, addresses.get(&node.id), view));
-        let watches = JoinSet::from_iter(watches).join_all().await;
+
+        let watches = self.roll.start_watches(&nodes, view).join_all().await;
         for watch in watches.iter().filter(|watch| !watch.is_reachable) {
             let subject = format!("that the process of node {} ends", watch.node);
             let reason = "klamm cannot connect to its address, and has only indirect evidence";
             unverified.push(Unverified::new(Some(watch.node), subject, reason));
         }
-        if let Err(wait) = self
+
+        let confirmed = self
             .roll
-            .confirm_stop(first, &step, &unverified, view)
-            .await
-        {
-            JoinSet::from_iter(watches.into_iter().map(Watch::close))
-                .join_all()
-                .await;
+            .confirm_stop(first, &nodes, &unverified, view)
+            .await;
+        if let Err(wait) = confirmed {
+            // Each watch may hold a slot in a broker's fetch session cache.
+            let closing: JoinSet<()> = watches.into_iter().map(Watch::close).collect();
+            closing.join_all().await;
             return Err(wait);
         }
-        let warnings = unverified.into_iter().map(RollEvent::Unverified);
-        warnings.for_each(|it| self.emit(it));
+
+        for item in unverified {
+            self.emit(RollEvent::Unverified(item));
+        }
         Ok(watches)
+    }
+
+    /// Records the IP addresses that clients may have cached for the brokers of `step`.
+    async fn record_old_addresses(&mut self, step: &BTreeSet<BrokerId>) {
+        for &id in step {
+            let addresses = self.roll.lookup(id).await;
+
+            let node = self.node_mut(id);
+            if node.is_broker && node.old_addresses.is_empty() {
+                node.old_addresses = addresses;
+            }
+        }
     }
 }
 
 impl Roll<'_> {
-    /// Without a drain, Kafka's automatic rebalancer could elect a broker before its comparison.
-    /// If the cluster has no other broker, there is nothing to drain to.
+    /// Whether `step` is drained before its stop.
     pub(super) fn needs_drain(&self, step: &BTreeSet<BrokerId>) -> bool {
-        if self.latest_view().cluster.broker_ids().is_subset(step) {
+        let has_other_broker = !self.latest_view().cluster.broker_ids().is_subset(step);
+        if !has_other_broker {
             return false;
         }
-        self.options.drain
-            || !self.options.expect.is_empty()
+
+        // Without a drain, Kafka's automatic rebalancer could elect a broker before its comparison.
+        let must_compare_first = !self.options.expect.is_empty()
             || !self.plan.refusals.is_empty()
-            || step.iter().any(|&id| self.endangers_records(id))
+            || step.iter().any(|&id| self.endangers_records(id));
+
+        self.options.drain || must_compare_first
+    }
+
+    fn start_watches(&self, step: &BTreeSet<BrokerId>, view: &View) -> JoinSet<Watch> {
+        self.nodes()
+            .iter()
+            .filter(|node| step.contains(&node.id))
+            .map(|node| Watch::start(self.admin, node, self.addresses.get(&node.id), view))
+            .collect()
     }
 
     fn endangers_records(&self, id: BrokerId) -> bool {
@@ -198,14 +291,18 @@ impl Roll<'_> {
 
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
     fn safe_step(&self, view: &View) -> Result<Step, RollWait> {
-        let step = match self.options.part {
+        let nodes = match self.options.part {
             RollPart::Before(id) => [id].into(),
-            _ => (self.plan).next_step(view, self.active_controller, self.options.parallel),
+            _ => self
+                .plan
+                .next_step(view, self.active_controller, self.options.parallel),
         };
-        self.check_step(&step, view)
-            .map(|unverified| (step, unverified))
+
+        let unverified = self.check_step(&nodes, view)?;
+        Ok(Step { nodes, unverified })
     }
 
+    /// Fails if `view` shows that `step` must not stop. Otherwise returns the missing evidence.
     fn check_step(
         &self,
         step: &BTreeSet<BrokerId>,
@@ -214,45 +311,63 @@ impl Roll<'_> {
         if let Some((node, detail)) = self.plan.obstacle(step, view, &self.view) {
             return Err(WaitReason::UnsafeStop.at(node, detail));
         }
+
         if let Some(id) = self.lost_between_halves(step, view) {
-            let detail = format!(
-                "broker {id} no longer responds: {}",
-                view.brokers[&id].reason
-            );
+            let reason = &view.brokers[&id].reason;
+            let detail = format!("broker {id} no longer responds: {reason}");
             return Err(WaitReason::UnsafeStop.at(id, detail));
         }
+
         let first = first(step);
         let assessment = self.assess_stop(step, view);
         if let Some((cause, finding)) = assessment.problems.first() {
-            if let Some(partition) = &finding.partition
-                && self.without_successor(first, view).contains(partition)
-            {
-                let detail = format!(
-                    "node {first} cannot stop: {finding}; no other responding replica is known to \
-                     have its committed records and to be next in an election, so they may be \
-                     lost if the node does not return"
-                );
-                return Err(WaitReason::NoSuccessor.at(first, detail));
-            }
-            let mut wait = cannot_stop(first, finding);
-            if *cause == Cause::TooFewReplicas {
-                wait.waiver = self.waive_too_few_replicas();
-            }
-            return Err(wait);
+            return Err(self.explain_unsafe_stop(first, cause, finding, view));
         }
+
         self.require_evidence(first, &assessment.unverified)?;
         Ok(assessment.unverified)
     }
 
-    /// Returns an unreachable broker that may have to take over. An earlier half has recorded its
-    /// listeners, which rules out a firewall.
+    /// Turns a problem of the stop of `node` into a wait.
+    fn explain_unsafe_stop(
+        &self,
+        node: BrokerId,
+        cause: &Cause,
+        finding: &Finding,
+        view: &View,
+    ) -> RollWait {
+        if let Some(partition) = &finding.partition
+            && self.without_successor(node, view).contains(partition)
+        {
+            let detail = format!(
+                "node {node} cannot stop: {finding}; no other responding replica is known to have \
+                 its committed records and to be next in an election, so they may be lost if the \
+                 node does not return"
+            );
+            return WaitReason::NoSuccessor.at(node, detail);
+        }
+
+        let mut wait = cannot_stop(node, finding);
+        if *cause == Cause::TooFewReplicas {
+            wait.waiver = self.waive_too_few_replicas();
+        }
+        wait
+    }
+
+    /// For half a step, returns an unreachable broker that may have to take over. Each half is a
+    /// new run, so its first view cannot show that the broker responded earlier in the roll.
     fn lost_between_halves(&self, step: &BTreeSet<BrokerId>, view: &View) -> Option<BrokerId> {
+        if self.options.part == RollPart::Whole {
+            return None;
+        }
+
         let mut others = view.brokers.keys().copied().filter(|id| !step.contains(id));
         others.find(|&id| {
-            self.options.part != RollPart::Whole
-                && view.status(id) == Some(BrokerStatus::Unreachable)
-                && self.plan.listeners.of(id).is_some()
-                && !self.is_touched(id)
+            let is_unreachable = view.status(id) == Some(BrokerStatus::Unreachable);
+            // An earlier half has recorded its listeners, which rules out a firewall.
+            let was_reachable = self.plan.listeners.of(id).is_some();
+
+            is_unreachable && was_reachable && !self.is_touched(id)
         })
     }
 
@@ -267,12 +382,17 @@ impl Roll<'_> {
 
     /// Returns the unwritable partitions that keep their leader `id` from restarting again.
     pub(super) fn without_successor(&self, id: BrokerId, view: &View) -> BTreeSet<PartitionId> {
-        let Some(node) = self.plan.node(id).filter(|it| it.is_repeat_pending()) else {
+        let Some(node) = self.plan.node(id).filter(|node| node.is_repeat_pending()) else {
             return BTreeSet::new();
         };
+
         let problems = node.check_repeated_stop(view, &self.with_elr).problems;
-        let blocking = problems.into_iter().filter_map(|(_, it)| it.partition);
-        &BTreeSet::from_iter(blocking) & &node.unwritable(view)
+        let blocking: BTreeSet<_> = problems
+            .into_iter()
+            .filter_map(|(_, finding)| finding.partition)
+            .collect();
+
+        &blocking & &node.unwritable(view)
     }
 
     /// The last check before a stop. Another node may have failed since `view` was read.
@@ -284,41 +404,50 @@ impl Roll<'_> {
         view: &View,
     ) -> Result<(), RollWait> {
         self.require_evidence(first, unverified)?;
-        let unreadable = |error: &dyn std::error::Error| WaitReason::Unreadable.at(first, error);
-        // A download of a large cluster's topics would leave time for another failure.
-        let scope = match self.views.is_large() {
-            true => Scope::Partitions(BTreeSet::new()),
-            false => Scope::Everything,
-        };
-        let confirm_brokers = || async {
-            let latest = reread_brokers(self.admin, &scope, view).await;
-            require_no_regression(first, view, &latest.map_err(|error| unreadable(&error))?)
-        };
-        confirm_brokers().await?;
-        if !self
+        self.confirm_brokers(first, view).await?;
+
+        let stops_voter = self
             .nodes()
             .iter()
-            .any(|it| it.is_controller && step.contains(&it.id))
-        {
+            .any(|node| node.is_controller && step.contains(&node.id));
+        if !stops_voter {
             return Ok(());
         }
+
         let started = Instant::now();
-        let quorum = confirm_voters(&forwarder(self.admin)).await;
-        let mut quorum = (quorum.map_err(|error| unreadable(&error))?).unwrap_or_default();
+        let mut quorum = confirm_voters(&forwarder(self.admin))
+            .await
+            .map_err(|error| WaitReason::Unreadable.at(first, error))?
+            .unwrap_or_default();
         quorum.caught_up.retain(|id| !step.contains(id));
-        quorum
-            .require_majority()
-            .map_err(|it| cannot_stop(first, &it))?;
+        if let Err(finding) = quorum.require_majority() {
+            return Err(cannot_stop(first, &finding));
+        }
+
         // The quorum may have been replacing a leader that was also a broker.
         if started.elapsed() > MAX_QUORUM_TIME {
-            confirm_brokers().await?;
+            self.confirm_brokers(first, view).await?;
         }
         Ok(())
     }
 
-    /// Checks a stop again, because the `view` of a large cluster is old or partial. Returns the
-    /// partitions that are on the step's nodes or unavailable. Some other ISR is always changing,
-    /// and the next wait covers that.
+    /// Reads the brokers again, and fails if the cluster is worse than in `view`.
+    async fn confirm_brokers(&self, first: BrokerId, view: &View) -> Result<(), RollWait> {
+        // A download of a large cluster's topics would leave time for another failure.
+        let scope = if self.views.is_large() {
+            Scope::Partitions(BTreeSet::new())
+        } else {
+            Scope::Everything
+        };
+
+        let latest = reread_brokers(self.admin, &scope, view)
+            .await
+            .map_err(|error| WaitReason::Unreadable.at(first, error))?;
+        require_no_regression(first, view, &latest)
+    }
+
+    /// Checks a stop again, because the `view` of a large cluster is old or partial. Returns a
+    /// new view, with only the partitions that are on the step's nodes or below their min ISR.
     async fn recheck_large(
         &mut self,
         first: BrokerId,
@@ -327,18 +456,31 @@ impl Roll<'_> {
         view: &View,
     ) -> Result<View, RollWait> {
         let unreadable = |error| WaitReason::Unreadable.at(first, error);
-        let latest = self.views.confirm(self.admin, step).await;
-        let latest = latest.map_err(unreadable)?.clone();
-        let mut latest = (self.select_topics(latest, Topics::Checked).await).map_err(unreadable)?;
+        let confirmed = self
+            .views
+            .confirm(self.admin, step)
+            .await
+            .map_err(unreadable)?
+            .clone();
+        let mut latest = self
+            .select_topics(confirmed, Topics::Checked)
+            .await
+            .map_err(unreadable)?;
+
         let mut missing = self.check_step(step, &latest)?;
         missing.retain(|item| !unverified.contains(item));
         unverified.append(&mut missing);
+
+        // In a large cluster, some other ISR is always changing. The next wait covers that.
         for topic in latest.cluster.topics.values_mut() {
-            (topic.partitions).retain(|it| {
-                it.isr.len() < topic.min_isr || it.replicas.iter().any(|id| step.contains(id))
+            topic.partitions.retain(|partition| {
+                let is_under_min_isr = partition.isr.len() < topic.min_isr;
+                is_under_min_isr || partition.replicas.iter().any(|id| step.contains(id))
             });
         }
-        require_no_regression(first, view, &latest).map(|()| latest)
+
+        require_no_regression(first, view, &latest)?;
+        Ok(latest)
     }
 
     /// Fails in a strict roll if evidence is missing. A node that is to be restarted again is
@@ -347,18 +489,32 @@ impl Roll<'_> {
         if !self.options.strict {
             return Ok(());
         }
-        let repeated = self.nodes().iter().filter(|it| it.is_repeat_pending());
-        let counts = |item: &&Unverified| repeated.clone().all(|it| item.broker != Some(it.id));
-        match unverified.iter().find(counts) {
+
+        let repeated = self.select(RollNode::is_repeat_pending);
+        let is_exempt = |item: &Unverified| item.broker.is_some_and(|id| repeated.contains(&id));
+
+        match unverified.iter().find(|item| !is_exempt(item)) {
             Some(item) => Err(WaitReason::Unverified.at(node, format!("not verified: {item}"))),
             None => Ok(()),
         }
     }
 }
 
+/// Whether broker `id` refuses this client's connections, although it leads in-sync followers.
+fn is_firewalled_leader(id: BrokerId, view: &View) -> bool {
+    let is_refusing = view
+        .brokers
+        .get(&id)
+        .is_some_and(|broker| broker.is_refusing);
+
+    is_refusing && leads_followers(id, view)
+}
+
 fn require_no_regression(node: BrokerId, before: &View, after: &View) -> Result<(), RollWait> {
-    let finding = after.regression(before, &BTreeSet::new());
-    finding.map_or(Ok(()), |it| Err(WaitReason::Degraded.at(node, it)))
+    match after.regression(before, &BTreeSet::new()) {
+        Some(finding) => Err(WaitReason::Degraded.at(node, finding)),
+        None => Ok(()),
+    }
 }
 
 fn cannot_stop(node: BrokerId, finding: &Finding) -> RollWait {

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Change, Expectation, Expectations, RollNode, RollState, View};
+use klamm_plan::{
+    BrokerStatus, Change, Expectation, Expectations, Refusals, RollNode, RollState, View,
+};
 use klamm_protocol::BrokerId;
 use tokio::time::{Sleep, sleep};
 
@@ -36,54 +38,88 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut refusals = self.roll.plan.refusals.clone();
         let screening = screen(self.roll.admin, view, incoming, &policy, &mut refusals);
         let admissions = Box::pin(screening).await;
+        self.record_screening(refusals, &admissions)?;
+
+        // A refusal without a step only lacks evidence, so any other comes first.
+        let refusal = admissions
+            .iter()
+            .filter(|admission| !admission.is_admitted())
+            .min_by_key(|admission| admission.step.is_none())
+            .cloned();
+
+        match refusal {
+            Some(refusal) if refusal.step.is_some() => Err(self.refuse(refusal, stopping).into()),
+            Some(inconclusive) => {
+                self.pause_before_comparison().await;
+                Err(Setback::Retry(inconclusive.detail))
+            }
+            None => {
+                for admission in admissions {
+                    self.emit(RollEvent::Screened(admission));
+                }
+                self.compared.extend(replicas_of(incoming));
+                Ok(())
+            }
+        }
+    }
+
+    /// Updates the plan after a screening, and saves it if it may have changed.
+    fn record_screening(
+        &mut self,
+        refusals: Refusals,
+        admissions: &[Admission],
+    ) -> Result<(), LeadershipError> {
         let mut is_changed = refusals != self.roll.plan.refusals;
         self.roll.plan.set_refusals(refusals);
-        for it in &admissions {
-            // Its correction must not count as a change of its later restart.
-            if it.step == Some(AdmissionStep::Settings) && self.roll.plan.node(it.broker).is_some()
-            {
-                self.node_mut(it.broker).discard_unused_baseline();
+
+        for admission in admissions {
+            // The correction of a broker's settings must not count as a change of its restart.
+            let is_planned = self.roll.plan.node(admission.broker).is_some();
+            if is_planned && admission.step == Some(AdmissionStep::Settings) {
+                self.node_mut(admission.broker).discard_unused_baseline();
                 is_changed = true;
             }
         }
+
         if is_changed {
             self.save()?;
         }
-        let refused = admissions.iter().filter(|it| !it.is_admitted());
-        let Some(refusal) = refused.min_by_key(|it| it.step.is_none()).cloned() else {
-            for admission in admissions {
-                self.emit(RollEvent::Screened(admission));
-            }
-            self.compared.extend(replicas_of(incoming));
-            return Ok(());
-        };
-        if refusal.step.is_none() {
-            self.pause_before_comparison().await;
-            return Err(Setback::Retry(refusal.detail));
-        }
-        let (broker, detail) = (refusal.broker, refusal.detail.clone());
+        Ok(())
+    }
+
+    /// Ends the run because a broker must not receive leadership.
+    fn refuse(&mut self, refusal: Admission, stopping: Option<BrokerId>) -> LeadershipError {
+        let broker = refusal.broker;
+        let detail = refusal.detail.clone();
         let cause = StopCause::Refused(Box::new(refusal));
-        let error = match self.roll.plan.node(broker).map(|it| it.state) {
-            // It is drained, so that no other election returns its leadership either.
-            Some(RollState::Restarted) if stopping.is_none() => self.fail(broker, cause, detail),
-            _ => self.stop(stopping.unwrap_or(broker), cause, detail),
-        };
-        Err(error.into())
+
+        // A restarted broker fails, and so is drained. Then no other election returns its
+        // leadership either.
+        let state = self.roll.plan.node(broker).map(|node| node.state);
+        if stopping.is_none() && state == Some(RollState::Restarted) {
+            return self.fail(broker, cause, detail);
+        }
+
+        self.stop(stopping.unwrap_or(broker), cause, detail)
     }
 
     /// Screens the brokers that the controller will elect when `step` stops.
     pub(super) async fn screen_stop(&mut self, step: &BTreeSet<BrokerId>) -> Result<(), Setback> {
         let view = self.roll.latest_view().clone();
-        (self.screen(&view, &successors(&view, step), step.first().copied())).await
+        let incoming = successors(&view, step);
+
+        self.screen(&view, &incoming, step.first().copied()).await
     }
 
-    /// Fails if the restarted broker `id` has had a shorter retention, and any of its replicas has a
-    /// gap. The next stop could elect even a replica that the roll does not return to it.
+    /// Fails if the restarted broker `id` has had a shorter retention, and any of its replicas has
+    /// a gap. The next stop could elect even a replica that the roll does not return to it.
     pub(super) async fn screen_repaired(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
         let has_refusal = self.roll.plan.refusals.contains(id);
         if !has_refusal && !self.may_be_repaired(id) {
             return Ok(());
         }
+
+        // Only this copy treats a suspected broker as refused, until a gap is found.
         let mut refusals = self.roll.plan.refusals.clone();
         refusals.insert(id, false);
 
@@ -103,6 +139,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 self.emit(RollEvent::Inconclusive(item));
                 return Ok(());
             }
+
             self.pause_before_comparison().await;
             self.retry_comparison(&mut poller, id, format!("not verified: {item}"))
                 .await?;
@@ -113,11 +150,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             self.roll.missing_records = Some(missing);
             return Err(self.fail(id, StopCause::IncompleteReplicas, detail));
         }
+
         if has_refusal {
             self.roll.plan.set_refusals(refusals);
             let subject = format!("that broker {id} has deleted no retained records");
-            let reason = "the partitions that it follows start early enough, but klamm cannot check \
-                          its other partitions, or detect compaction";
+            let reason = "the partitions that it follows start early enough, but klamm cannot \
+                          check its other partitions, or detect compaction";
             self.note(id, subject, reason);
         }
         Ok(())
@@ -125,11 +163,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     /// Whether broker `id` may have run with a shorter retention that no run has read.
     fn may_be_repaired(&self, id: BrokerId) -> bool {
-        let node = self
-            .roll
-            .plan
-            .node(id)
-            .expect("a step has only planned nodes");
+        let node = self.node(id);
         let was_unobserved =
             node.is_repeated() || node.failure.is_some() || self.unwatched.contains(&id);
         let responds = self.view.status(id) == Some(BrokerStatus::Responding);
@@ -146,21 +180,29 @@ impl Roll<'_> {
     /// Compares the brokers that would take over in the remaining steps with the present leaders,
     /// and returns the refusals and warnings. This changes nothing.
     pub async fn compare_leaders(&self) -> Vec<Admission> {
-        let (view, mut all) = (self.view.clone().for_moves(), Incoming::new());
+        let view = self.view.clone().for_moves();
+
+        let mut incoming = Incoming::new();
         for step in self.forecast() {
-            let brokers = &step & &view.cluster.broker_ids();
-            let drain = (self.needs_drain(&step))
-                .then(|| klamm_plan::drain(&view.cluster, &brokers, &[].into(), None));
-            let elections = match drain {
-                Some(Ok(plan)) => incoming_of(&plan, &view),
-                _ => successors(&view, &step),
-            };
-            for (broker, names) in elections {
-                all.entry(broker).or_default().extend(names);
+            for (broker, names) in self.forecast_successors(&step, &view) {
+                incoming.entry(broker).or_default().extend(names);
             }
         }
-        let refusals = &mut self.plan.refusals.clone();
-        screen(self.admin, &view, &all, &self.policy(), refusals).await
+
+        let mut refusals = self.plan.refusals.clone();
+        screen(self.admin, &view, &incoming, &self.policy(), &mut refusals).await
+    }
+
+    /// Returns the brokers that would take over from `step`, in its drain or else at its stop.
+    fn forecast_successors(&self, step: &BTreeSet<BrokerId>, view: &View) -> Incoming {
+        let brokers = step & &view.cluster.broker_ids();
+        if self.needs_drain(step)
+            && let Ok(drain) = klamm_plan::drain(&view.cluster, &brokers, &[].into(), None)
+        {
+            return incoming_of(&drain, view);
+        }
+
+        successors(view, step)
     }
 
     /// Returns how to accept the settings for which a broker was refused.
@@ -171,23 +213,35 @@ impl Roll<'_> {
         if self.options.expect.is_empty() {
             return Some(Waiver::OmitStrict);
         }
+
         let keys = refusal.settings.iter().copied();
         Some(Waiver::Expect(self.expecting(keys)))
     }
 
     /// A roll accepts the keys that it expects, and those that it has changed itself.
     fn policy(&self) -> Policy {
-        let changes = self.nodes().iter().filter_map(RollNode::changes).flatten();
-        let changes = changes.filter(|it| !self.is_repair(it));
+        let has_expectations = !self.options.expect.is_empty();
+        let strictness = if self.options.strict && has_expectations {
+            // Only a roll with expectations requires DESCRIBE_CONFIGS.
+            Strictness::MissingEvidence
+        } else if self.options.strict || has_expectations {
+            Strictness::Differences
+        } else {
+            Strictness::Logs
+        };
+
+        let changed_keys = self
+            .nodes()
+            .iter()
+            .filter_map(RollNode::changes)
+            .flatten()
+            .filter(|change| !self.is_repair(change))
+            .map(|change| change.key.as_str());
+
         Policy {
-            strictness: match (self.options.strict, !self.options.expect.is_empty()) {
-                (false, false) => Strictness::Logs,
-                // Only a roll with expectations requires DESCRIBE_CONFIGS.
-                (true, true) => Strictness::MissingEvidence,
-                _ => Strictness::Differences,
-            },
+            strictness,
             accepted: Accepted {
-                keys: self.expecting(changes.map(|it| it.key.as_str())),
+                keys: self.expecting(changed_keys),
                 ..Default::default()
             },
             clock: self.options.clock,
@@ -199,17 +253,27 @@ impl Roll<'_> {
     /// Whether `change` gives a broker the longer retention that another already had. That excuses
     /// no broker which still lacks it.
     fn is_repair(&self, change: &Change) -> bool {
-        let brokers = self.nodes().iter().filter(|it| it.is_broker);
-        let mut baselines = brokers.filter_map(RollNode::baseline);
-        is_retention(&change.key)
-            && change.hazard().is_none()
-            && baselines.any(|it| it.value(&change.key) == Some(&change.after))
+        let is_longer_retention = is_retention(&change.key) && change.hazard().is_none();
+        let mut baselines = self
+            .nodes()
+            .iter()
+            .filter(|node| node.is_broker)
+            .filter_map(RollNode::baseline);
+
+        is_longer_retention
+            && baselines.any(|baseline| baseline.value(&change.key) == Some(&change.after))
     }
 
     /// Returns the roll's expectations, extended by `keys`.
     fn expecting<'k>(&self, keys: impl Iterator<Item = &'k str>) -> Expectations {
-        let declared = self.options.expect.iter().cloned();
-        let all = declared.chain(keys.map(|it| Expectation::Key(it.to_owned())));
-        all.filter(|it| *it != Expectation::Nothing).collect()
+        let added = keys.map(|key| Expectation::Key(key.to_owned()));
+
+        self.options
+            .expect
+            .iter()
+            .cloned()
+            .chain(added)
+            .filter(|expectation| *expectation != Expectation::Nothing)
+            .collect()
     }
 }

@@ -23,15 +23,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         step: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
-        let nodes = Vec::from_iter(
-            step.iter()
-                .filter_map(|&id| self.roll.plan.node(id).cloned()),
-        );
+        let nodes: Vec<_> = step.iter().map(|&id| self.node(id).clone()).collect();
         self.wait_for_start(&nodes).await?;
         self.roll.locate_brokers(&self.view);
-        if nodes.iter().any(|it| it.external.is_some()) {
+
+        // Nothing has watched an external restart, so a changed setting may be its only proof.
+        if nodes.iter().any(|node| node.external.is_some()) {
             self.preview(&self.view.clone(), |_| true).await?;
         }
+
         for node in &nodes {
             self.check_process(node).await?;
         }
@@ -40,29 +40,28 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     /// Waits until the new processes are in sync, and the cluster is stable.
     async fn wait_for_start(&mut self, nodes: &[RollNode]) -> Result<(), LeadershipError> {
-        for node in nodes
-            .iter()
-            .filter(|it| it.is_broker && it.repeated_after_ms == 0)
-        {
-            self.monitor.connect(self.roll, node);
-        }
-        let mut poller = Poller::new(self.roll.options.wait);
-        // A controller that is shutting down closes its listener before it leaves the quorum.
-        for node in nodes.iter().filter(|it| it.is_reachable && !it.is_broker) {
-            while let Some(address) = self.roll.addresses.get(&node.id)
-                && let Err(error) = connect(self.roll.admin, address).await
-            {
-                let detail = format!("failed to connect to controller {}: {error}", node.id);
-                self.retry(&mut poller, WaitReason::NotInSync.at(node.id, detail))
-                    .await?;
-                // Its address may have changed. The quorum can be without a leader for a moment.
-                let _ = self.roll.locate_voters().await;
+        for node in nodes {
+            // An outstanding restart command may stop the node once more, which is no crash.
+            if node.is_broker && node.repeated_after_ms == 0 {
+                self.monitor.connect(self.roll, node);
             }
         }
-        let repeated = nodes.iter().map(|node| node.repeated_after_ms).max();
-        let repeated = Duration::from_millis(repeated.unwrap_or_default());
-        let settle = self.roll.options.settle.saturating_add(repeated);
+
+        // A controller that is shutting down closes its listener before it leaves the quorum.
+        let mut poller = Poller::new(self.roll.options.wait);
+        for node in nodes {
+            if node.is_reachable && !node.is_broker {
+                self.wait_for_controller_listener(node.id, &mut poller)
+                    .await?;
+            }
+        }
+
+        // The settling must outlast the second stop of a repeated command.
+        let repeated_after_ms = nodes.iter().map(|node| node.repeated_after_ms).max();
+        let second_stop = Duration::from_millis(repeated_after_ms.unwrap_or_default());
+        let settle = self.roll.options.settle.saturating_add(second_stop);
         self.settle(nodes[0].id, settle).await?;
+
         for node in nodes {
             self.node_mut(node.id).repeated_after_ms = 0;
             self.monitor.connect(self.roll, node);
@@ -70,16 +69,33 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
+    async fn wait_for_controller_listener(
+        &mut self,
+        id: BrokerId,
+        poller: &mut Poller,
+    ) -> Result<(), LeadershipError> {
+        while let Some(address) = self.roll.addresses.get(&id)
+            && let Err(error) = connect(self.roll.admin, address).await
+        {
+            let detail = format!("failed to connect to controller {id}: {error}");
+            self.retry(poller, WaitReason::NotInSync.at(id, detail))
+                .await?;
+
+            // Its address may have changed. The quorum can be without a leader for a moment.
+            let _ = self.roll.locate_voters().await;
+        }
+        Ok(())
+    }
+
     /// Starts the time for which clients may cache the old addresses of the restarted brokers.
     pub(super) async fn note_new_addresses(&mut self) {
-        let restarted = self.roll.plan.in_state(RollState::Restarted);
-        for node in restarted.filter(|it| !it.old_addresses.is_empty()) {
-            for &address in self
-                .roll
-                .lookup(node.id)
-                .await
-                .difference(&node.old_addresses)
-            {
+        for node in self.roll.plan.in_state(RollState::Restarted) {
+            if node.old_addresses.is_empty() {
+                continue;
+            }
+
+            let current = self.roll.lookup(node.id).await;
+            for &address in current.difference(&node.old_addresses) {
                 self.new_addresses
                     .entry((node.id, address))
                     .or_insert_with(Instant::now);
@@ -94,22 +110,25 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     ) -> Result<(), LeadershipError> {
         // The host of a broker that was down when the run began has only now become known.
         self.note_new_addresses().await;
-        let moved = self.new_addresses.iter();
-        let moved = moved
+
+        let latest_move = self
+            .new_addresses
+            .iter()
             .map(|(&(id, _), seen_at)| (seen_at.elapsed(), id))
             .min();
-        let (elapsed, moved) = moved.unzip();
-        let cache_time = self.roll.options.shorten(ADDRESS_CACHE_TIME);
-        let deadline = Deadline::after(cache_time.saturating_sub(elapsed.unwrap_or_default()));
-        while let Some(id) = moved
-            && !deadline.is_over()
-        {
-            let left = klamm_net::seconds(deadline.left());
-            let detail =
-                format!("clients may use the old address of broker {id} for another {left}");
-            let wait = WaitReason::AddressCache.at(id, detail);
-            self.keep_watch(wait, deadline).await?;
+        if let Some((elapsed, id)) = latest_move {
+            let cache_time = self.roll.options.shorten(ADDRESS_CACHE_TIME);
+            let deadline = Deadline::after(cache_time.saturating_sub(elapsed));
+
+            while !deadline.is_over() {
+                let left = klamm_net::seconds(deadline.left());
+                let detail =
+                    format!("clients may use the old address of broker {id} for another {left}");
+                let wait = WaitReason::AddressCache.at(id, detail);
+                self.keep_watch(wait, deadline).await?;
+            }
         }
+
         // Clients now cache the new addresses, which the repair of a later crash can change again.
         self.new_addresses.clear();
         for &id in brokers {

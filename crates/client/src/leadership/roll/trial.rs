@@ -1,5 +1,5 @@
-//! Runs the [admission](crate::leadership::admission) of a restarted broker. Unlike other commands, a
-//! roll also tests a broker that already leads, and waits for the ISR of an idle partition.
+//! Runs the [admission](crate::leadership::admission) of a restarted broker. Unlike other commands,
+//! a roll also tests a broker that already leads, and waits for the ISR of an idle partition.
 //!
 //! An idle partition is tested on the first broker of a run, and on a broker that has failed
 //! before. It must keep its ISR for 1.5 times `replica.lag.time.max.ms`. A continued roll waits
@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_plan::{
-    Cluster, Move, Obstacle, PartitionId, Plan, RollNode, RollPhase, Step, Unverified, View,
-    drained_brokers,
+    Cluster, Move, Obstacle, PartitionId, Plan, PlanError, RollNode, RollPhase, Step, Unverified,
+    View, drained_brokers,
 };
 use klamm_protocol::BrokerId;
 
@@ -35,7 +35,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if roll.options.is_hurried() {
             return;
         }
-        for id in roll.select(|it| it.is_broker && it.phase() == RollPhase::Starting) {
+
+        for id in roll.select(|node| node.is_broker && node.phase() == RollPhase::Starting) {
             let start = || roll.start_traffic_watch(&self.view, id);
             self.traffic.entry(id).or_insert_with(start);
         }
@@ -44,76 +45,89 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if broker `id` cannot lead, and reports a trial without a result.
     pub(super) async fn admit(&mut self, id: BrokerId) -> Result<(), Setback> {
         // If an earlier run has left this state, a trial would make another partition unwritable.
-        if let Some(evidence) = self.roll.plan.missing_follower(id, &self.view) {
-            return Err(Setback::Retry(evidence));
-        }
-        let (admin, candidate) = (self.roll.admin, self.candidate(id));
-        let node = self
-            .roll
-            .plan
-            .node(id)
-            .expect("a step has only planned nodes");
-        let unfiltered = self.roll.latest_view();
-        if is_suspect(node)
-            && !node.led_nothing
-            && self.roll.partitions_of(unfiltered, id).is_empty()
-            && drained_brokers(&unfiltered.cluster, None).contains(&id)
-        {
+        self.require_no_missing_follower(id)?;
+
+        let candidate = self.candidate(id);
+        if self.is_suspect_without_partitions(id) {
             let subject = format!("that broker {id} works as a leader");
             let reason = "it was drained outside this roll, so restore that drain and test it";
-            return Ok(self.warn_or_stop(id, vec![Unverified::new(Some(id), subject, reason)])?);
+            self.warn_or_stop(id, vec![Unverified::new(Some(id), subject, reason)])?;
+            return Ok(());
         }
+
         let view = self.view.clone();
-        let elections = candidate.partitions.iter().map(|it| (it.clone(), id));
+        let elections = candidate.partitions.iter().map(|name| (name.clone(), id));
         self.screen(&view, &incoming(&view, elections), None)
             .await?;
+
         let will_lead = !candidate.partitions.is_empty();
         let tests_idle = candidate.idle_test.is_some();
+        let admin = self.roll.admin;
         let mut step = RollStep {
             view,
             run: self,
             broker: id,
-            has_watched: false,
+            has_begun_trial: false,
         };
-        let admission = admit(admin, &mut step, candidate).await;
-        let has_watched = step.has_watched;
-        if !matches!(&admission, Ok(Some(it)) if it.result == AdmissionResult::Failed) {
+        let result = admit(admin, &mut step, candidate).await;
+        let has_begun_trial = step.has_begun_trial;
+
+        // After a failure, the run cannot be cancelled safely until it has drained the broker.
+        let has_failed =
+            matches!(&result, Ok(Some(admission)) if admission.result == AdmissionResult::Failed);
+        if !has_failed {
             self.emit(RollEvent::TrialEnded);
         }
-        let Some(admission) = admission? else {
-            return Err(Setback::Retry(
-                "the topic of its trial was deleted".to_owned(),
-            ));
+
+        let Some(admission) = result? else {
+            let cause = "the topic of its trial was deleted";
+            return Err(Setback::Retry(cause.to_owned()));
         };
         let is_untested = will_lead && admission.is_admitted() && !admission.has_accepted_records;
         self.roll.plan.set_untested(id, is_untested);
+
         match admission.result {
             AdmissionResult::Passed => {
                 self.require_followers_back(id).await?;
                 self.has_tested_change = true;
+                Ok(())
             }
             AdmissionResult::Untested => {
-                self.has_tested_change |= tests_idle && has_watched;
+                self.has_tested_change |= tests_idle && has_begun_trial;
                 let subject = format!("that followers can fetch from broker {id}");
-                let note = Unverified::new(Some(id), subject, admission.detail);
-                self.emit(RollEvent::Inconclusive(note));
+                self.note(id, subject, admission.detail);
+                Ok(())
             }
-            AdmissionResult::Failed => return Err(self.fail_admission(&admission).into()),
-            _ => return Err(Setback::Retry(admission.detail)),
+            AdmissionResult::Failed => Err(self.fail_admission(&admission).into()),
+            _ => Err(Setback::Retry(admission.detail)),
         }
-        Ok(())
+    }
+
+    /// Whether broker `id` has failed or needed another restart, but a drain outside this roll has
+    /// left it no partition for a trial.
+    fn is_suspect_without_partitions(&self, id: BrokerId) -> bool {
+        let node = self.node(id);
+        if !is_suspect(node) || node.led_nothing {
+            return false;
+        }
+
+        let all_topics = self.roll.latest_view();
+        self.roll.partitions_of(all_topics, id).is_empty()
+            && drained_brokers(&all_topics.cluster, None).contains(&id)
     }
 
     fn candidate(&mut self, id: BrokerId) -> Candidate {
         // An idle partition takes long to test, and a bad change shows on the first broker.
-        let tests_idle = !self.has_tested_change || self.node_mut(id).failure.is_some();
+        let tests_idle = !self.has_tested_change || self.node(id).failure.is_some();
         let options = &self.roll.options;
+
         // The watch that began during the settling serves one trial.
         let traffic = match self.traffic.remove(&id) {
             _ if options.is_hurried() => None,
             Some(watch) if !watch.has_failed() => Some(watch),
             _ => Some(self.roll.start_traffic_watch(&self.view, id)),
         };
+
         Candidate {
             broker: id,
             partitions: self.roll.partitions_of(&self.view, id),
@@ -129,13 +143,23 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// A trial tests only the in-sync followers, but an earlier failure of broker `id` may have
     /// removed from the ISR the very follower that cannot fetch from it.
     async fn require_followers_back(&mut self, id: BrokerId) -> Result<(), Setback> {
-        if self.roll.plan.node(id).is_some_and(is_suspect) {
-            self.settle(id, Duration::ZERO).await?;
-            if let Some(evidence) = self.roll.plan.missing_follower(id, &self.view) {
-                return Err(Setback::Retry(evidence));
-            }
+        if !is_suspect(self.node(id)) {
+            return Ok(());
         }
-        Ok(())
+
+        self.settle(id, Duration::ZERO).await?;
+        self.require_no_missing_follower(id)
+    }
+
+    #[allow(
+        clippy::result_large_err,
+        reason = "released error types cannot be boxed"
+    )]
+    fn require_no_missing_follower(&self, id: BrokerId) -> Result<(), Setback> {
+        match self.roll.plan.missing_follower(id, &self.view) {
+            Some(evidence) => Err(Setback::Retry(evidence)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -144,25 +168,63 @@ impl Roll<'_> {
         TrafficWatch::start(self.admin, view, id, self.partitions_of(view, id))
     }
 
+    /// Plans to make broker `id` the leader of one partition: by a restore if the roll has drained
+    /// that partition, and otherwise by a preferred leader election.
+    fn plan_trial_election(
+        &self,
+        id: BrokerId,
+        name: &TopicPartition,
+        cluster: &Cluster,
+    ) -> Result<Plan, PlanError> {
+        let partition = (name.topic.as_str(), name.partition.0);
+        let is_selected = |topic: &str, index| (topic, index) == partition;
+
+        if let Some(restore) = self.plan.plan_restore(&[id].into(), is_selected)
+            && restore
+                .moves()
+                .iter()
+                .any(|change| is_restorable(&restore, change, cluster))
+        {
+            return Ok(restore);
+        }
+
+        let mut election = klamm_plan::elect(cluster, [partition])?;
+        election.begin_apply(cluster)?;
+        Ok(election)
+    }
+
     /// Returns the partitions that broker `id` leads or is to lead.
     pub(super) fn partitions_of(&self, view: &View, id: BrokerId) -> Vec<TopicPartition> {
-        let mut drained = BTreeSet::<PartitionId>::new();
-        if let Some(drain) = self.plan.drain() {
-            for change in drain.moves().iter().filter(|it| it.original[0] == id) {
-                if is_restorable(drain, change, &view.cluster) {
-                    drained.insert((change.topic.clone(), change.partition));
-                }
-            }
-        }
-        let own = view.cluster.partitions().filter(|&(name, _, it)| {
-            [it.leader, it.preferred_leader()].contains(&Some(id))
-                || drained.contains(&(name.clone(), it.index))
-        });
-        Vec::from_iter(own.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)))
+        let drained = self.partitions_to_restore(&view.cluster, id);
+
+        view.cluster
+            .partitions()
+            .filter(|&(name, _, partition)| {
+                partition.leader == Some(id)
+                    || partition.preferred_leader() == Some(id)
+                    || drained.contains(&(name.clone(), partition.index))
+            })
+            .map(|(name, _, partition)| TopicPartition::new(name.clone(), partition.index))
+            .collect()
+    }
+
+    /// Returns the partitions of which a restore makes broker `id` the preferred leader again.
+    fn partitions_to_restore(&self, cluster: &Cluster, id: BrokerId) -> BTreeSet<PartitionId> {
+        let Some(drain) = self.plan.drain() else {
+            return BTreeSet::new();
+        };
+
+        drain
+            .moves()
+            .iter()
+            .filter(|change| change.original[0] == id && is_restorable(drain, change, cluster))
+            .map(|change| (change.topic.clone(), change.partition))
+            .collect()
     }
 }
 
-/// Whether a drained partition is to get its order back. Another tool's later list takes precedence.
+/// Whether a drained partition is to get its replica order back. Another tool's later change of its
+/// replicas takes precedence.
 fn is_restorable(drain: &Plan, change: &Move, cluster: &Cluster) -> bool {
     !matches!(
         drain.step(change, cluster),
@@ -180,8 +242,7 @@ struct RollStep<'s, R> {
     run: &'s mut R,
     broker: BrokerId,
     view: View,
-    /// Whether a trial has begun.
-    has_watched: bool,
+    has_begun_trial: bool,
 }
 
 impl<N: FnMut(RollEvent)> Command for RollStep<'_, Run<'_, '_, N>> {
@@ -191,32 +252,30 @@ impl<N: FnMut(RollEvent)> Command for RollStep<'_, Run<'_, '_, N>> {
         &self.view
     }
 
-    /// An obstacle fails the election instead, so that the roll waits with all its checks.
+    /// Never declines. An obstacle fails the election instead, so that the roll waits with all its
+    /// checks.
     async fn may_elect(&mut self, name: &TopicPartition) -> Result<bool, Setback> {
         let partition = self.view.cluster.partition(&name.topic, name.partition.0);
-        if partition.is_some_and(|it| it.leader != Some(self.broker)) {
+        let needs_election =
+            partition.is_some_and(|partition| partition.leader != Some(self.broker));
+        if needs_election {
             self.view = self.run.roll.view_for_return().await?;
             for item in &self.view.unverified {
                 self.run.emit(RollEvent::Unverified(item.clone()));
             }
         }
-        self.has_watched = true;
+
+        self.has_begun_trial = true;
         self.run.emit(RollEvent::Trial(self.broker));
         Ok(true)
     }
 
     async fn elect(&mut self, trial: &Trial) -> Result<bool, Setback> {
-        let (cluster, brokers) = (&self.view.cluster, [self.broker].into());
-        let partition = (trial.name.topic.as_str(), trial.name.partition.0);
-        let is_selected = |topic: &str, index| (topic, index) == partition;
-        let plan = match self.run.roll.plan.plan_restore(&brokers, is_selected) {
-            Some(plan) if (plan.moves().iter()).any(|it| is_restorable(&plan, it, cluster)) => plan,
-            _ => {
-                let mut plan = klamm_plan::elect(cluster, [partition])?;
-                plan.begin_apply(cluster)?;
-                plan
-            }
-        };
+        let plan =
+            self.run
+                .roll
+                .plan_trial_election(self.broker, &trial.name, &self.view.cluster)?;
+
         // The executor waits for the metadata of every broker, which can outlast the ISR.
         tokio::select! {
             biased;

@@ -27,20 +27,25 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     {
         let settled_at = Instant::now();
         let is_last = self.roll.plan.in_state(RollState::Pending).next().is_none();
+
         // No view shows whether a listener of an earlier step has broken since.
-        let checked = (self.roll).select(|it| it.is_broker && (is_last || step.contains(&it.id)));
-        self.check_listeners(checked).await?;
+        let brokers = self
+            .roll
+            .select(|node| node.is_broker && (is_last || step.contains(&node.id)));
+        self.check_listeners(brokers).await?;
+
         self.roll.locate_brokers(&self.view);
         for &id in step {
-            let verification = verify(self.node_mut(id));
+            let verification = verify(self.node(id));
             self.await_verification(id, verification).await?;
         }
+
         // After any other step, the check of the next stop reads the whole cluster.
-        let reads_all = is_last && self.roll.views.is_partial();
-        if reads_all {
+        let needs_full_view = is_last && self.roll.views.is_partial();
+        if needs_full_view {
             self.roll.views.reset();
         }
-        if reads_all || settled_at.elapsed() >= SETTLE_INTERVAL {
+        if needs_full_view || settled_at.elapsed() >= SETTLE_INTERVAL {
             self.settle(first(step), Duration::ZERO).await?;
         }
         Ok(())
@@ -54,13 +59,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let wait = self.roll.options.wait;
         let running = format!("the verification of node {node} still runs");
         let mut verification = pin!(timeout(wait, verification));
-        let cause = loop {
+
+        let result = loop {
             match timeout(REPORT_INTERVAL, &mut verification).await {
-                Ok(Ok(Ok(()))) => return Ok(()),
-                Ok(Ok(Err(cause))) => break cause,
-                Ok(Err(_)) => break format!("{running} after {}", klamm_net::seconds(wait)),
+                Ok(result) => break result,
                 Err(_) => self.report(WaitReason::Verification.at(node, &running)),
             }
+        };
+
+        let cause = match result {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(cause)) => cause,
+            Err(_expired) => format!("{running} after {}", klamm_net::seconds(wait)),
         };
         Err(self.fail(node, StopCause::Verification, cause))
     }

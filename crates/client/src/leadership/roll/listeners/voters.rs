@@ -23,15 +23,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         loop {
             match self.roll.compare_voter_listeners(id).await {
                 Ok(unverified) => {
-                    let notes = unverified.into_iter().map(RollEvent::Inconclusive);
-                    notes.for_each(|it| self.emit(it));
+                    for item in unverified {
+                        self.emit(RollEvent::Inconclusive(item));
+                    }
                     return Ok(());
                 }
-                Err(it) if it.is_transient && !deadline.is_over() => {
-                    let wait = WaitReason::Listener.at(id, it.detail);
+                Err(rejection) if rejection.is_transient && !deadline.is_over() => {
+                    let wait = WaitReason::Listener.at(id, rejection.detail);
                     self.keep_watch(wait, deadline).await?;
                 }
-                Err(it) => return Err(self.fail(id, it.cause, it.detail)),
+                Err(rejection) => return Err(self.fail(id, rejection.cause, rejection.detail)),
             }
         }
     }
@@ -43,15 +44,17 @@ impl Roll<'_> {
         &mut self,
         is_selected: impl Fn(BrokerId) -> bool,
     ) -> Result<(), ClientError> {
-        let voters = self.nodes().iter().filter(|it| {
-            it.is_controller && !it.is_touched() && self.plan.voter_listeners.of(it.id).is_none()
+        let voters = self.select(|node| {
+            let has_baseline = self.plan.voter_listeners.of(node.id).is_some();
+            node.is_controller && !node.is_touched() && !has_baseline && is_selected(node.id)
         });
-        let voters = BTreeSet::from_iter(voters.map(|it| it.id).filter(|&id| is_selected(id)));
         if voters.is_empty() {
             return Ok(());
         }
+
         for (id, mut listeners) in self.probe_voters(voters).await? {
-            listeners.retain(|_, it| !it.faults.contains_key(&ListenerFault::Unreachable));
+            listeners
+                .retain(|_, listener| !listener.faults.contains_key(&ListenerFault::Unreachable));
             if !listeners.is_empty() {
                 self.plan.voter_listeners.record(id, listeners);
             }
@@ -64,7 +67,7 @@ impl Roll<'_> {
         &mut self,
         step: &BTreeSet<BrokerId>,
     ) -> Result<(), ClientError> {
-        let mut recovered = self.select(|it| it.is_down(&self.view));
+        let mut recovered = self.select(|node| node.is_down(&self.view));
         recovered.extend(self.view.faulty_brokers().map(|(id, _)| id));
         self.record_voter_listeners(|id| step.contains(&id) && recovered.contains(&id))
             .await
@@ -72,13 +75,14 @@ impl Roll<'_> {
 
     /// Calls [`unreachable_voters`], unless that would only wait for a firewall again.
     pub(crate) async fn doubtful_voters(&self, step: &BTreeSet<BrokerId>) -> Vec<Unverified> {
-        if step
+        let has_reached_voter = step
             .iter()
-            .all(|&id| self.plan.voter_listeners.of(id).is_none())
-        {
+            .any(|&id| self.plan.voter_listeners.of(id).is_some());
+        if !has_reached_voter {
             return Vec::new();
         }
-        unreachable_voters(self.admin, step, |it| self.checks_listener(it)).await
+
+        unreachable_voters(self.admin, step, |name| self.checks_listener(name)).await
     }
 
     async fn compare_voter_listeners(&self, id: BrokerId) -> Result<Vec<Unverified>, Rejection> {
@@ -88,14 +92,18 @@ impl Roll<'_> {
             let reason = "klamm could not connect to it before the roll";
             return Ok(vec![Unverified::new(Some(id), subject, reason)]);
         }
+
         let unlisted = |error: ClientError| {
             Rejection::unlisted(Unverified::new(Some(id), subject, error.to_string()))
         };
+        let probed = self.probe_voters([id].into()).await.map_err(unlisted)?;
+
         let mut unverified = Vec::new();
-        for (_, current) in self.probe_voters([id].into()).await.map_err(unlisted)? {
-            for name in current.keys().filter(|it| self.checks_listener(it)) {
+        for current in probed.into_values() {
+            for name in current.keys().filter(|name| self.checks_listener(name)) {
                 let compared = baseline.compare_voter(id, &current, name);
-                unverified.extend(compared.map_err(|it| Rejection::broken(name, it))?);
+                unverified.extend(compared.map_err(|fault| Rejection::broken(name, fault))?);
+
                 if current[name].protocol != "PLAINTEXT" {
                     let subject =
                         format!("that the controllers can authenticate on listener {name}");
