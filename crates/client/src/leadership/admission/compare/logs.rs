@@ -13,8 +13,7 @@ use klamm_plan::{BrokerStatus, Cluster, Gap, Partition, Refusals, Unverified, Vi
 use tokio::task::JoinSet;
 
 use super::{Comparison, Role, find_pairs, settings};
-use crate::leadership::admission::{Incoming, MissingRecords, Policy, Strictness};
-use crate::leadership::moves::find;
+use crate::leadership::admission::{Incoming, MissingRecords, Policy, Strictness, find};
 use crate::leadership::read::retention::{LogQuery, LogReport, References, compactable};
 use crate::leadership::{observe, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
@@ -116,9 +115,10 @@ pub(crate) async fn compare_refused(
 
     refusals.set_incomplete_replicas(broker, replicas.iter().map(ToString::to_string).collect());
     if replicas.iter().any(&is_incoming) {
-        let detail = match may_be_compacted {
-            true => describe::compacted(broker, &replicas),
-            false => describe::deleted(broker, &report),
+        let detail = if may_be_compacted {
+            describe::compacted(broker, &replicas)
+        } else {
+            describe::deleted(broker, &report)
         };
         let mut gaps = report.gaps;
         gaps.retain(|gap| is_incoming(&topic_partition(&gap.partition)));
@@ -154,7 +154,7 @@ pub(crate) async fn read_gaps(
         }
     }
 
-    let mut reports = BTreeMap::from_iter(queries.join_all().await);
+    let mut reports: BTreeMap<_, _> = queries.join_all().await.into_iter().collect();
     for (broker, report) in &mut reports {
         // Neither a deleted topic nor an offline or unfinished replica can get a new leader.
         report.unreadable.retain(|name, error| {
