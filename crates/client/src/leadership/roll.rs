@@ -307,12 +307,17 @@ impl<'a> Roll<'a> {
         }
 
         let doubts = std::mem::take(&mut run.monitor).close().await;
-        for doubt in doubts {
-            run.emit(RollEvent::Inconclusive(doubt));
-            result = result.and(run.save());
+        if doubts.is_empty() {
+            return result;
         }
 
-        result
+        // The plan records each doubt, even if the run has failed.
+        for doubt in doubts {
+            run.emit(RollEvent::Inconclusive(doubt));
+        }
+        let saved = run.save();
+
+        result.and(saved)
     }
 
     /// On a large cluster, this may read little more than the partitions of the `watched` brokers.
