@@ -223,8 +223,11 @@ fn stop_and_repair(view: &View, id: BrokerId, shutdown: Shutdown, suspect: Suspe
 
     // No drain can make `check --stop` pass for the last replica of a partition.
     let is_last_replica = |finding: &Finding| {
-        partition_of(view, finding)
-            .is_some_and(|partition| partition.isr == [id] || partition.replicas == [id])
+        partition_of(view, finding).is_some_and(|partition| {
+            partition.isr == [id]
+                || partition.replicas == [id]
+                || offline::is_last_leader(partition, id)
+        })
     };
     let problems = stop_problems(view, id);
     if !problems.iter().any(is_last_replica) {

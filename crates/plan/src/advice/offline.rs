@@ -71,6 +71,11 @@ pub(super) fn stopped_hosts(view: &View) -> BTreeSet<BrokerId> {
         .collect()
 }
 
+/// Whether `partition` is offline, and known to have had broker `id` as its last leader.
+pub(super) fn is_last_leader(partition: &Partition, id: BrokerId) -> bool {
+    partition.is_offline() && last_leaders(partition) == [id]
+}
+
 /// Whether one of the failed `brokers` is a last leader, or may become one when it is fenced.
 pub(super) fn may_be_last_leader(view: &View, brokers: &BTreeSet<BrokerId>) -> bool {
     let can_take_over = |&id: &BrokerId| !brokers.contains(&id) && view.is_usable(id);
@@ -98,7 +103,7 @@ fn start_in_order(
         held.extend(&leaders.running);
         steps.push(if_damaged(Action::StopLastLeader, leaders.running));
     } else if !stopped.is_empty() {
-        let copy = Action::CopyLogs(stopped.clone());
+        let copy = Action::CopyLogs(rivals(view, &leaders.running));
         steps.push(if_damaged(copy, leaders.running));
     }
 
@@ -121,6 +126,17 @@ fn start_in_order(
 
     steps.retain(|step| !step.nodes.is_empty());
     steps
+}
+
+/// Returns the brokers that truncate their logs if Kafka elects one of the last `leaders`.
+fn rivals(view: &View, leaders: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+    let mut rivals = BTreeSet::new();
+    for partition in partitions(view) {
+        if let Some(leader) = leaders.iter().find(|&&id| is_last_leader(partition, id)) {
+            rivals.extend(partition.replicas.iter().filter(|&id| id != leader));
+        }
+    }
+    rivals
 }
 
 /// Returns the steps for the brokers that a start does not bring back.
@@ -154,7 +170,7 @@ impl LastLeaders {
 
             for &id in last_leaders(partition) {
                 // Stopping a broker needs proof that it is the last leader.
-                let is_known = last_leaders(partition) == [id];
+                let is_known = is_last_leader(partition, id);
 
                 if is_down(view, id) {
                     leaders.stopped.insert(id);

@@ -33,7 +33,7 @@ pub enum Action {
     StartQuorum {
         /// The controllers' addresses, as a broker's configuration lists them.
         addresses: Option<String>,
-        /// Whether to start one at a time, those that lost power last, and check again after each.
+        /// Whether to start one at a time, the intact nodes first, and check again after each.
         is_gradual: bool,
     },
     /// Start a controller.
@@ -52,7 +52,7 @@ pub enum Action {
     DisableUncleanElection,
     /// Stop the last leader of offline partitions, before Kafka elects it.
     StopLastLeader,
-    /// Copy the logs of these stopped brokers, which would truncate them to the last leader's.
+    /// Copy the logs of these brokers, which would truncate them to the last leader's.
     CopyLogs(BTreeSet<BrokerId>),
     /// Elect the best running replicas of the offline partitions.
     Recover,

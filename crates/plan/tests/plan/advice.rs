@@ -1,7 +1,8 @@
 //! The steps that end an outage. Broker 1 leads `t-0` and `t-1`, and broker 2 leads `t-2`.
 
 use klamm_plan::advice::{Action, Condition, Shutdown, Situation, Step, Suspect};
-use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, StalledLink, View};
+use klamm_plan::{BrokerState, BrokerStatus, Controllers, LogDir, Quorum, StalledLink, View};
+use klamm_protocol::ErrorCode;
 
 use super::*;
 
@@ -229,13 +230,35 @@ fn recovery_precedes_every_start_of_a_last_leader() {
 #[test]
 fn returned_last_leader_is_stopped_only_if_no_other_partition_needs_it() {
     let mut view = offline_view(1);
-    assert_eq!(actions(&view)[0], Action::CopyLogs(ids(&[3])));
+    assert_eq!(actions(&view)[0], Action::CopyLogs(ids(&[2, 3])));
 
     view.cluster.topics.get_mut("t").unwrap().min_isr = 1;
     assert_eq!(actions(&view)[0], Action::StopLastLeader);
 
     view.assumes_default_min_isr = true;
-    assert_eq!(actions(&view)[0], Action::CopyLogs(ids(&[3])));
+    assert_eq!(actions(&view)[0], Action::CopyLogs(ids(&[2, 3])));
+}
+
+#[test]
+fn last_leader_with_a_failed_disk_is_restarted_after_its_repair() {
+    let mut view = healthy_view();
+    shrink(&mut view, 0, &[], &[1]);
+    let offline = partition(&mut view, 0);
+    offline.leader = None;
+    offline.offline = ids(&[1]);
+    offline.last_known_elr = Some(ids(&[1]));
+
+    let mut dir = LogDir::default();
+    dir.error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+    broker(&mut view, 1).log_dirs = Some(vec![dir]);
+
+    let expected = [
+        Action::Recover,
+        Action::Drain,
+        Action::Repair(Suspect::LogDir),
+        Action::RestartLastReplica,
+    ];
+    assert_eq!(actions(&view), expected);
 }
 
 #[test]

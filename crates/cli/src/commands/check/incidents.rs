@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use expect_test::expect_file;
 use klamm_client::ErrorCode;
 use klamm_plan::advice::{self, Situation};
 use klamm_plan::{
-    BrokerId, BrokerState, BrokerStatus, Controllers, LogDir, NodeProfile, Partition, Quorum,
+    BrokerId, BrokerState, BrokerStatus, Certificate, Controllers, LogDir, NodeProfile, Partition, Quorum,
     Reassignment, SettingSource, StalledLink, Topic, Unverified, View,
 };
 
@@ -17,6 +18,7 @@ use crate::engines::remedy::StepList;
 use crate::ui::table::Look;
 
 const TOPIC: &str = "orders";
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 type Incident = (&'static str, fn(&mut Site));
 
@@ -65,11 +67,23 @@ const INCIDENTS: &[Incident] = &[
         site.fence(3);
         site.fence(2);
     }),
+    ("the last leader runs again, and must not stop", |site| {
+        site.set_voters(1..=3, 2..=3);
+        site.drop_from_isrs(2);
+        site.fence(1);
+        site.drop_from_isrs(3);
+    }),
     ("all replicas run, and none is eligible", |site| {
         site.ids().for_each(|id| site.drop_from_isrs(id));
     }),
     ("two dedicated controllers are dead", Site::lose_quorum),
     ("two combined nodes are dead", |site| {
+        site.lose_quorum();
+        site.fail(2, BrokerStatus::Silent, "connection refused");
+        site.fail(3, BrokerStatus::Silent, "connection refused");
+    }),
+    ("the last in-sync replicas have died with the quorum", |site| {
+        site.drop_from_isrs(1);
         site.lose_quorum();
         site.fail(2, BrokerStatus::Silent, "connection refused");
         site.fail(3, BrokerStatus::Silent, "connection refused");
@@ -156,6 +170,24 @@ const INCIDENTS: &[Incident] = &[
         dir.error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
         site.broker(3).log_dirs = Some(vec![dir]);
     }),
+    ("a broker is down, and another disk is nearly full", |site| {
+        let mut dir = LogDir::default();
+        dir.path = "/data/1".into();
+        dir.total_bytes = Some(100 << 30);
+        dir.usable_bytes = Some(1 << 30);
+        site.broker(1).log_dirs = Some(vec![dir]);
+        site.fence(3);
+    }),
+    ("a certificate expires soon", |site| {
+        let certificate = Certificate::new("CN=kafka-1", 365 * DAY, 2 * DAY);
+        site.broker(1).certificates.push(certificate);
+    }),
+    ("the offsets topic needs another broker", |site| {
+        let factor = site.ids().count() + 1;
+        for id in site.ids() {
+            site.broker(id).offsets_replication_factor = Some(factor);
+        }
+    }),
     ("a leader rejects its partition", |site| {
         site.broker(1).unserved.insert((TOPIC.into(), 0));
     }),
@@ -219,6 +251,23 @@ fn every_cause_has_a_step_in_json() {
         let json = serde_json::to_value(site.check()).unwrap();
         for cause in json["causes"].as_array().unwrap() {
             assert!(cause["next_steps"][0].is_string(), "{name}: {cause}");
+        }
+    }
+}
+
+#[test]
+fn listed_commands_gain_no_drain_or_recovery() {
+    for (name, cause) in INCIDENTS {
+        let mut site = Site::new(3, 3);
+        cause(&mut site);
+
+        let json = serde_json::to_value(site.check()).unwrap();
+        let causes = json["causes"].as_array().unwrap().iter();
+        for owner in causes.chain([&json["unverified_advice"]]) {
+            let commands = owner["commands"].to_string();
+            for verb in ["klamm drain", "klamm recover", "--cancel"] {
+                assert!(!commands.contains(verb), "{name}: {commands}");
+            }
         }
     }
 }

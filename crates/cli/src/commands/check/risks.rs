@@ -80,10 +80,12 @@ impl Risks {
             steps.push(slow_follower_advice(view, id).into());
             caveat += &format!("; broker {id} slows down replication");
         }
+        // The fault of one broker, such as a full disk, may be about to hit the others.
+        steps.extend(outage_steps(&findings));
+
         let brokers = view.cluster.broker_ids();
         // During an incident, these steps would distract from the urgent ones.
         if verdict != Verdict::Unsafe {
-            steps.extend(outage_steps(&findings));
             if brokers.len() > 1 && !view.roll_blockers(&brokers).is_empty() {
                 let mut remedy = add_replicas(view, &brokers);
                 remedy.advice.insert_str(0, "before a roll, ");
@@ -175,10 +177,12 @@ mod tests {
             broker.certificates = vec![Certificate::new("", Duration::MAX, Duration::ZERO)];
         }
 
-        let risks = Risks::new(&view, &view, &BTreeMap::new(), Verdict::Safe);
+        for verdict in [Verdict::Safe, Verdict::Unsafe] {
+            let risks = Risks::new(&view, &view, &BTreeMap::new(), verdict);
 
-        assert_eq!(OUTAGE_ADVICE.map(|(kind, _)| risks.count(kind)), [1, 2, 2]);
-        assert_eq!(risks.steps.0.len(), 3);
+            assert_eq!(OUTAGE_ADVICE.map(|(kind, _)| risks.count(kind)), [1, 2, 2]);
+            assert_eq!(risks.steps.0.len(), 3);
+        }
     }
 
     #[test]

@@ -87,31 +87,40 @@ impl RecoverArgs {
     /// Returns this command without `--strict`, and without `--wait`, which has already passed.
     /// It prompts again if it `can_ask`.
     pub(super) fn command_without_strict(&self, can_ask: bool) -> String {
-        let mut words = self.words();
+        let mut words = vec!["recover".to_owned()];
+        words.extend(self.selection_flags());
+        words.extend(self.other_flags());
         words.extend(self.execution.dry_run.then(|| "--dry-run".to_owned()));
         words.extend((self.execution.yes && !can_ask).then(|| "--yes".to_owned()));
         command::klamm(&words.join(" "))
     }
 
-    /// Returns the command that runs this recovery after a prompt.
-    pub(super) fn command(&self) -> String {
-        let mut words = self.words();
+    /// Returns the command that recovers every offline partition after a prompt. The start of a
+    /// damaged last leader truncates all its partitions, and not only the selected ones.
+    pub(super) fn command_for_all_partitions(&self) -> String {
+        let mut words = vec!["recover".to_owned()];
+        words.extend(self.other_flags());
         words.extend(self.strict.strict.then(|| "--strict".to_owned()));
         command::klamm(&words.join(" "))
     }
 
-    fn words(&self) -> Vec<String> {
-        let execution = &self.execution;
+    fn selection_flags(&self) -> Vec<String> {
         let partitions = match &self.partition {
             Some(PartitionSet::Numbers(numbers)) => {
                 Some(Vec::from_iter(numbers.iter().map(i32::to_string)).join(","))
             }
             _ => None,
         };
-        let mut words = vec!["recover".to_owned()];
-        words.extend(flags("topic", &self.topic));
-        words.extend(flags("partition", partitions));
-        words.extend(flags("to", self.to));
+
+        flags("topic", &self.topic)
+            .chain(flags("partition", partitions))
+            .chain(flags("to", self.to))
+            .collect()
+    }
+
+    fn other_flags(&self) -> Vec<String> {
+        let execution = &self.execution;
+        let mut words = Vec::new();
         words.extend(flags("remove-replica", &self.remove_replica));
         words.extend(flags("journal", self.journal.as_deref().map(Path::display)));
         words.extend(flags("batch-size", execution.batch_size));

@@ -143,7 +143,8 @@ impl Report {
             .any(|row| row.is_offline(dry_run) && lacks_log(row))
         {
             let view = recovery.view();
-            steps = StepList::new(view, offline_steps(view)).recovering_with(&args.command());
+            let command = args.command_for_all_partitions();
+            steps = StepList::new(view, offline_steps(view)).recovering_with(&command);
         }
 
         let unplanned = recovery.unplanned(|topic, index| args.selects(topic, index));

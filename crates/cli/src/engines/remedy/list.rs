@@ -26,7 +26,7 @@ impl StepList {
         Self(list)
     }
 
-    /// Replaces the command of each recovery, so that it keeps this run's selection and flags.
+    /// Replaces the command of each recovery, so that it keeps this run's journal and flags.
     pub(crate) fn recovering_with(mut self, command: &str) -> Self {
         for (step, remedy) in &mut self.0 {
             if step.action == Action::Recover {
@@ -52,10 +52,9 @@ impl StepList {
         self
     }
 
-    /// Returns the steps whose causes are selected, for JSON. That has one list of commands for all
-    /// steps, so each step also quotes its own.
+    /// Returns the steps whose causes are selected, for JSON. Each step quotes its commands.
     pub(crate) fn select(&self, is_selected: impl Fn(&BTreeSet<Cause>) -> bool) -> Vec<Remedy> {
-        let quoting = |remedy: &Remedy| {
+        let quoting = |(step, remedy): &(Step, Remedy)| {
             let mut remedy = remedy.clone();
 
             // A command below a comment depends on it.
@@ -63,13 +62,17 @@ impl StepList {
             for command in lines.take_while(|line| !line.starts_with('#')) {
                 remedy.advice += &format!(" Run '{command}'.");
             }
+
+            if !has_listed_commands(&step.action) {
+                remedy.commands.clear();
+            }
             remedy
         };
 
         self.0
             .iter()
             .filter(|(step, _)| is_selected(&step.causes))
-            .map(|(_, remedy)| quoting(remedy))
+            .map(quoting)
             .collect()
     }
 
@@ -100,6 +103,19 @@ impl StepList {
         }
         format!("{repeat} See {} in {GUIDE}.", headings.join(" and "))
     }
+}
+
+/// Whether the JSON key `commands` has the commands of `action`. That list omits the conditions, and
+/// released scripts may run all of it, so it must not gain a drain, a recovery or a cancellation.
+fn has_listed_commands(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::AddReplicas
+            | Action::BypassLinks(_)
+            | Action::MoveCoordinators(_)
+            | Action::Replace(_)
+            | Action::ReplaceVoter
+    )
 }
 
 fn numbered(number: usize, remedy: &Remedy, look: Look) -> String {

@@ -48,7 +48,7 @@ fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
     let is_repeated = previous
         .is_some_and(|other| other.condition == step.condition && other.nodes == step.nodes);
     if is_repeated && condition != Condition::Persists {
-        return ("in that case, also ".to_owned(), Subject::Pronoun);
+        return ("under the same condition, ".to_owned(), Subject::Pronoun);
     }
 
     let is_plural = step.nodes.len() > 1;
@@ -77,7 +77,7 @@ fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
             about_node("is below max.connections, and does not respond even on its own host")
         }
         Condition::NoFetcherErrors => about_node("has no such errors"),
-        Condition::RestartRepairs => about_node("needs a restart for that"),
+        Condition::RestartRepairs => about_node("is running, and needs a restart for that"),
         Condition::Persists => general("if that does not help soon"),
         Condition::NotCreatingPartitions => general("unless many partitions were just created"),
         Condition::OtherTopicsMatter => general("if every topic must stay available"),
@@ -115,8 +115,8 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         ),
         Action::Start => format!("start {node}. {IF_START_FAILS}"),
         Action::StartReplica => format!(
-            "start {node}, and wait until klamm check shows the state \"responding\". The running \
-             replicas may lack records"
+            "start {node}, or repair it if it runs, and wait until klamm check shows the state \
+             \"responding\". The other replicas may lack records"
         ),
         Action::AwaitFencing => format!(
             "leave {node} stopped until klamm check shows the state \"down\", usually within 20 s. \
@@ -131,13 +131,14 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
              that it has lost"
         ),
         Action::CopyLogs(brokers) => format!(
-            "copy the partition directories of {} before any start. Kafka will elect the damaged \
+            "copy the directories of the offline partitions on {} before any start. Kafka will elect the damaged \
              replicas, and the others then delete the records that those have lost",
             name_nodes("broker", brokers)
         ),
         Action::Recover if step.condition == Some(Condition::MayHaveLostData) => format!(
-            "do not start {node} yet: Kafka would elect it, even if it has lost records. Copy its \
-             partition directories, and elect the best running replicas"
+            "do not start or restart {node} until its partitions have new leaders: Kafka would \
+             elect it, even if it has lost records. Copy its partition directories, and elect the \
+             best running replicas. If those left the ISR long before it, read the guide first"
         ),
         Action::Recover => "elect the best running replicas".into(),
         Action::PreviewRecovery => "see which replicas could bring the partitions back".into(),
@@ -240,8 +241,8 @@ fn warning(loss: Loss) -> &'static str {
 fn start_quorum(step: &Step, addresses: Option<&str>, is_gradual: bool) -> String {
     let mut text = "start the controllers that are down, on their own directories".to_owned();
     if is_gradual {
-        text += ". Start one at a time, those that lost power last, and check again after each: \
-                 Kafka can elect a broker that has lost records";
+        text += ". Start one at a time, and check again after each. Begin with the nodes that did \
+                 not lose power, because Kafka can elect a broker that has lost records";
     }
     if !step.nodes.is_empty() {
         let nodes = name_nodes("node", &step.nodes);
