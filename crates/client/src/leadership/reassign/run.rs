@@ -300,10 +300,6 @@ impl Reassigner<'_> {
     }
 
     /// Passes a new view to the schedule. Fails if the journal belongs to another cluster.
-    #[allow(
-        clippy::result_large_err,
-        reason = "released error types cannot be boxed"
-    )]
     fn adopt(&mut self, mut view: View) -> Result<(), LeadershipError> {
         let journal = self.file.journal();
         journal
