@@ -172,8 +172,8 @@ impl Expectations {
         }
     }
 
-    /// Returns the expectations that would accept a node, if there are any. They require no new
-    /// value, because the other nodes may differ from this one.
+    /// Returns the expectations that would accept a node, if there are any. Apart from a longer
+    /// retention, they require no new value, because the other nodes may differ from this one.
     fn widened(&self, profile: &NodeProfile, changes: &[Change], is_broker: bool) -> Option<Self> {
         let mut widened = self.clone();
         widened.0.remove(&Expectation::Nothing);
@@ -192,9 +192,14 @@ impl Expectations {
                 continue;
             }
 
+            let retains_longer =
+                is_broker && change.concerns_retention() && change.hazard().is_none();
+
             let expectation = match change.kind {
                 ChangeKind::Release => format!("release={}", change.after).parse().ok()?,
                 ChangeKind::Directory => Expectation::Directory,
+                // The key alone would also accept a shorter retention on the next broker.
+                _ if retains_longer => Expectation::Value(change.key.clone(), change.after.clone()),
                 _ => Expectation::Key(change.key.clone()),
             };
             widened.0.insert(expectation);

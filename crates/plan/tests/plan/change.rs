@@ -178,6 +178,30 @@ fn mismatch_names_the_expectations_that_accept_it() {
 }
 
 #[test]
+fn accepting_a_longer_retention_does_not_accept_the_opposite_change() {
+    for (short, long) in [
+        ("log.retention.hours=1", "log.retention.hours=720"),
+        ("log.retention.bytes=1000", "log.retention.bytes=-1"),
+        (
+            "log.cleanup.policy=compact,delete",
+            "log.cleanup.policy=delete",
+        ),
+    ] {
+        let short = profile(short);
+        let long = profile(long);
+
+        let raise = long.changes_since(&short);
+        let mismatch = expect("none").judge(&long, &raise, true).unwrap_err();
+        let accepting = mismatch.accepted_by.unwrap();
+
+        assert_eq!(accepting.judge(&long, &raise, true), Ok(()));
+        assert_eq!(accepting.judge(&long, &[], true), Ok(()));
+        let reduction = short.changes_since(&long);
+        assert!(accepting.judge(&short, &reduction, true).is_err());
+    }
+}
+
+#[test]
 fn controller_needs_the_release_but_no_value() {
     let old = profile("level=21");
     assert_eq!(expect("a.b=1").judge(&old, &[], false), Ok(()));
