@@ -201,7 +201,7 @@ fn controller_listener_problem() -> Problem {
         .because("it tests a broker's ISRs, and controllers do not serve topic metadata")
         .next(
             "use --bootstrap-server with a broker's listener; for a dedicated controller, use \
-             'klamm quorum status'",
+             'klamm quorum status --bootstrap-controller HOST:PORT'",
         )
 }
 

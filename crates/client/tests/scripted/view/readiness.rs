@@ -197,6 +197,18 @@ async fn hidden_topic_fails_but_a_deleted_or_excluded_one_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn broker_with_logs_awaits_the_partitions_of_a_new_zookeeper_controller() {
+    let cluster = healthy(&zookeeper_mode(), 1);
+    cluster.metadata().topics.clear();
+
+    set_logs(&cluster, 2, &["t"]);
+    assert_eq!(readiness(&cluster, 2).await, Readiness::StaleMetadata);
+
+    set_logs(&cluster, 2, &[]);
+    assert_eq!(readiness(&cluster, 2).await, Readiness::Ready);
+}
+
+#[tokio::test(start_paused = true)]
 async fn stale_broker_is_not_ready_and_receives_no_disk_request() {
     let cluster = cluster();
     set_offset(&cluster, 2, |_| LATEST - 100);

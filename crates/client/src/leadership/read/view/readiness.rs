@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Cluster, Partition, View};
+use klamm_plan::{Cluster, Partition, PartitionId, View};
 use klamm_protocol::ErrorCode;
 
 use super::brokers::{evidence_timeout, forwarder, pinned};
@@ -41,6 +41,7 @@ pub(crate) async fn read_readiness(
     }
 
     let mut cluster = observe(&broker, &TopicSelection::All).await?;
+    let lists_topics = !cluster.topics.is_empty();
     cluster.topics.retain(|name, _| is_checked(name));
     cluster.topic_errors.retain(|name, _| is_checked(name));
     require_complete(&cluster)?;
@@ -58,9 +59,20 @@ pub(crate) async fn read_readiness(
         return Ok(out_of_sync);
     }
 
-    let may_be_hidden = |name: &str| is_checked(name) && !cluster.topics.contains_key(name);
-    let hidden = find_hidden(&broker, may_be_hidden).await?;
-    Ok(hidden.unwrap_or(Readiness::Ready))
+    let is_unlisted = |name: &str| is_checked(name) && !cluster.topics.contains_key(name);
+    let unlisted = find_unlisted_logs(&broker, is_unlisted).await?;
+    if unlisted.is_empty() {
+        return Ok(Readiness::Ready);
+    }
+    if let Some(hidden) = find_hidden(&broker, unlisted).await? {
+        return Ok(hidden);
+    }
+
+    // A new ZooKeeper controller announces the brokers first, and their partitions later.
+    if !lists_topics {
+        return Ok(Readiness::StaleMetadata);
+    }
+    Ok(Readiness::Ready)
 }
 
 /// Refuses the platforms that the cluster id reveals. This sends no request.
@@ -211,26 +223,30 @@ async fn find_out_of_sync(
     }))
 }
 
-/// Finds the broker's partitions that Metadata omits for lack of a permission.
-async fn find_hidden(
+/// Returns the partitions in the broker's log directories whose topics `is_unlisted` selects.
+async fn find_unlisted_logs(
     broker: &Admin,
-    may_be_hidden: impl Fn(&str) -> bool,
-) -> Result<Option<Readiness>, LeadershipError> {
+    is_unlisted: impl Fn(&str) -> bool,
+) -> Result<BTreeSet<PartitionId>, LeadershipError> {
     let dirs = describe_log_dirs(broker, None).await?;
     if dirs.is_empty() {
         let cause = "the broker reports none";
         return Err(LeadershipError::unreadable("the log directories", cause));
     }
 
-    let mut unlisted: BTreeSet<_> = dirs
+    Ok(dirs
         .iter()
         .flat_map(|dir| dir.replicas.keys())
-        .filter(|(name, _)| may_be_hidden(name))
-        .collect();
-    if unlisted.is_empty() {
-        return Ok(None);
-    }
+        .filter(|(name, _)| is_unlisted(name))
+        .cloned()
+        .collect())
+}
 
+/// Finds the `unlisted` partitions that Metadata omits for lack of a permission.
+async fn find_hidden(
+    broker: &Admin,
+    mut unlisted: BTreeSet<PartitionId>,
+) -> Result<Option<Readiness>, LeadershipError> {
     // The topic may also have just been created or deleted. A request by name shows which.
     let names: BTreeSet<_> = unlisted.iter().map(|(name, _)| name.clone()).collect();
     let described = observe(broker, &TopicSelection::named(names)).await?;
