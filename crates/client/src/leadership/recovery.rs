@@ -136,7 +136,7 @@ impl<'a> Recovery<'a> {
             }
         }
 
-        read_elr(admin, &mut view.cluster, &selected).await?;
+        read_elr(admin, &mut view.cluster).await?;
         let fenced = FencedBrokers::probe(admin, &view.cluster, &selected).await;
         let plans = plan_all(admin, &view, &selected, &fenced, &options, stored).await;
         view.unverified.extend(unverified_stops(plans.values()));
@@ -302,7 +302,7 @@ impl<'a> Recovery<'a> {
             }));
         }
 
-        read_elr(self.admin, &mut view.cluster, ids).await?;
+        read_elr(self.admin, &mut view.cluster).await?;
         self.fenced.update(fenced, &view.cluster);
         self.view = view;
 
@@ -408,14 +408,12 @@ async fn read_rejections(admin: &Admin, view: &View) -> Rejections {
 }
 
 /// Adds the eligible leader replicas, which Metadata lacks. They matter only if the ISR is empty.
-async fn read_elr(
-    admin: &Admin,
-    cluster: &mut Cluster,
-    ids: &[PartitionId],
-) -> Result<(), LeadershipError> {
-    let topics: BTreeSet<_> = find_all(cluster, ids)
-        .filter(|(_, partition)| partition.reported_isr.is_empty())
-        .map(|((name, _), _)| name.clone())
+/// Unselected partitions count too, because they decide in which order their brokers may start.
+async fn read_elr(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
+    let topics: BTreeSet<_> = cluster
+        .partitions()
+        .filter(|(.., partition)| partition.reported_isr.is_empty())
+        .map(|(name, ..)| name.clone())
         .collect();
     if topics.is_empty() {
         return Ok(());

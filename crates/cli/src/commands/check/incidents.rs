@@ -8,8 +8,8 @@ use expect_test::expect_file;
 use klamm_client::ErrorCode;
 use klamm_plan::advice::{self, Situation};
 use klamm_plan::{
-    BrokerId, BrokerState, BrokerStatus, Certificate, Controllers, LogDir, NodeProfile, Partition, Quorum,
-    Reassignment, SettingSource, StalledLink, Topic, Unverified, View,
+    BrokerId, BrokerState, BrokerStatus, Certificate, Controllers, LogDir, NodeProfile, Partition,
+    Quorum, Reassignment, SettingSource, StalledLink, Topic, Unverified, View,
 };
 
 use super::report::Report;
@@ -82,12 +82,15 @@ const INCIDENTS: &[Incident] = &[
         site.fail(2, BrokerStatus::Silent, "connection refused");
         site.fail(3, BrokerStatus::Silent, "connection refused");
     }),
-    ("the last in-sync replicas have died with the quorum", |site| {
-        site.drop_from_isrs(1);
-        site.lose_quorum();
-        site.fail(2, BrokerStatus::Silent, "connection refused");
-        site.fail(3, BrokerStatus::Silent, "connection refused");
-    }),
+    (
+        "the last in-sync replicas have died with the quorum",
+        |site| {
+            site.drop_from_isrs(1);
+            site.lose_quorum();
+            site.fail(2, BrokerStatus::Silent, "connection refused");
+            site.fail(3, BrokerStatus::Silent, "connection refused");
+        },
+    ),
     ("a controller is down", |site| {
         site.set_voters(101..=103, 101..=102)
     }),
@@ -170,14 +173,17 @@ const INCIDENTS: &[Incident] = &[
         dir.error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
         site.broker(3).log_dirs = Some(vec![dir]);
     }),
-    ("a broker is down, and another disk is nearly full", |site| {
-        let mut dir = LogDir::default();
-        dir.path = "/data/1".into();
-        dir.total_bytes = Some(100 << 30);
-        dir.usable_bytes = Some(1 << 30);
-        site.broker(1).log_dirs = Some(vec![dir]);
-        site.fence(3);
-    }),
+    (
+        "a broker is down, and another disk is nearly full",
+        |site| {
+            let mut dir = LogDir::default();
+            dir.path = "/data/1".into();
+            dir.total_bytes = Some(100 << 30);
+            dir.usable_bytes = Some(1 << 30);
+            site.broker(1).log_dirs = Some(vec![dir]);
+            site.fence(3);
+        },
+    ),
     ("a certificate expires soon", |site| {
         let certificate = Certificate::new("CN=kafka-1", 365 * DAY, 2 * DAY);
         site.broker(1).certificates.push(certificate);
