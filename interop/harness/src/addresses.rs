@@ -27,6 +27,12 @@ impl Nodes {
         node.at(node.sasl_port)
     }
 
+    /// The address of a broker's additional TLS listener.
+    pub fn tls(&self, id: u32) -> String {
+        let node = self.address(id);
+        node.at(node.tls_port)
+    }
+
     /// A node's metrics port, if metrics are enabled: HTTP for klamm, JMX for Apache Kafka.
     pub fn metrics_port(&self, id: u32) -> u16 {
         self.address(id).metrics_port

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! - [`Spec`] describes a cluster, and starts it on free loopback ports in a temporary directory.
-//! - [`Nodes`] injects kills, freezes, network partitions and slow or hung disks into its nodes.
+//! - [`Nodes`] injects kills, freezes, network partitions and disk faults into its nodes.
 //! - [`Cluster`] adds Apache Kafka's Admin client and tools, which run in a [`java::Peer`].
 //! - [`Node`] runs one node from a custom properties file, and [`Up`] runs `klamm up`.
 //! - [`create_topics`], [`reassign`] and [`elect_all`] use klamm's client, and return its errors.
@@ -47,6 +47,7 @@ mod stall;
 mod tls;
 mod topics;
 mod up;
+mod volume;
 mod wire;
 mod zookeeper;
 
@@ -78,6 +79,7 @@ pub use spec::Spec;
 pub use tls::KeyStores;
 pub use topics::Partition;
 pub use up::Up;
+pub use volume::Volume;
 pub use wire::Wire;
 
 /// Polls every 50 ms until the timeout. Many conditions cost a request to a JVM.

@@ -12,6 +12,7 @@ use crate::node::Node;
 use crate::ports::free_ports;
 use crate::proxy::Proxy;
 use crate::spec::{Address, Spec};
+use crate::volume::Volume;
 use crate::{poll, stall};
 
 /// A start takes 15 s on two idle cores; a busy machine has taken two minutes.
@@ -20,7 +21,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
 /// machine.
 const STARTS: usize = 5;
 /// The number of ports reserved for each node.
-const PORTS: usize = 4;
+const PORTS: usize = 5;
 const PORT_IN_USE: &str = "Address already in use";
 
 /// The processes of a cluster, with their files, ports and proxies, but without an Admin client.
@@ -34,6 +35,7 @@ pub struct Nodes {
     spares: Mutex<Vec<u32>>,
     proxy: Option<Proxy>,
     links: Links,
+    pub(crate) volume: Option<Volume>,
     pub(crate) spec: Spec,
     id: String,
     dir: TempDir,
@@ -71,6 +73,7 @@ impl Nodes {
                 controller_port: ports[1],
                 sasl_port: ports[2],
                 metrics_port: ports[3],
+                tls_port: ports[4],
                 advertised_port: ports[1],
             })
             .collect();
@@ -89,6 +92,10 @@ impl Nodes {
             .iter()
             .map(|address| spec.node(address, &addresses, &links, dir.path()))
             .collect();
+        let volume = nodes
+            .iter_mut()
+            .find(|node| Some(node.id) == spec.small_volume)
+            .map(|node| Volume::mount_for(node, dir.path()));
         let id = spec.cluster_id.clone().unwrap_or_else(random_cluster_id);
         for (node, address) in nodes.iter_mut().zip(&addresses) {
             if !spec.spares.contains(&node.id) {
@@ -101,6 +108,7 @@ impl Nodes {
             spares: Mutex::new(spec.spares.clone()),
             proxy,
             links,
+            volume,
             spec: spec.clone(),
             id,
             dir,

@@ -35,6 +35,8 @@ pub struct Spec {
     sasl: bool,
     /// Whether the broker and controller listeners use TLS.
     pub(crate) tls: bool,
+    /// Whether brokers have an additional TLS listener.
+    pub(crate) tls_listener: bool,
     /// Additional properties of the Admin client, and of the producers of `produce_start`.
     pub(crate) client_properties: Vec<(&'static str, String)>,
     /// The network namespace and address of each node that is not on loopback.
@@ -46,6 +48,8 @@ pub struct Spec {
     /// Whether brokers keep the metadata log outside their log directories.
     pub(crate) separate_metadata_dir: bool,
     pub(crate) stallable_disks: bool,
+    /// The node whose log directory is on a small volume.
+    pub(crate) small_volume: Option<u32>,
     pub(crate) heap_mib: u32,
     /// Whether the JVMs have the options of Kafka's own start script.
     pub(crate) script_options: bool,
@@ -63,6 +67,7 @@ pub(crate) struct Address {
     pub(crate) broker_port: u16,
     pub(crate) controller_port: u16,
     pub(crate) sasl_port: u16,
+    pub(crate) tls_port: u16,
     /// The metrics port: HTTP for klamm, JMX for Apache Kafka.
     pub(crate) metrics_port: u16,
     /// The port at which other nodes reach the controller: its own, or that of a proxy in front of
@@ -146,12 +151,14 @@ impl Spec {
             linked: false,
             sasl: false,
             tls: false,
+            tls_listener: false,
             client_properties: Vec::new(),
             namespaces: BTreeMap::new(),
             metrics: false,
             second_dirs: Vec::new(),
             separate_metadata_dir: false,
             stallable_disks: false,
+            small_volume: None,
             heap_mib: 256,
             script_options: false,
             jvm_options: Vec::new(),
@@ -477,6 +484,9 @@ impl Spec {
                     of_clients(JAAS_KEY, JAAS),
                 ]);
             }
+            if self.tls_listener {
+                listeners.push(("TLS", node.tls_port, node.tls_port));
+            }
         }
         if node.role != Role::Broker {
             listeners.push(("CONTROLLER", node.controller_port, node.advertised_port));
@@ -501,6 +511,9 @@ impl Spec {
         let mut protocols = vec![format!("{protocol}:{protocol}")];
         if self.sasl {
             protocols.push("CLIENTS:SASL_PLAINTEXT".to_owned());
+        }
+        if self.tls_listener {
+            protocols.push("TLS:SSL".to_owned());
         }
         let names = std::iter::once("CONTROLLER").chain(links.all_names());
         protocols.extend(names.map(|name| format!("{name}:{protocol}")));

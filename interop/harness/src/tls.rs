@@ -47,6 +47,19 @@ impl KeyStores {
     /// # Panics
     /// If `openssl` fails.
     pub fn reissue(&self, days: u32) {
+        self.backdate(&format!("-days {days}"));
+    }
+
+    /// Replaces the nodes' certificate with one that has expired.
+    ///
+    /// # Panics
+    /// If `openssl` fails.
+    pub fn expire(&self) {
+        self.backdate("-enddate 20210101000000Z");
+    }
+
+    /// `expiry` is an option of `openssl ca`.
+    fn backdate(&self, expiry: &str) {
         // Before OpenSSL 3.4, only the `ca` command can backdate a certificate.
         let config = "[ca]\ndatabase=index\nserial=serial\npolicy=names\ncopy_extensions=copy\n\
                       [names]\ncommonName=supplied\n";
@@ -58,7 +71,7 @@ impl KeyStores {
         );
         self.openssl(&format!(
             "ca -batch -config ca.cnf -name ca -cert ca.crt -keyfile ca.key -md sha256 -rand_serial \
-             -startdate 20200101000000Z -days {days} -outdir . -in node.csr -out node.crt"
+             -startdate 20200101000000Z {expiry} -outdir . -in node.csr -out node.crt"
         ));
         self.openssl(EXPORT);
     }
@@ -100,6 +113,16 @@ impl KeyStores {
 }
 
 impl Spec {
+    /// Adds a listener named `TLS` to the brokers. It requests no client certificate.
+    #[must_use]
+    pub fn tls_listener(mut self, stores: &KeyStores) -> Self {
+        self.tls_listener = true;
+        for (key, value) in stores.properties() {
+            self = self.property(key, &value);
+        }
+        self
+    }
+
     /// Requires mutual TLS on the listeners of separate brokers and controllers. The Admin client
     /// and klamm's replica probes use the same certificate.
     #[must_use]
