@@ -7,6 +7,8 @@ use klamm_harness::{Cluster, Process};
 use crate::{check, klamm, start_producer, stop_producer};
 
 const CONFIGS: &str = "ConfigCommand";
+/// The indentation of a command below a risk or a result, and below a numbered step.
+const COMMAND_INDENTS: [usize; 2] = [4, 7];
 
 pub(crate) fn single_replica(cluster: &mut Cluster) {
     // The first topic inherits a min ISR of 2.
@@ -27,6 +29,17 @@ pub(crate) fn destroyed_broker(cluster: &mut Cluster) {
     cluster.kill(3);
     fs::remove_dir_all(cluster.data_dir(3)).unwrap();
     cluster.wait_for_brokers(&[1, 2, 4]);
+    cluster.wait("the diagnosis", || {
+        check(cluster, &[])["brokers"][2]["state"] == "down"
+    });
+    let cause = &check(cluster, &[])["causes"][0];
+    assert!(
+        cause["cause"] == "broker_down" && cause["node"] == 3,
+        "{cause}"
+    );
+    let step = "If broker 3 is lost for good, plan new replicas on other brokers";
+    assert!(cause["next_steps"].to_string().contains(step), "{cause}");
+
     follow_advice(cluster);
     let report = check(cluster, &["--strict"]);
     assert_eq!(report["verdict"], "safe", "{report}");
@@ -54,17 +67,26 @@ pub(crate) fn destroyed_only_replica(cluster: &mut Cluster) {
 fn follow_advice(cluster: &Cluster) {
     let before = dynamic_configs(cluster);
     let report = klamm(cluster, &["check"]).output().unwrap();
-    follow(cluster, &report.stdout);
+    assert!(
+        follow(cluster, &report.stdout) > 0,
+        "no command in {report:?}"
+    );
     cluster.wait("the original configs", || {
         dynamic_configs(cluster) == before
     });
 }
 
-/// Runs the commands in `output`, and those that they print in turn.
-fn follow(cluster: &Cluster, output: &[u8]) {
+/// Runs the commands in `output`, and those that they print in turn. Returns the number of the former.
+fn follow(cluster: &Cluster, output: &[u8]) -> usize {
+    let mut count = 0;
     for line in str::from_utf8(output).unwrap().lines() {
-        let words = Vec::from_iter(line.split(' ').map(|word| word.trim_matches('\'')));
-        match words.strip_prefix(&[""; 4]).unwrap_or_default() {
+        let command = line.trim_start();
+        if !COMMAND_INDENTS.contains(&(line.len() - command.len())) {
+            continue;
+        }
+
+        let words = Vec::from_iter(command.split(' ').map(|word| word.trim_matches('\'')));
+        match &words[..] {
             [tool, ..] if tool.starts_with("kafka-") => panic!("a step needs Java: {line}"),
             ["klamm", args @ .., ">", file] => {
                 let file = File::create(cluster.dir().join(file)).unwrap();
@@ -77,7 +99,9 @@ fn follow(cluster: &Cluster, output: &[u8]) {
             _ => continue,
         }
         println!("{line}");
+        count += 1;
     }
+    count
 }
 
 /// klamm restores only a config that it has read back, so the report shows that the throttle was set.

@@ -5,6 +5,7 @@ use klamm_harness::{Cluster, KeyStores, Spec};
 use crate::check;
 
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
+const GROUPS: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
 
 /// A single broker with an old certificate, and with Kafka's default factor for the offsets topic.
 pub(crate) fn new_cluster(_: &mut Cluster) {
@@ -24,10 +25,27 @@ pub(crate) fn new_cluster(_: &mut Cluster) {
         let args: Vec<_> = args.split(' ').chain(config).collect();
         cluster.tool(name, &args)
     };
+    let commits_offset = || {
+        let args =
+            "--group app --topic orders --reset-offsets --to-earliest --execute --timeout 10000";
+        tool(GROUPS, args).1.contains("NEW-OFFSET")
+    };
+
+    cluster.create_topic("orders", &[&[1]], &[]);
+    assert!(!commits_offset());
+    assert_eq!(
+        cluster.log_contains("INVALID_REPLICATION_FACTOR"),
+        Some(101)
+    );
 
     let found = risks();
     assert!(found.contains("of broker 1 expires in 4 days"), "{found}");
     assert!(found.contains("offsets_topic_uncreatable"), "{found}");
+    let advice = check(&cluster, &config)["risk_advice"].to_string();
+    let lower = format!("set {OFFSETS_FACTOR} to the number of brokers");
+    for step in [lower.as_str(), "reload the key store"] {
+        assert!(advice.contains(step), "{advice}");
+    }
 
     // Apache Kafka keeps the old certificate until it reloads the key store.
     stores.reissue(20);
@@ -47,4 +65,5 @@ pub(crate) fn new_cluster(_: &mut Cluster) {
         check(&cluster, &config)["verdict"] == "safe"
     });
     assert!(!risks().contains("offsets_topic_uncreatable"));
+    cluster.wait("a committed offset", commits_offset);
 }

@@ -41,7 +41,8 @@ pub(crate) fn broken_listener(_: &mut Cluster) {
 /// A combined node of a dynamic quorum returns from a disk replacement only as an observer.
 pub(crate) fn replaced_disk(_: &mut Cluster) {
     let is_healthy = |nodes: &Nodes| check(nodes, &["--strict"])["ok"] == true;
-    let nodes = Spec::combined(3).dynamic_quorum().start_nodes(is_healthy);
+    let nodes = Spec::combined(3).dynamic_quorum().start();
+    nodes.wait("a healthy cluster", || is_healthy(&nodes));
     nodes.stop(3);
     nodes.restart_with_empty_disk(3);
     let mut commands = Vec::<String>::new();
@@ -49,7 +50,9 @@ pub(crate) fn replaced_disk(_: &mut Cluster) {
         let report = check(&nodes, &[]);
         let printed = report["causes"][0]["commands"].clone();
         commands = serde_json::from_value(printed).unwrap_or_default();
-        report["brokers"][2]["state"] == "responding" && commands.len() == 2
+        let cause = &report["causes"][0];
+        let is_named = cause["cause"] == "voter_lagging" && cause["node"] == 3;
+        is_named && report["brokers"][2]["state"] == "responding" && commands.len() == 2
     });
     for command in commands {
         let config = nodes.config_file(3);
@@ -59,4 +62,19 @@ pub(crate) fn replaced_disk(_: &mut Cluster) {
         assert!(output.status.success(), "{command}: {output:?}");
     }
     nodes.wait("a full quorum", || is_healthy(&nodes));
+
+    // The quorum now needs the vote of node 3 for every change.
+    nodes.kill(1);
+    let args = [
+        "--create",
+        "--topic",
+        "orders",
+        "--replica-assignment",
+        "2:3",
+    ];
+    nodes.wait("a new topic", || {
+        nodes.tool("TopicCommand", &args);
+        let partitions = nodes.partitions_now("orders");
+        partitions.iter().any(|partition| partition.leader == 2)
+    });
 }

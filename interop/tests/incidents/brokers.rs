@@ -1,4 +1,4 @@
-//! Brokers that lose their clients, their controller or a disk.
+//! Brokers that lose their clients, their controller or a disk, or that freeze.
 
 use std::fs;
 
@@ -12,8 +12,19 @@ pub(crate) fn client_connections_are_closed(site: &Site) {
     assert_eq!(site.clients.unwritable(), [0, 3]);
     let report = site.check("");
     assert_eq!(report["verdict"], "unverified", "{report}");
-    site.follow(&report["unverified_advice"], "drain 1");
+    assert!(
+        report["unverified_advice"]
+            .to_string()
+            .contains("klamm drain 1"),
+        "{report}"
+    );
+
+    let mut steps = site.steps("");
+    steps.run("If broker 1 is unreachable for applications too", "drain 1");
     site.assert_serving();
+    steps.take("correct its advertised.listeners, or the DNS record, firewall, proxy");
+    site.link(CLIENTS, 1).open();
+    site.assert_healthy();
 }
 
 pub(crate) fn connection_limit_is_reached(site: &Site) {
@@ -24,23 +35,41 @@ pub(crate) fn connection_limit_is_reached(site: &Site) {
     let _only_client = Wire::connect(&site.clients.addresses[0]);
     set_limit(1);
     site.wait("the limit", || site.clients.unwritable() == [0, 3]);
-    let cause = site.diagnose("broker_hung", 1, "max.connections");
-    site.follow(&cause, "drain 1");
+    let mut steps = site.diagnose(&["broker_hung 1"]);
+    steps.take("the listener of broker 1 has reached max.connections");
+    steps.run("If broker 1 is unreachable for applications too", "drain 1");
     site.assert_serving();
     set_limit(i32::MAX);
 }
 
 pub(crate) fn controller_is_unreachable(site: &Site) {
     site.link(1, CONTROLLER).close();
-    site.wait("the fencing", || {
-        site.check("")["brokers"][0]["state"] == "down"
-    });
-    site.diagnose("broker_down", 1, "kill it with SIGKILL");
-    site.kill(1);
-    site.assert_serving();
+    kill_fenced_broker(site, 1);
     site.link(1, CONTROLLER).open();
     site.restart(1);
     site.assert_healthy();
+}
+
+pub(crate) fn process_is_frozen(site: &Site) {
+    site.pause(3);
+    assert!(site.clients.unwritable().contains(&2));
+    kill_fenced_broker(site, 3);
+
+    site.diagnose(&["broker_down 3"]).take("Start broker 3");
+    site.restart(3);
+    site.assert_healthy();
+}
+
+fn kill_fenced_broker(site: &Site, id: u32) {
+    site.wait_for_state(id, "down");
+    let mut steps = site.diagnose(&[&format!("broker_down {id}")]);
+
+    // A start does nothing, because the process is running.
+    steps.take(&format!("Start broker {id}"));
+    steps.take("klamm guard has not paused it, kill it with SIGKILL");
+    site.kill(id);
+    site.assert_serving();
+    steps.take("repair its host, disks or controller connection");
 }
 
 pub(crate) fn log_directory_fails(site: &Site) {
@@ -49,11 +78,12 @@ pub(crate) fn log_directory_fails(site: &Site) {
     site.wait_for_topic(ORDERS, "offline replicas", |all| {
         all.iter().any(|it| it.isr.len() < 3)
     });
-    let cause = site.diagnose("log_dir_failed", 3, "stop it, and repair the disk");
-    site.follow(&cause, "drain 3");
-    site.follow(&cause, "check --stop 3");
+    let mut steps = site.diagnose(&["log_dir_failed 3"]);
+    steps.run("Move leadership off broker 3", "drain 3");
+    steps.run("stop broker 3 gracefully", "check --stop 3");
     site.stop(3);
     site.assert_serving();
+    steps.take("Repair the failed disk of broker 3");
     fs::rename(removed, dir).unwrap();
     site.restart(3);
     site.assert_healthy();

@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use klamm_protocol::Request;
+use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -19,7 +20,7 @@ use tokio::runtime::Runtime;
 
 use crate::site::ORDERS;
 
-const PARTITIONS: [i32; 6] = [0, 1, 2, 3, 4, 5];
+pub(crate) const PARTITIONS: [i32; 6] = [0, 1, 2, 3, 4, 5];
 /// These ids hash to partitions 0, 1 and 2 of `__consumer_offsets`.
 const GROUPS: [&str; 3] = ["c", "a", "b"];
 const ACKS_ALL: i16 = -1;
@@ -62,6 +63,29 @@ impl Clients {
         eventually_blocking("a write", || {
             self.produce(topic, &[0], batch, ACKS_ALL).is_empty()
         });
+    }
+
+    /// Returns the committed batches of partition 0, up to a megabyte.
+    pub(crate) fn read(&self, topic: &str) -> Vec<u8> {
+        let request = FetchRequest {
+            topics: vec![FetchTopic {
+                topic: topic.to_owned().into(),
+                partitions: vec![FetchPartition {
+                    partition_max_bytes: 1_000_000,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+
+        // From version 11, followers respond too.
+        self.broadcast(10, &request)
+            .flat_map(|response| response.responses)
+            .flat_map(|topic| topic.partitions)
+            .filter_map(|partition| partition.records)
+            .flatten()
+            .collect()
     }
 
     /// Returns the groups that cannot commit an offset.

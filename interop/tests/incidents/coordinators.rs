@@ -17,9 +17,10 @@ pub(crate) fn load_fails(site: &Site) {
     let elected = elect.output().unwrap();
     assert_eq!(site.clients.stopped_groups(), ["c"], "{elected:?}");
     assert_eq!(site.log_contains("Failed to load"), Some(2));
-    let cause = site.diagnose("coordinator_dead", 2, "Failed to load");
-    site.follow(&cause, "transfer");
+    let mut steps = site.diagnose(&["coordinator_dead 2"]);
+    steps.run("Let other replicas load these groups", "transfer");
     site.assert_healthy();
+    steps.take("Search the log of broker 2 for \"Failed to load\"");
     site.overwrite(2, OFFSETS, KEYS[1], KEYS[0]);
     assert_eq!(elected.status.code(), Some(1), "{elected:?}");
 

@@ -1,15 +1,20 @@
 //! Rebuilds publicly reported kinds of incident on Apache Kafka. Each test asserts the cause that
-//! `klamm check` names, follows its step, and asserts the cure. Maintenance must raise no alarm.
+//! `klamm check` names, follows its printed steps in order, and asserts the cure as applications see
+//! it. Maintenance must raise no alarm.
 
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
+mod access;
 mod brokers;
 mod clients;
 mod coordinators;
+mod crashes;
 mod maintenance;
 mod operator;
+mod redundancy;
 mod replication;
 mod site;
+mod steps;
 
 use std::process::ExitCode;
 
@@ -21,7 +26,7 @@ macro_rules! tests {
     ($($kafka:ident: $($test:path),+;)+) => {
         [$($(Test(
             concat!(stringify!($kafka), "::", stringify!($test)),
-            |site| $test(Site::healthy(site, Kafka::$kafka)),
+            |site| Site::run(site, Kafka::$kafka, $test),
         )),+),+]
     };
 }
@@ -42,10 +47,20 @@ fn main() -> ExitCode {
             brokers::connection_limit_is_reached,
             brokers::controller_is_unreachable,
             brokers::log_directory_fails,
+            brokers::process_is_frozen,
+            redundancy::min_isr_needs_every_replica,
+            redundancy::only_offsets_replica_dies,
+            redundancy::reassignment_target_is_dead,
+            crashes::log_recovery_is_slow,
+            crashes::power_loss_cuts_the_last_leaders_log,
             maintenance::roll,
             maintenance::throttled_copy,
             maintenance::empty_disk,
             maintenance::slow_coordinator_load;
+        Combined: crashes::quorum_is_lost,
+            crashes::disk_fills_up,
+            access::certificate_has_expired,
+            access::first_acl_stops_replication;
         V3_9: replication::leader_without_elr_is_cut_off,
             maintenance::roll,
             maintenance::throttled_copy,

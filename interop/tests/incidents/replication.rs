@@ -5,6 +5,8 @@ use klamm_protocol::ApiKey;
 use crate::clients::plain;
 use crate::site::{BROKERS, CLIENTS, CONTROLLER, LISTS, ORDERS, Site};
 
+const SEARCH_LINK: &str = "Search the log of broker 3 for ReplicaFetcher errors with leaderId=1";
+
 pub(crate) fn busy_leader_is_cut_off(site: &Site) {
     site.cut_off(&[2, 3]);
     site.clients.writing(|| stop_the_leader(site));
@@ -32,7 +34,8 @@ pub(crate) fn leader_is_firewalled(site: &Site) {
 
 fn stop_the_leader(site: &Site) {
     assert_eq!(site.clients.unwritable(), [0, 3]);
-    site.diagnose("broker_hung", 1, "stop broker 1 gracefully");
+    site.diagnose(&["broker_hung 1"])
+        .take("Stop broker 1 gracefully");
     assert_eq!(site.check("--stop 2")["verdict"], "unsafe");
     site.stop(1);
     site.assert_serving();
@@ -41,7 +44,9 @@ fn stop_the_leader(site: &Site) {
 /// A stop would take the partitions offline.
 pub(crate) fn leader_without_elr_is_cut_off(site: &Site) {
     site.cut_off(&[2, 3]);
-    site.diagnose("broker_hung", 1, "unavailable until it returns");
+    let mut steps = site.diagnose(&["broker_hung 1"]);
+    steps.take("Repair the inter-broker listener, credentials, network or disks of broker 1");
+    steps.skip("unavailable until it returns");
     site.link(2, 1).open();
     site.link(3, 1).open();
     site.assert_healthy();
@@ -50,8 +55,8 @@ pub(crate) fn leader_without_elr_is_cut_off(site: &Site) {
 pub(crate) fn one_link_is_cut(site: &Site) {
     site.cut_off(&[3]);
     site.clients.writing(|| {
-        let cause = site.diagnose("replication_stalled", 3, "repair its connection");
-        assert_eq!(cause["leader"], 1);
+        site.diagnose(&["replication_stalled 3 from 1"])
+            .take(SEARCH_LINK);
         assert!(
             site.log_contains("[ReplicaFetcher replicaId=3, leaderId=1")
                 .is_some()
@@ -68,7 +73,12 @@ pub(crate) fn restarted_broker_reaches_no_leader(site: &Site) {
     site.restart(3);
     site.wait_for_brokers(&BROKERS);
     site.clients.writing(|| {
-        site.diagnose("broker_hung", 3, "listeners of its leaders (1, 2)");
+        let mut steps = site.diagnose(&["broker_hung 3"]);
+        steps.assert_reported("no records from 2 leaders");
+        steps.take(
+            "Search the log of broker 3 for ReplicaFetcher errors. Repair what they show: the \
+             network to the leaders' inter-broker listeners",
+        );
         site.link(3, 1).open();
         site.link(3, 2).open();
         site.assert_healthy();
@@ -82,9 +92,12 @@ pub(crate) fn leader_has_a_corrupt_record(site: &Site) {
     site.link(3, 1).open();
     site.wait_for_topic(ORDERS, "the intact partition", |all| all[3].isr.len() == 3);
     site.clients.writing(|| {
-        let cause = site.diagnose("replication_stalled", 3, "corrupt record");
-        assert_eq!(cause["leader"], 1);
-        site.follow(&cause, "transfer --topic orders --partition 0 --to 2");
+        let mut steps = site.diagnose(&["replication_stalled 3 from 1"]);
+        steps.take(SEARCH_LINK);
+        steps.run(
+            "corrupt record",
+            "transfer --topic orders --partition 0 --to 2",
+        );
         site.assert_healthy();
     });
     site.overwrite(1, ORDERS, b"broken", b"intact");
@@ -95,9 +108,10 @@ pub(crate) fn alter_partition_is_stuck(site: &Site) {
     site.link(1, CONTROLLER).stall_api(ApiKey::ALTER_PARTITION);
     site.link(3, 1).open();
     site.clients.writing(|| {
-        let cause = site.diagnose("isr_stuck", 1, "AlterPartition");
-        site.follow(&cause, "drain 1");
+        let mut steps = site.diagnose(&["isr_stuck 1"]);
+        steps.run("Move leadership off broker 1", "drain 1");
         site.assert_healthy();
+        steps.take("AlterPartition");
     });
 }
 
@@ -106,7 +120,9 @@ pub(crate) fn throttle_is_left_behind(site: &Site) {
     site.throttle(ORDERS, 1_000);
     site.clients.fill(ORDERS, 20);
     site.link(3, 1).open();
-    site.diagnose("throttled", 3, "raise leader.replication.throttled.rate");
+    let mut steps = site.diagnose(&["throttled 3"]);
+    steps.wait_in_vain("Wait for broker 3 to catch up");
+    steps.take("raise leader.replication.throttled.rate");
     site.throttle(ORDERS, 1_000_000_000);
     site.assert_healthy();
     site.list_throttled(ORDERS, "");

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::os::unix::fs::FileExt;
 
 use klamm_harness::java::{classpath_3_9, json};
-use klamm_harness::{Cluster, Spec};
+use klamm_harness::{Cluster, KeyStores, Spec};
 
 use crate::clients::Clients;
 
@@ -25,15 +25,24 @@ pub(crate) const LISTS: [&[i32]; 6] = [
     &[3, 2, 1],
 ];
 
+const PLAIN_LOGIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
+                           username=broker password=test user_broker=test;";
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kafka {
+    /// A dedicated controller, and a proxy on every link.
     V3_9,
+    /// The same on the latest release.
     V4_4,
+    /// Three combined nodes of the latest release, with a dynamic quorum, ACLs and a TLS listener.
+    Combined,
 }
 
 pub(crate) struct Site {
     pub(crate) clients: Clients,
     cluster: Cluster,
+    /// The certificate of the TLS listener, if there is one.
+    pub(crate) stores: KeyStores,
     kafka: Kafka,
 }
 
@@ -46,43 +55,51 @@ impl Deref for Site {
 }
 
 impl Site {
-    /// Repairs the `shared` site, or replaces it if it runs another release.
-    pub(crate) fn healthy(shared: &mut Option<Self>, kafka: Kafka) -> &Self {
-        shared.take_if(|it| it.kafka != kafka);
-        let site = shared.get_or_insert_with(|| Self::start(kafka));
+    /// Runs `test` on the repaired `shared` site, or on a new one if that is of another kind. A failed
+    /// test discards the site, because its fault may remain.
+    pub(crate) fn run(shared: &mut Option<Self>, kafka: Kafka, test: fn(&Self)) {
+        let reusable = shared.take().filter(|site| site.kafka == kafka);
+        let site = reusable.unwrap_or_else(|| Self::start(kafka));
+
         site.repair();
-        site
+        test(&site);
+        *shared = Some(site);
     }
 
     fn start(kafka: Kafka) -> Self {
-        let mut spec = Spec::separate(1, 3)
-            .spare_broker()
-            .linked()
-            .second_dir(3)
-            .stallable_reads_of(OFFSETS)
+        let stores = KeyStores::create(&[]);
+        let spec = match kafka {
+            Kafka::V3_9 => linked_spec().classpath(&classpath_3_9()),
+            Kafka::V4_4 => linked_spec(),
+            Kafka::Combined => combined_spec(&stores),
+        };
+        let cluster = spec
             .property("min.insync.replicas", "2")
             .property("replica.lag.time.max.ms", "10000")
             .property("initial.broker.registration.timeout.ms", "240000")
-            .property("transaction.partition.verification.enable", "false");
-        if kafka == Kafka::V3_9 {
-            spec = spec.classpath(&classpath_3_9());
-        }
-        let cluster = spec.start();
+            .property("transaction.partition.verification.enable", "false")
+            .start();
         cluster.create_topic(ORDERS, &LISTS, &[]);
         cluster.create_topic(OFFSETS, &LISTS[..3], &[("cleanup.policy", "compact")]);
-        let address = |id| format!("127.0.0.1:{}", cluster.link(CLIENTS, id).port());
+        let address = |id| match kafka {
+            Kafka::Combined => cluster.broker(id),
+            _ => format!("127.0.0.1:{}", cluster.link(CLIENTS, id).port()),
+        };
         let clients = Clients::new(BROKERS.map(address));
         Self {
             clients,
             cluster,
+            stores,
             kafka,
         }
     }
 
     fn repair(&self) {
         for id in BROKERS {
-            self.link(id, CONTROLLER).open();
-            (1..=CLIENTS).for_each(|from| self.link(from, id).open());
+            if self.kafka != Kafka::Combined {
+                self.link(id, CONTROLLER).open();
+                (1..=CLIENTS).for_each(|from| self.link(from, id).open());
+            }
             if self.process_id(id).is_none() {
                 self.restart(id);
             }
@@ -148,6 +165,10 @@ impl Site {
         });
     }
 
+    pub(crate) fn delete_topic(&self, topic: &str) {
+        self.admin("delete_topics", json!({ "topics": [topic] }));
+    }
+
     /// Throttles every replica of `topic` to `rate` bytes per second.
     pub(crate) fn throttle(&self, topic: &str, rate: u64) {
         self.list_throttled(topic, "*");
@@ -176,4 +197,27 @@ impl Site {
         let file = fs::File::options().write(true).open(path).unwrap();
         file.write_all_at(new, position as u64).unwrap();
     }
+}
+
+fn linked_spec() -> Spec {
+    Spec::separate(1, 3)
+        .spare_broker()
+        .linked()
+        .second_dir(3)
+        .stallable_reads_of(OFFSETS)
+}
+
+/// The brokers replicate over the SASL listener, as the only user to whom ACLs apply.
+fn combined_spec(stores: &KeyStores) -> Spec {
+    Spec::combined(3)
+        .dynamic_quorum()
+        .small_volume(3)
+        .tls_listener(stores)
+        .authorizer()
+        .property("super.users", "User:ANONYMOUS")
+        .sasl_listener()
+        .property("inter.broker.listener.name", "CLIENTS")
+        .property("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .property("listener.name.clients.sasl.enabled.mechanisms", "PLAIN")
+        .property("listener.name.clients.plain.sasl.jaas.config", PLAIN_LOGIN)
 }

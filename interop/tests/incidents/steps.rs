@@ -1,0 +1,130 @@
+//! The numbered steps of a report. A test must take or skip them in their printed order, and may stop
+//! once the incident is over.
+
+use std::collections::VecDeque;
+
+use crate::site::Site;
+
+const TEXT_INDENT: &str = "     ";
+const COMMAND_INDENT: &str = "       ";
+
+pub(crate) struct Steps<'a> {
+    site: &'a Site,
+    report: String,
+    remaining: VecDeque<Step>,
+}
+
+#[derive(Debug)]
+struct Step {
+    text: String,
+    commands: Vec<String>,
+}
+
+impl<'a> Steps<'a> {
+    pub(crate) fn parse(site: &'a Site, report: &str) -> Self {
+        let list = report
+            .lines()
+            .skip_while(|&line| line != "next steps")
+            .skip(1)
+            .take_while(|line| !line.starts_with("  Then check again"));
+
+        let mut remaining = VecDeque::<Step>::new();
+        for line in list {
+            if let Some(command) = line.strip_prefix(COMMAND_INDENT) {
+                remaining.back_mut().unwrap().commands.push(command.into());
+            } else if let Some(text) = line.strip_prefix(TEXT_INDENT) {
+                remaining.back_mut().unwrap().text.extend([" ", text]);
+            } else {
+                remaining.push_back(Step {
+                    text: line[TEXT_INDENT.len()..].into(),
+                    commands: Vec::new(),
+                });
+            }
+        }
+
+        Self {
+            site,
+            report: report.into(),
+            remaining,
+        }
+    }
+
+    /// Asserts that the report contains `text`, however its lines are wrapped.
+    #[track_caller]
+    pub(crate) fn assert_reported(&self, text: &str) {
+        let words: Vec<_> = self.report.split_whitespace().collect();
+        assert!(
+            words.join(" ").contains(text),
+            "no {text:?} in {}",
+            self.report
+        );
+    }
+
+    /// Takes a step that has no command. The caller carries it out.
+    #[track_caller]
+    pub(crate) fn take(&mut self, text: &str) {
+        let step = self.advance(text);
+        assert!(step.commands.is_empty(), "{step:?}");
+    }
+
+    /// Skips a step whose condition does not hold.
+    #[track_caller]
+    pub(crate) fn skip(&mut self, text: &str) {
+        let step = self.advance(text);
+        let has_condition = step.text.starts_with("If ")
+            || step.text.starts_with("In that case")
+            || step.text.contains(", unless ");
+        assert!(has_condition, "{step:?}");
+    }
+
+    /// Runs a step's commands, which must succeed. The first one must start with `args`.
+    #[track_caller]
+    pub(crate) fn run(&mut self, text: &str, args: &str) {
+        self.run_with(text, args, "");
+    }
+
+    /// Like [`Self::run`], for a command that prompts for confirmation.
+    #[track_caller]
+    pub(crate) fn confirm(&mut self, text: &str, args: &str) {
+        self.run_with(text, args, " --yes");
+    }
+
+    /// Takes a step that waits, with a shorter timeout. The wait must not help.
+    #[track_caller]
+    pub(crate) fn wait_in_vain(&mut self, text: &str) {
+        for command in self.commands(text, "check --wait 2m") {
+            let output = self.site.paste(&command.replace("--wait 2m", "--wait 1s"));
+            assert_eq!(output.status.code(), Some(1), "{command}: {output:?}");
+        }
+    }
+
+    #[track_caller]
+    fn run_with(&mut self, text: &str, args: &str, flags: &str) {
+        for command in self.commands(text, args) {
+            let output = self.site.paste(&format!("{command}{flags}"));
+            println!("$ {command}\n{}", String::from_utf8_lossy(&output.stdout));
+            assert!(output.status.success(), "{command}: {output:?}");
+        }
+    }
+
+    #[track_caller]
+    fn commands(&mut self, text: &str, args: &str) -> Vec<String> {
+        let step = self.advance(text);
+        let expected = format!("klamm {args} ");
+        let first = step.commands.first();
+        assert!(
+            first.is_some_and(|line| line.starts_with(&expected)),
+            "no {args} in {step:?}"
+        );
+        step.commands
+    }
+
+    /// Returns the next step, which must contain `text`.
+    #[track_caller]
+    fn advance(&mut self, text: &str) -> Step {
+        match self.remaining.pop_front() {
+            Some(step) if step.text.contains(text) => step,
+            other => panic!("expected {text:?}, but found {other:?}\n{}", self.report),
+        }
+    }
+}
