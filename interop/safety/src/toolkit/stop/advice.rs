@@ -6,6 +6,7 @@ use std::fmt;
 
 use klamm_client::TopicPartition;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use serde_json::Value;
 
 use super::plan::{Kind, State};
 use super::testbed::Testbed;
@@ -19,6 +20,13 @@ use crate::toolkit::tool::Run;
 /// The value of the records that are written before the advice is followed.
 const MARKER: u32 = 0xC0FF_EE42;
 const FETCH_VERSION: i16 = 12;
+/// The conditions of steps that hold in no state, because every fault is temporary and keeps the logs.
+const FALSE_CONDITIONS: [&str; 4] = [
+    "lost power or has a damaged disk",
+    "cannot be brought back",
+    "lost for good",
+    "has a new disk",
+];
 
 pub(super) struct Outcome {
     /// The check, and the commands that it advised.
@@ -38,29 +46,21 @@ pub(super) async fn follow(testbed: &mut Testbed, state: &State, options: &Optio
     let mut working = write_markers(testbed, state).await;
 
     let (mut runs, mut killed) = (vec![check], Vec::new());
-    for cause in report["causes"].as_array().into_iter().flatten() {
-        let steps = cause["next_steps"].as_array().into_iter().flatten();
-        for step in steps.filter_map(|step| step.as_str()) {
-            let quoted = step.split('\'').filter_map(|it| it.strip_prefix("klamm "));
-            // Waiting changes nothing, and the faults stay.
-            for command in quoted.filter(|command| !command.contains("--wait")) {
-                // The tool adds the connection flags itself.
-                let (command, _) = command
-                    .split_once(" --bootstrap-server ")
-                    .expect("the advice names its cluster");
-                let command =
-                    command.replace("--plan ", &format!("--plan {}", state.topics[0].name));
-                let run = tool.run(&command);
-                if let Some(broker) = command.strip_prefix("check --stop ")
-                    && run.succeeded()
-                {
-                    let broker = broker.parse().expect("the advice names a broker");
-                    testbed.cluster.kill(broker);
-                    killed.push(broker);
-                }
-                runs.push(run);
-            }
+    for command in commands(&report) {
+        let mut command = command.replace("--plan ", &format!("--plan {}", state.topics[0].name));
+        if command == "recover" {
+            command += " --yes";
         }
+
+        let run = tool.run(&command);
+        if let Some(broker) = command.strip_prefix("check --stop ")
+            && run.succeeded()
+        {
+            let broker = broker.parse().expect("the advice names a broker");
+            testbed.cluster.kill(broker);
+            killed.push(broker);
+        }
+        runs.push(run);
     }
 
     testbed.wait_until_fenced(&killed).await;
@@ -85,6 +85,51 @@ pub(super) async fn follow(testbed: &mut Testbed, state: &State, options: &Optio
         kills: killed.len(),
         harmed: working.into_keys().collect(),
     }
+}
+
+/// Returns the arguments of the commands that an operator would run.
+fn commands(report: &Value) -> Vec<String> {
+    let mut commands = Vec::new();
+    for cause in report["causes"].as_array().into_iter().flatten() {
+        let steps = cause["next_steps"].as_array().into_iter().flatten();
+        for step in steps.filter_map(Value::as_str) {
+            commands.extend(commands_of_step(step, &cause["node"]));
+        }
+    }
+
+    // Causes that share a step each list it.
+    let mut seen = BTreeSet::new();
+    commands.retain(|command| seen.insert(command.clone()));
+    commands
+}
+
+/// `node` is that of the cause which lists the step.
+fn commands_of_step(step: &str, node: &Value) -> Vec<String> {
+    if FALSE_CONDITIONS.iter().any(|&text| step.contains(text)) {
+        return Vec::new();
+    }
+
+    let mut commands = Vec::new();
+    let quoted = step
+        .split('\'')
+        .filter_map(|part| part.strip_prefix("klamm "));
+    // Waiting changes nothing, and the faults stay.
+    for command in quoted.filter(|command| !command.contains("--wait")) {
+        // The tool adds the connection flags itself.
+        let (args, _) = command
+            .split_once(" --bootstrap-server ")
+            .expect("the advice names its cluster");
+
+        // A step for several nodes shows only the first one's command.
+        let first_id = args.split(' ').find(|word| word.parse::<u32>().is_ok());
+        commands.push(match first_id {
+            Some(id) if step.contains("with its id in the command") => {
+                args.replace(id, &node.to_string())
+            }
+            _ => args.to_owned(),
+        });
+    }
+    commands
 }
 
 /// Writes a record to each partition, and returns the offsets of the acknowledged ones. A partition
