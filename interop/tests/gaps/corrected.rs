@@ -1,0 +1,123 @@
+//! Broker 2 has deleted records under a retention of one hour. After the correction, only its logs
+//! show that, because each command runs on a host without an earlier file.
+
+use std::fs;
+
+use klamm_harness::Cluster;
+
+use crate::operator::{
+    ELECT, Operator, restart_with_retention, wait_for_full_isrs, wait_for_preferred_leaders,
+};
+use crate::topic::{Topic, age_of_day, daily};
+use crate::{BROKERS, Fixture};
+
+const REPLICAS: [&[i32]; 2] = [&[2, 1, 3], &[2, 3, 1]];
+const REFUSAL: &str = "broker 2 has deleted records";
+
+pub(crate) fn broker(fixture: &mut Fixture) {
+    let cluster = &fixture.cluster;
+
+    // A roll would take a broker without preferred partitions for a drained one.
+    let _others = Topic::create(cluster, "others", &[&[1, 2, 3], &[3, 2, 1]], &[]);
+
+    // Broker 2 keeps only the last record of one topic, and none of the other.
+    let truncated = Topic::create(cluster, "truncated", &REPLICAS, &[]);
+    let emptied = Topic::create(cluster, "emptied", &REPLICAS, &[]);
+    truncated.write(&[daily(28, 9), vec![0]].concat());
+    emptied.write(&[age_of_day(3); 20]);
+    let topics = [&truncated, &emptied];
+
+    restart_with_retention(cluster, 2, 1);
+    cluster.wait_for_brokers(&BROKERS);
+    wait_for_full_isrs(cluster);
+    for topic in topics {
+        for partition in topic.partitions() {
+            cluster.wait("the deletion", || topic.start(2, &partition) == 20);
+        }
+    }
+    let require_refusal = |output: String| {
+        assert!(output.contains(REFUSAL), "{output}");
+        for topic in topics {
+            assert!(
+                topic
+                    .partitions()
+                    .iter()
+                    .all(|partition| partition.leader != 2)
+            );
+        }
+        assert_eq!(topics.map(Topic::count), [42, 40]);
+    };
+
+    let repair = "2 --expect log.retention.hours=720 --strict";
+    require_refusal(Operator::new(cluster).roll(repair, 720, 1));
+
+    // Without the roll's drain, nothing but the logs is left of the fault.
+    for topic in topics {
+        topic.reassign(|partition| REPLICAS[partition.partition as usize].to_vec());
+    }
+    for line in [ELECT, "klamm check --stop 1 --strict"] {
+        require_refusal(Operator::new(cluster).run(line, 1));
+    }
+
+    give_up_records(cluster, &truncated);
+    assert_eq!(topics.map(Topic::count), [2, 40]);
+    copy_replicas(cluster);
+    assert_eq!(topics.map(Topic::count), [2, 40]);
+}
+
+/// Runs the printed alternative, after which the refused command must pass.
+fn give_up_records(cluster: &Cluster, topic: &Topic<'_>) {
+    let operator = Operator::new(cluster);
+    let elect = format!(
+        "klamm elect --topic {} --partition all --pace --strict --plan elect.json",
+        topic.name
+    );
+    let refusal = operator.run(&elect, 1);
+
+    for start in ["echo ", "kafka-delete-records.sh "] {
+        operator.run(printed(&refusal, start), 0);
+    }
+    operator.run(&elect, 0);
+    cluster.wait_for_topic(topic.name, "the election", |partitions| {
+        partitions.iter().all(|partition| partition.leader == 2)
+    });
+}
+
+/// Follows the printed steps, after which the refused command must pass.
+fn copy_replicas(cluster: &Cluster) {
+    let operator = Operator::new(cluster);
+    let refusal = operator.run(ELECT, 1);
+    operator.run(printed(&refusal, "klamm drain "), 0);
+    operator.run(printed(&refusal, "klamm check --stop "), 0);
+
+    let (_, list) = refusal.split_once("incomplete on broker 2: ").unwrap();
+    let directories: Vec<_> = list.lines().next().unwrap().split(' ').collect();
+    assert_eq!(directories, ["emptied-0", "emptied-1"]);
+
+    cluster.stop(2);
+    for name in directories {
+        fs::rename(cluster.data_dir(2).join(name), cluster.dir().join(name)).unwrap();
+    }
+    cluster.restart(2);
+    cluster.wait_for_brokers(&BROKERS);
+    wait_for_full_isrs(cluster);
+
+    operator.run(printed(&refusal, "klamm restore "), 0);
+    operator.run(ELECT, 0);
+    wait_for_preferred_leaders(cluster);
+    assert!(
+        cluster
+            .partitions("emptied")
+            .iter()
+            .all(|partition| partition.leader == 2)
+    );
+}
+
+/// Returns the first printed command that begins with `start`.
+fn printed<'a>(output: &'a str, start: &str) -> &'a str {
+    let line = output
+        .lines()
+        .map(str::trim)
+        .find(|line| line.starts_with(start));
+    line.unwrap_or_else(|| panic!("no command begins with {start:?}\n{output}"))
+}

@@ -1,0 +1,117 @@
+//! Runs command lines as an operator does, on a host without earlier files.
+
+use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::process::Stdio;
+use std::time::Instant;
+
+use klamm_harness::java::Java;
+use klamm_harness::{Cluster, Partition, Process, binary};
+use tempfile::TempDir;
+
+/// The README's election.
+pub(crate) const ELECT: &str =
+    "klamm elect --all-topic-partitions --pace --strict --plan elect.json";
+
+/// A part of the warning about a narrow gap.
+pub(crate) const NARROW_GAP: &str = "narrow gap";
+
+/// Hands the restart to the test, and waits for it.
+const RESTART: &str = r#"echo "restart $KLAMM_NODE_ID"
+until [ -e "restarted-$KLAMM_NODE_ID" ]; do sleep 0.1; done"#;
+
+pub(crate) struct Operator<'a> {
+    cluster: &'a Cluster,
+    /// The working directory, which also has the programs.
+    dir: TempDir,
+}
+
+impl<'a> Operator<'a> {
+    pub(crate) fn new(cluster: &'a Cluster) -> Self {
+        let dir = TempDir::new().unwrap();
+        symlink(binary().canonicalize().unwrap(), dir.path().join("klamm")).unwrap();
+
+        let script = dir.path().join("kafka-delete-records.sh");
+        let classpath = Java::prepared().classpath();
+        let class = "org.apache.kafka.tools.DeleteRecordsCommand";
+        let text = format!("#!/bin/sh\nexec java -cp '{classpath}' {class} \"$@\"\n");
+        fs::write(&script, text).unwrap();
+        fs::set_permissions(script, Permissions::from_mode(0o755)).unwrap();
+        Self { cluster, dir }
+    }
+
+    /// Runs a command line, requires its exit status, and returns its output.
+    pub(crate) fn run(&self, line: &str, status: i32) -> String {
+        self.run_with(line, status, |_| {})
+    }
+
+    /// Runs a roll whose restarts write `hours` as the retention into each broker's file.
+    pub(crate) fn roll(&self, arguments: &str, hours: i64, status: i32) -> String {
+        let line =
+            format!("klamm roll {arguments} --plan roll.json --settle 1s --restart '{RESTART}'");
+        self.run_with(&line, status, |output| {
+            let Some(broker) = output.strip_prefix("restart ") else {
+                return;
+            };
+            restart_with_retention(self.cluster, broker.parse().unwrap(), hours);
+            fs::write(self.dir.path().join(format!("restarted-{broker}")), "").unwrap();
+        })
+    }
+
+    /// Requires that broker 1 may stop, and runs the README's election. Returns both outputs.
+    pub(crate) fn check_and_elect(&self) -> [String; 2] {
+        let outputs = ["klamm check --stop 1 --strict", ELECT].map(|line| self.run(line, 0));
+        wait_for_preferred_leaders(self.cluster);
+        outputs
+    }
+
+    fn run_with(&self, line: &str, status: i32, mut on_output: impl FnMut(&str)) -> String {
+        println!("$ {line}");
+        let path = std::env::var("PATH").unwrap();
+        let mut command = Process::command("sh");
+        command
+            .args(["-c", &format!("exec {line} 2>&1")])
+            .current_dir(self.dir.path())
+            .env("PATH", format!("{}:{path}", self.dir.path().display()))
+            .env("XDG_STATE_HOME", self.dir.path())
+            .env("KLAMM_BOOTSTRAP_SERVER", self.cluster.bootstrap())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
+
+        let started = Instant::now();
+        let mut process = Process::spawn(&mut command);
+        let mut text = String::new();
+        for output in BufReader::new(process.0.stdout.take().unwrap()).lines() {
+            let output = output.unwrap();
+            println!("  {output}");
+            on_output(&output);
+            text += &output;
+            text.push('\n');
+        }
+
+        let exit = process.0.wait().unwrap();
+        println!("  ({exit} after {:.1?})", started.elapsed());
+        assert_eq!(exit.code(), Some(status), "{line}\n{text}");
+        text
+    }
+}
+
+pub(crate) fn restart_with_retention(cluster: &Cluster, broker: u32, hours: i64) {
+    cluster.stop(broker);
+    cluster.set_property(broker, "log.retention.hours", &hours.to_string());
+    cluster.restart(broker);
+}
+
+pub(crate) fn wait_for_full_isrs(cluster: &Cluster) {
+    cluster.wait("full ISRs", || {
+        let is_full = |partition: &Partition| partition.isr.len() == partition.replicas.len();
+        cluster.all_partitions().iter().all(is_full)
+    });
+}
+
+pub(crate) fn wait_for_preferred_leaders(cluster: &Cluster) {
+    cluster.wait("the preferred leaders", || {
+        cluster.all_partitions().iter().all(Partition::is_preferred)
+    });
+}
