@@ -24,7 +24,7 @@ pub struct Gap {
     pub partition: PartitionId,
     /// The offsets of the records. They end at the follower's log start.
     pub offsets: Range<i64>,
-    /// The age of the first of these records.
+    /// The age of the first of these records, or zero if it is unknown.
     pub age: Duration,
     /// Whether the gap extends beyond the leader's oldest segment, which a raised retention
     /// rarely causes.
@@ -116,6 +116,25 @@ impl LogLimits {
         }
     }
 
+    /// Returns the first record that the time limit covers, in a log that begins at `start`. `found`
+    /// is the result of a lookup of [`Self::covered_since`].
+    pub fn first_covered(
+        &self,
+        start: i64,
+        found: Option<TimedOffset>,
+        now_ms: i64,
+    ) -> Option<TimedOffset> {
+        if self.covered_since(now_ms) > 0 {
+            return found;
+        }
+
+        // A lookup misses the records without a timestamp.
+        Some(TimedOffset {
+            offset: start,
+            timestamp_ms: found.map_or(-1, |record| record.timestamp_ms),
+        })
+    }
+
     /// Whether the size limit explains the deletions from a log of `bytes`. Retention by size never
     /// takes a log below its limit.
     pub fn is_full(&self, bytes: i64) -> bool {
@@ -146,14 +165,17 @@ impl LogLimits {
 #[doc(hidden)]
 impl Gap {
     /// Returns the gap of a follower whose log begins at `start`, if it has one. `covered` is the
-    /// leader's first record [that the follower's limits cover](LogLimits::covered_since).
+    /// leader's first record [that the follower's limits cover](LogLimits::first_covered).
     pub fn find(
         partition: PartitionId,
         covered: TimedOffset,
         start: i64,
         now_ms: i64,
     ) -> Option<Self> {
-        let age_ms = now_ms.saturating_sub(covered.timestamp_ms).max(0);
+        let age_ms = match covered.timestamp_ms {
+            ..0 => 0,
+            timestamp_ms => now_ms.saturating_sub(timestamp_ms).max(0),
+        };
         (covered.offset < start).then(|| Self {
             partition,
             offsets: covered.offset..start,

@@ -24,7 +24,7 @@ fn gap(limits: LogLimits, ages: &[i64], start: i64, surplus_bytes: i64) -> Optio
         });
         records.find(|record| record.timestamp_ms >= timestamp)
     };
-    let covered = look_up(limits.covered_since(NOW))?;
+    let covered = limits.first_covered(0, look_up(limits.covered_since(NOW)), NOW)?;
     let mut gap = Gap::find(("t".into(), 0), covered, start, NOW)?;
 
     let later = look_up(limits.after_oldest_segment(look_up(0)?, surplus_bytes));
@@ -74,6 +74,20 @@ fn gap_has_only_the_covered_records() {
             "{own}"
         );
     }
+}
+
+#[test]
+fn unlimited_retention_covers_records_without_timestamps() {
+    for own in [
+        "retention.ms=-1",
+        "retention.ms=9223372036854775807",
+        "cleanup.policy=compact",
+    ] {
+        let covered = limits(own).first_covered(2, None, NOW).unwrap();
+        let found = Gap::find(("t".into(), 0), covered, 5, NOW).unwrap();
+        assert_eq!((found.offsets, found.age.as_secs()), (2..5, 0), "{own}");
+    }
+    assert_eq!(limits("").first_covered(2, None, NOW), None);
 }
 
 #[test]

@@ -171,8 +171,7 @@ impl<'a> Procedure<'a> {
         match self.fault {
             Fault::Limits => vec![correction],
             Fault::Retention => {
-                let copy =
-                    "copy its incomplete replicas again, if the next step refuses it and lists any";
+                let copy = "copy its incomplete replicas again, if the next step lists any, even in a warning";
                 vec![correction, (copy.to_owned(), Vec::new())]
             }
             Fault::Logs(missing) => {

@@ -1,12 +1,12 @@
 //! Applies the policy for records to the brokers that would take over after a stop.
 
-use klamm_plan::{Refusals, Verdict};
+use klamm_plan::{Refusals, Unverified, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
-use crate::Admin;
 use crate::leadership::admission::logs::has_healthy_leader;
 use crate::leadership::admission::{Incoming, Policy, Role, Strictness, compare, successors};
 use crate::leadership::moves::find;
+use crate::{Admin, ErrorCode};
 
 /// Adds the findings about the successors to `outcome`. They fail only a strict check.
 pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut CheckOutcome) {
@@ -39,8 +39,18 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             .add_logs(admin, view, &incoming, &policy, &mut Refusals::default())
             .await;
 
-        // A check does not require DESCRIBE_CONFIGS on the cluster.
-        outcome.notes.append(&mut comparison.unverified);
+        for item in std::mem::take(&mut comparison.unverified) {
+            let known = &mut outcome.assessment.unverified;
+            let is_reported = known.iter().any(|other| other.broker == item.broker);
+
+            // A check does not require DESCRIBE_CONFIGS on the cluster.
+            if is_repair || is_reported || is_denied(&item) {
+                outcome.notes.push(item);
+            } else {
+                known.push(item);
+            }
+        }
+
         let unread = comparison
             .logs
             .values_mut()
@@ -67,4 +77,9 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
     if options.strict && outcome.assessment.verdict() != Verdict::Safe {
         outcome.passed = false;
     }
+}
+
+fn is_denied(item: &Unverified) -> bool {
+    let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+    item.reason.contains(&code.to_string())
 }

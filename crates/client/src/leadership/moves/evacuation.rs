@@ -191,7 +191,11 @@ async fn find_deleting(
     let comparison = Box::pin(compare(admin, view, incoming, &policy, Role::Leader)).await;
     let mut deleting: BTreeSet<_> = comparison.deleting.into_keys().collect();
 
-    let gaps = logs::read_gaps(admin, view, incoming, &policy);
+    // Responses are ordered, so an abandoned lookup must not share the drain's connections.
+    let separate = Admin {
+        client: admin.client.with_own_pool(),
+    };
+    let gaps = logs::read_gaps(&separate, view, incoming, &policy);
     for (broker, report) in timeout(MAX_LOG_COMPARISON, gaps).await.unwrap_or_default() {
         if report.gaps.iter().any(|gap| gap.is_wide) {
             deleting.insert(broker);

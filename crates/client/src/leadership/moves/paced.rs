@@ -25,7 +25,7 @@ mod schedule;
 mod trial;
 mod work;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ use self::work::leader_changes;
 pub(super) use self::work::{PacedWork, name_of};
 use super::health::Gate;
 use crate::BrokerId;
-use crate::leadership::admission::{Terms, TrafficWatch};
+use crate::leadership::admission::{Replicas, Terms, TrafficWatch};
 use crate::leadership::read::view::Reading;
 use crate::leadership::{Event, LeadershipError, postcondition};
 
@@ -65,7 +65,7 @@ pub(super) async fn run_paced<W: PacedWork>(
         gate,
         pacer: Pacer::new(),
         terms,
-        screened: BTreeSet::new(),
+        screened: Replicas::new(),
         traffic: BTreeMap::new(),
         notify,
     };
@@ -131,8 +131,8 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
     gate: Gate,
     pacer: Pacer,
     terms: Terms,
-    /// The new leaders whose screening still holds.
-    screened: BTreeSet<BrokerId>,
+    /// The replicas whose screening as new leaders still holds.
+    screened: Replicas,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,
     notify: N,

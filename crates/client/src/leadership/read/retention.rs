@@ -7,18 +7,19 @@
 //! | All | Both log starts, which brokers serve from memory |
 //! | The follower starts later | Its topic configs, and one lookup by timestamp on the leader |
 //! | It lacks a record within its time limit | Its log size |
-//! | It has a gap | The leader's topic configs and log size, and two more lookups |
+//! | It has a gap | The leader's topic configs, log size and log start, and two more lookups |
 
 mod logs;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use klamm_plan::{Cluster, Gap, LogLimits};
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::task::JoinSet;
 
-use self::logs::{EARLIEST, LATEST, Logs, StartResults};
-use crate::{Admin, ConfigSource, PartitionError, TopicPartition};
+use self::logs::{EARLIEST, LATEST, Logs, StartResults, Unreadable};
+use crate::{Admin, ConfigSource, TopicPartition};
 
 /// The compared partitions, by the broker that has their reference logs: usually the leader.
 pub(crate) type References = BTreeMap<BrokerId, Vec<TopicPartition>>;
@@ -42,23 +43,24 @@ pub(crate) struct LogReport {
     pub(crate) assumed: BTreeSet<SmallString>,
     /// Why some partitions were not compared.
     pub(crate) failure: Option<String>,
-    /// The partitions for which a broker has returned an error instead of its log start.
-    pub(crate) unreadable: BTreeMap<TopicPartition, PartitionError>,
+    /// The partitions for which a broker has returned an error. They have no gap.
+    pub(crate) unreadable: Unreadable,
 }
 
 /// A replica that starts later than its reference.
-#[derive(Clone, Copy)]
 struct LateReplica {
-    start: i64,
+    /// From the reference's log start to its own.
+    missing: Range<i64>,
     limits: LogLimits,
 }
 
 type Topics = BTreeSet<SmallString>;
 type Starts = BTreeMap<TopicPartition, i64>;
+type MissingOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
 impl LogQuery {
-    /// Returns a future that compares the logs, and can be spawned. A failure of one reference does
-    /// not hide the gaps that the others show.
+    /// Returns a future that compares the logs, and can be spawned. A failure of one reference or
+    /// partition does not hide the gaps that the others show.
     pub(crate) fn run(
         self,
         admin: &Admin,
@@ -95,18 +97,21 @@ impl LogQuery {
         let mut searches = JoinSet::new();
         for (leader, starts) in later {
             let mut replicas = BTreeMap::new();
-            for (name, start) in starts {
+            for (name, missing) in starts {
                 let limits = limits[&name.topic];
                 if limits.is_comparable(self.has_refusal) {
-                    replicas.insert(name, LateReplica { start, limits });
+                    replicas.insert(name, LateReplica { missing, limits });
                 }
             }
             searches.spawn(self.find_gaps(follower.clone(), leader, replicas));
         }
 
         for result in searches.join_all().await {
-            let gaps = report.keep(result);
-            report.gaps.extend(gaps.into_iter().flatten());
+            if let Some(found) = report.keep(result) {
+                report.gaps.extend(found.gaps);
+                report.assumed.extend(found.assumed);
+                report.unreadable.extend(found.unreadable);
+            }
         }
         Ok(())
     }
@@ -143,45 +148,83 @@ impl LogQuery {
         follower: Logs,
         leader: Logs,
         replicas: BTreeMap<TopicPartition, LateReplica>,
-    ) -> Result<Vec<Gap>, String> {
+    ) -> Result<LogReport, String> {
+        let mut unreadable = Unreadable::new();
         let covered_since = |name: &_| replicas[name].limits.covered_since(self.now_ms);
+        let found = leader
+            .look_up(&replicas, covered_since, &mut unreadable)
+            .await?;
+
         let mut gaps = BTreeMap::new();
-        for (name, covered) in leader.look_up(&replicas, covered_since).await? {
+        for (name, LateReplica { missing, limits }) in &replicas {
             let partition = (name.topic.clone(), name.partition.0);
-            if let Some(gap) = Gap::find(partition, covered, replicas[&name].start, self.now_ms) {
-                gaps.insert(name, gap);
+            let covered =
+                limits.first_covered(missing.start, found.get(name).copied(), self.now_ms);
+            if !unreadable.contains_key(name)
+                && let Some(covered) = covered
+                && let Some(gap) = Gap::find(partition, covered, missing.end, self.now_ms)
+            {
+                gaps.insert(name.clone(), gap);
             }
         }
 
-        let sizes = follower.sizes(&gaps).await?;
-        gaps.retain(|name, _| !replicas[name].limits.is_full(sizes[name]));
+        // A partition without a size stays, because only ListOffsets reports a deleted topic.
+        let sizes = follower.sizes(&gaps, &mut unreadable).await?;
+        gaps.retain(|name, _| {
+            sizes
+                .get(name)
+                .is_none_or(|&size| !replicas[name].limits.is_full(size))
+        });
 
         let topics = gaps.keys().map(|name| name.topic.clone()).collect();
-        let (leader_limits, _) = self.read_limits(&leader, topics).await?;
-        let leader_sizes = leader.sizes(&gaps).await?;
-        let oldest = leader.look_up(&gaps, |_| 0).await?;
+        let (leader_limits, assumed) = self.read_limits(&leader, topics).await?;
+        let leader_sizes = leader.sizes(&gaps, &mut unreadable).await?;
+        let oldest = leader.look_up(&gaps, |_| 0, &mut unreadable).await?;
         let after_oldest_segment = |name: &TopicPartition| {
-            let surplus = leader_sizes[name].saturating_sub(sizes[name]);
+            let both = leader_sizes.get(name).zip(sizes.get(name));
+            let surplus = both.map_or(0, |(leader, own)| leader.saturating_sub(*own));
             leader_limits[&name.topic].after_oldest_segment(oldest[name], surplus)
         };
-        let later = leader.look_up(&oldest, after_oldest_segment).await?;
-        let ends = follower.look_up(&gaps, |_| LATEST).await?;
+        let later = leader
+            .look_up(&oldest, after_oldest_segment, &mut unreadable)
+            .await?;
+        let ends = follower.look_up(&gaps, |_| LATEST, &mut unreadable).await?;
 
         // The leader may have deleted the records since the first lookup.
+        let starts = leader.look_up(&gaps, |_| EARLIEST, &mut unreadable).await?;
         gaps.retain(|name, gap| {
-            oldest
+            let is_deleted = starts
                 .get(name)
-                .is_some_and(|first| first.offset < gap.offsets.end)
+                .is_some_and(|start| start.offset >= gap.offsets.end);
+            !is_deleted && !unreadable.contains_key(name)
         });
+
         for (name, gap) in &mut gaps {
             let end = ends.get(name).map_or(i64::MAX, |end| end.offset);
             gap.measure(end, later.get(name).copied());
         }
-        Ok(gaps.into_values().collect())
+        Ok(LogReport {
+            gaps: gaps.into_values().collect(),
+            assumed,
+            failure: None,
+            unreadable,
+        })
     }
 }
 
 impl LogReport {
+    /// Whether `gap` rests on the broker's defaults, so that its topic's own limits may explain it.
+    pub(crate) fn is_assumed(&self, gap: &Gap) -> bool {
+        self.assumed.contains(&gap.partition.0)
+    }
+
+    /// Returns the gaps that are wide under their topics' actual limits.
+    pub(crate) fn wide_gaps(&self) -> impl Iterator<Item = &Gap> {
+        self.gaps
+            .iter()
+            .filter(|gap| gap.is_wide && !self.is_assumed(gap))
+    }
+
     /// Returns the value of `result`, or records its error.
     pub(crate) fn keep<T>(&mut self, result: Result<T, String>) -> Option<T> {
         result.map_err(|cause| self.failure = Some(cause)).ok()
@@ -199,12 +242,12 @@ impl LogReport {
     }
 }
 
-/// Returns each reference with the follower's log starts that are later than its own.
+/// Returns each reference with the offsets that it has before the follower's log starts.
 async fn later_starts(
     follower: &Logs,
     references: Vec<(Logs, Vec<TopicPartition>)>,
     report: &mut LogReport,
-) -> Result<Vec<(Logs, Starts)>, String> {
+) -> Result<Vec<(Logs, MissingOffsets)>, String> {
     // The follower is read first, because a leader's log start can only advance meanwhile.
     let all = references
         .iter()
@@ -230,7 +273,7 @@ async fn later_starts(
             .into_iter()
             .filter_map(|(name, leader_start)| {
                 let start = *own.get(&name)?;
-                (start > leader_start).then_some((name, start))
+                (start > leader_start).then_some((name, leader_start..start))
             });
         later.push((leader, starts.collect()));
     }
@@ -263,8 +306,13 @@ pub(crate) async fn compactable(
     }
     hosted.retain(|_, topic| inheriting.contains(*topic));
 
-    let starts = logs.look_up(&hosted, |_| EARLIEST).await?;
-    let ends = logs.look_up(&hosted, |_| LATEST).await?;
+    let mut unreadable = Unreadable::new();
+    let starts = logs.look_up(&hosted, |_| EARLIEST, &mut unreadable).await?;
+    let ends = logs.look_up(&hosted, |_| LATEST, &mut unreadable).await?;
+    if let Some((name, error)) = unreadable.pop_first() {
+        return Err(logs.failure(name, error));
+    }
+
     hosted.retain(|name, _| starts.get(name) != ends.get(name));
     Ok(hosted.into_keys().collect())
 }

@@ -78,7 +78,7 @@ impl Reassigner<'_> {
             leader == Some(*broker) || !settings.deleting.contains_key(broker)
         });
         for (broker, report) in read_gaps(self.admin, view, &followers, &policy).await {
-            for gap in report.gaps.iter().filter(|gap| gap.is_wide) {
+            for gap in report.wide_gaps() {
                 complete.remove(&(topic_partition(&gap.partition), broker));
             }
         }

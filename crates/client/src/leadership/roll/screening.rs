@@ -47,20 +47,26 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .min_by_key(|admission| admission.step.is_none())
             .cloned();
 
-        match refusal {
-            Some(refusal) if refusal.step.is_some() => Err(self.refuse(refusal, stopping).into()),
-            Some(inconclusive) => {
-                self.pause_before_comparison().await;
-                Err(Setback::Retry(inconclusive.detail))
-            }
-            None => {
-                for admission in admissions {
-                    self.emit(RollEvent::Screened(admission));
-                }
-                self.compared.extend(replicas_of(incoming));
-                Ok(())
+        if let Some(refusal) = refusal.as_ref().filter(|refusal| refusal.step.is_some()) {
+            return Err(self.refuse(refusal.clone(), stopping).into());
+        }
+
+        // A retry repeats only the lookups of the brokers that are not verified.
+        let mut passed = incoming.clone();
+        for admission in admissions {
+            if admission.is_admitted() {
+                self.emit(RollEvent::Screened(admission));
+            } else {
+                passed.remove(&admission.broker);
             }
         }
+        self.compared.extend(replicas_of(&passed));
+
+        let Some(inconclusive) = refusal else {
+            return Ok(());
+        };
+        self.pause_before_comparison().await;
+        Err(Setback::Retry(inconclusive.detail))
     }
 
     /// Updates the plan after a screening, and saves it if it may have changed.
@@ -134,10 +140,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 break found.objection;
             };
 
-            // A mere suspicion must not stop the roll.
+            // A mere suspicion must not stop the roll, but a gap in another replica does.
             if !has_refusal {
                 self.emit(RollEvent::Inconclusive(item));
-                return Ok(());
+                break found.objection;
             }
 
             self.pause_before_comparison().await;
@@ -161,7 +167,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Whether broker `id` may have run with a shorter retention that no run has read.
+    /// Whether broker `id` may have run with a shorter retention that no run has read. The metadata
+    /// does not show how often a broker has restarted while no run was watching it.
     fn may_be_repaired(&self, id: BrokerId) -> bool {
         let node = self.node(id);
         let was_unobserved =

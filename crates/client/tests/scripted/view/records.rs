@@ -1,14 +1,20 @@
 //! The requests with which logs are compared. Broker 2 follows `t-0`, and has deleted all its records.
 
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use klamm_client::leadership::{CheckOptions, Election, WaveOptions, WholeCluster};
+use klamm_client::leadership::plan::{self, Refusals};
+use klamm_client::leadership::{
+    Admission, AdmissionStep, CheckOptions, Election, Event, ExecuteOptions, Executor, WaveOptions,
+    WholeCluster,
+};
 use klamm_client::{ElectionType, TopicPartition};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::check::check;
 use super::large::set_isr;
 use super::*;
+use crate::support::{asked, elected};
 
 /// Returns the cluster, and the number of lookups by timestamp, which have the error `code`.
 fn emptied(code: ErrorCode) -> (Cluster, impl Fn() -> usize) {
@@ -40,6 +46,70 @@ fn emptied(code: ErrorCode) -> (Cluster, impl Fn() -> usize) {
         });
     }
     (cluster, move || lookups.load(Ordering::Relaxed))
+}
+
+/// Adds topic `u`. `respond` receives the broker, the topic and the timestamp of each lookup.
+fn two_topics(
+    respond: impl Fn(usize, &str, i64) -> Result<i64, ErrorCode> + Clone + Send + 'static,
+) -> Cluster {
+    let cluster = healthy(&modern(), 1);
+    cluster.add_topic("u", [1]);
+    for id in 1..=3 {
+        set_logs(&cluster, id, &["t", "u"]);
+        let respond = respond.clone();
+        cluster
+            .broker(id)
+            .on(move |_, request: ListOffsetsRequest| {
+                let topics = request.topics.into_iter().map(|topic| {
+                    let result = respond(id, &topic.name, topic.partitions[0].timestamp);
+                    let found = ListOffsetsPartitionResponse {
+                        offset: result.unwrap_or(-1),
+                        error_code: result.err().map_or(0, |code| code.0),
+                        ..Default::default()
+                    };
+                    ListOffsetsTopicResponse {
+                        name: topic.name,
+                        partitions: vec![found],
+                        ..Default::default()
+                    }
+                });
+                Reply::Answer(ListOffsetsResponse {
+                    topics: topics.collect(),
+                    ..Default::default()
+                })
+            });
+    }
+    cluster
+}
+
+/// Returns the offset for `timestamp` in a log that has ten records, or has deleted them.
+fn offset(is_emptied: bool, timestamp: i64) -> Result<i64, ErrorCode> {
+    Ok(if is_emptied || timestamp == -1 { 10 } else { 0 })
+}
+
+fn set_replicas(cluster: &Cluster, topic: usize, replicas: &[i32]) {
+    cluster.metadata().topics[topic].partitions[0].replica_nodes =
+        replicas.iter().copied().collect();
+    set_isr(cluster, topic, replicas);
+}
+
+/// Compares broker 2 as the new leader of `t-0`.
+async fn preview(cluster: &Cluster, has_refusal: bool) -> Vec<Admission> {
+    let admin = cluster.admin().await;
+    let view = health_view(&admin).await;
+    let mut plan = plan::transfer(&view.cluster, "t", 0, BrokerId(2)).unwrap();
+    if has_refusal {
+        let mut refusals = Refusals::default();
+        refusals.insert(BrokerId(2), false);
+        plan.set_refusals(refusals);
+    }
+
+    let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());
+    let mut options = ExecuteOptions::default();
+    options.pace = true;
+    options.strict = true;
+    executor.compare_leaders(options).await;
+    executor.forecast().admissions
 }
 
 fn strict_stop(options: &mut CheckOptions) {
@@ -126,7 +196,7 @@ async fn stop_of_a_faulty_leader_only_warns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_assumes_the_defaults_in_zookeeper_mode() {
+async fn gap_under_assumed_limits_is_not_verified() {
     let (cluster, _) = emptied(ErrorCode::NONE);
     cluster.metadata().topics[0].partitions[0].replica_nodes = [2, 1].into_iter().collect();
     // Only a request for the topic's configs would find this excuse.
@@ -147,4 +217,177 @@ async fn election_assumes_the_defaults_in_zookeeper_mode() {
         .compare_leaders(&view, &partitions, &scheduled())
         .await[0];
     assert!(refusal.detail.contains("has not read whether"), "{refusal}");
+    assert!(!refusal.is_admitted() && refusal.step.is_none());
+    assert_eq!(refusal.missing_records, None);
+
+    // Even a run that verifies nothing names the records.
+    let plain = WaveOptions::default();
+    let warned = &election.compare_leaders(&view, &partitions, &plain).await[0];
+    assert!(warned.warnings[0].contains("deletes 10 records"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_of_one_partition_hides_no_other_gap() {
+    for code in [
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT,
+    ] {
+        let cluster = two_topics(move |id, topic, timestamp| match (topic, timestamp) {
+            ("u", 0..) => Err(code),
+            _ => offset(id == 2, timestamp),
+        });
+        let outcome = check(&cluster.admin().await, strict_stop).await;
+        assert_eq!(outcome.assessment.verdict(), Verdict::Unsafe, "{code}");
+
+        let is_deleted = code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        assert_eq!(outcome.assessment.unverified.is_empty(), is_deleted);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_without_a_size_hides_no_other_gap() {
+    let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
+    set_logs(&cluster, 2, &["t"]);
+    let outcome = check(&cluster.admin().await, strict_stop).await;
+    assert!(outcome.successors[0].detail.contains("partitions (t-0)"));
+    assert!(outcome.assessment.unverified[0].reason.contains("u-0"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unlimited_retention_needs_no_timestamps() {
+    let cluster = two_topics(|id, _, timestamp| match timestamp {
+        0.. => Ok(-1),
+        _ => offset(id == 2, timestamp),
+    });
+    for has_refusal in [false, true] {
+        let refusal = &preview(&cluster, has_refusal).await[0];
+        assert_eq!(refusal.step, Some(AdmissionStep::Logs));
+        assert!(
+            refusal.detail.contains("20 records, of unknown age"),
+            "{refusal}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_lists_the_gaps_of_other_partitions() {
+    let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
+    for has_refusal in [false, true] {
+        let missing = preview(&cluster, has_refusal)
+            .await
+            .remove(0)
+            .missing_records;
+        let gaps = missing.unwrap().gaps;
+        let topics: Vec<_> = gaps.iter().map(|gap| gap.partition.0.as_str()).collect();
+        assert_eq!(topics, ["t", "u"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn recorded_refusal_warns_about_replicas_that_only_follow() {
+    let cluster = two_topics(|id, topic, timestamp| offset(id == 2 && topic == "u", timestamp));
+    let admission = &preview(&cluster, true).await[0];
+    assert!(admission.is_admitted(), "{admission}");
+    assert!(admission.warnings[0].ends_with("log.dirs, and start it: u-0"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn recorded_refusal_reads_no_log_of_a_faulty_leader() {
+    let lookups = Arc::new(AtomicUsize::new(0));
+    let counter = lookups.clone();
+    let cluster = two_topics(move |id, topic, timestamp| {
+        counter.fetch_add(usize::from(timestamp >= 0), Ordering::Relaxed);
+        offset(id == 2 && topic == "u", timestamp)
+    });
+    set_replicas(&cluster, 1, &[3, 2]);
+    cluster.metadata().topics[1].partitions[0].leader_id = 3;
+    set_quorum(&cluster, &[3]);
+
+    let refusal = &preview(&cluster, true).await[0];
+    assert!(
+        !refusal.is_admitted() && refusal.detail.contains("faulty"),
+        "{refusal}"
+    );
+    assert_eq!(lookups.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_that_joins_the_isr_during_a_run_is_screened() {
+    let cluster = two_topics(|id, topic, timestamp| offset(id == 2 && topic == "u", timestamp));
+    set_replicas(&cluster, 0, &[2, 1]);
+    set_replicas(&cluster, 1, &[2, 1]);
+
+    // Broker 2 joins the ISR of `u-0` when it is elected for `t-0`.
+    set_isr(&cluster, 1, &[1]);
+    for server in &cluster.brokers {
+        let cluster = cluster.clone();
+        server.on(move |_, request: ElectLeadersRequest| {
+            set_isr(&cluster, 1, &[1, 2]);
+            let topic = asked(&request).unwrap().remove(0).topic;
+            let mut metadata = cluster.metadata();
+            let partition = &mut metadata.topics[usize::from(topic == "u")].partitions[0];
+            partition.leader_id = 2;
+            partition.leader_epoch += 1;
+            Reply::Answer(elected([(topic.as_str(), 0, ErrorCode::NONE)]))
+        });
+    }
+
+    let admin = cluster.admin().await;
+    let partitions = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
+    let mut options = WaveOptions::default();
+    options.pace = true;
+    options.batch_size = NonZeroUsize::MIN;
+    let mut steps = Vec::new();
+    let notify = |event| {
+        if let Event::Differs { step, .. } = event {
+            steps.push(step);
+        }
+    };
+
+    let mut election = Election::new(&admin, ElectionType::Preferred);
+    election.run(&partitions, options, notify).await.unwrap();
+    assert_eq!(steps, [AdmissionStep::Logs]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_settings_fail_a_strict_stop_unless_they_are_denied() {
+    for (code, passes) in [
+        (ErrorCode::UNKNOWN_SERVER_ERROR, false),
+        (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, true),
+    ] {
+        let cluster = healthy(&modern(), 1);
+        cluster
+            .broker(2)
+            .on(move |_, request: DescribeConfigsRequest| {
+                let min_isr = DescribeConfigsResourceResult {
+                    name: "min.insync.replicas".into(),
+                    value: Some("1".into()),
+                    ..Default::default()
+                };
+                // Only the comparison of settings requests all keys.
+                let results = request
+                    .resources
+                    .into_iter()
+                    .map(|resource| DescribeConfigsResult {
+                        error_code: if resource.configuration_keys.is_none() {
+                            code.0
+                        } else {
+                            0
+                        },
+                        resource_type: resource.resource_type,
+                        resource_name: resource.resource_name,
+                        configs: vec![min_isr.clone()],
+                        ..Default::default()
+                    });
+                Reply::Answer(DescribeConfigsResponse {
+                    results: results.collect(),
+                    ..Default::default()
+                })
+            });
+
+        let outcome = check(&cluster.admin().await, strict_stop).await;
+        assert_eq!(outcome.passed, passes, "{:?}", outcome.assessment);
+        assert_eq!(outcome.notes.len(), usize::from(passes));
+    }
 }

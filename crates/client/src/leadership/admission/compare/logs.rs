@@ -2,7 +2,7 @@
 //!
 //! | The broker has | Compared | Evidence |
 //! | --- | --- | --- |
-//! | No recorded refusal | Its incoming partitions | A wide gap, unless the leader is faulty |
+//! | No recorded refusal | Its incoming partitions | A wide gap, unless the leader is faulty or the limits are assumed |
 //! | A recorded refusal | All its replicas | Any gap, and a possible compaction |
 
 mod describe;
@@ -38,18 +38,23 @@ pub(crate) async fn compare_incoming(
 ) -> BTreeMap<BrokerId, LogFindings> {
     let mut findings = BTreeMap::new();
     for (broker, mut report) in read_gaps(admin, view, incoming, policy).await {
+        // The replacement of a faulty leader is a repair, which must not be blocked.
+        let can_wait = |gap: &Gap| {
+            let partition = view.cluster.partition(&gap.partition.0, gap.partition.1);
+            partition.is_some_and(|partition| has_healthy_leader(view, partition))
+        };
+
+        // The topic's own retention may explain such a gap, so it proves nothing either way.
+        let is_unproven = |gap: &&Gap| gap.is_wide && report.is_assumed(gap) && can_wait(gap);
+        if let Some(gap) = report.gaps.iter().find(is_unproven) {
+            report.failure = Some(describe::unproven(gap));
+        }
+
         let mut found = LogFindings {
             unverified: unverified(broker, &report),
             ..Default::default()
         };
-
-        // The replacement of a faulty leader is a repair, which must not be blocked.
-        let is_evidence = |gap: &&Gap| {
-            let partition = view.cluster.partition(&gap.partition.0, gap.partition.1);
-            gap.is_wide && partition.is_some_and(|partition| has_healthy_leader(view, partition))
-        };
-        let grounds: Vec<_> = report.gaps.iter().filter(is_evidence).cloned().collect();
-        if grounds.is_empty() {
+        if !report.wide_gaps().any(can_wait) {
             found.warning = describe::tolerated(broker, &report);
         } else {
             // One restart should repair a refused broker, so the operator needs the whole list.
@@ -57,7 +62,7 @@ pub(crate) async fn compare_incoming(
                 add_other_gaps(admin, view, query(admin, view, broker, policy), &mut report).await;
             }
             let missing = MissingRecords {
-                gaps: grounds,
+                gaps: report.wide_gaps().cloned().collect(),
                 replicas: partitions_with_gaps(&report),
                 may_be_compacted: false,
             };
@@ -69,7 +74,7 @@ pub(crate) async fn compare_incoming(
 }
 
 /// Compares all replicas of a `broker` with a recorded refusal, and ends that record once they are
-/// complete. Only the incoming ones can cause an objection.
+/// complete. Only the incoming ones can cause an objection, and the others cause a warning.
 pub(crate) async fn compare_refused(
     admin: &Admin,
     view: &View,
@@ -88,7 +93,13 @@ pub(crate) async fn compare_refused(
 
     let mut report = LogReport::default();
     let mut replicas = BTreeSet::new();
-    if let Some(cluster) = report.keep(read_all_topics(admin).await) {
+    if let Some(mut cluster) = report.keep(read_all_topics(admin).await) {
+        // A faulty leader gets no request, so a replica that needs its log is not verified. Another
+        // follower cannot stand in, because it may lack the same records.
+        for (id, _) in view.faulty_brokers().filter(|&(id, _)| id != broker) {
+            cluster.addresses.remove(&id);
+        }
+
         let references = references(&cluster, hosted(&cluster, broker), |_, partition| {
             partition.leader.filter(|&leader| leader != broker)
         });
@@ -105,7 +116,7 @@ pub(crate) async fn compare_refused(
         unverified: unverified(broker, &report),
         ..Default::default()
     };
-    if found.unverified.is_some() {
+    if replicas.is_empty() && found.unverified.is_some() {
         return found;
     }
     if replicas.is_empty() && is_corrected {
@@ -114,21 +125,26 @@ pub(crate) async fn compare_refused(
     }
 
     refusals.set_incomplete_replicas(broker, replicas.iter().map(ToString::to_string).collect());
-    if replicas.iter().any(&is_incoming) {
-        let detail = if may_be_compacted {
-            describe::compacted(broker, &replicas)
-        } else {
-            describe::deleted(broker, &report)
+    if replicas.is_empty() {
+        return found;
+    }
+
+    let detail = if may_be_compacted {
+        describe::compacted(broker, &replicas)
+    } else {
+        describe::deleted(broker, &report)
+    };
+    if replicas.iter().any(is_incoming) {
+        let missing = MissingRecords {
+            gaps: report.gaps,
+            replicas,
+            may_be_compacted,
         };
-        let mut gaps = report.gaps;
-        gaps.retain(|gap| is_incoming(&topic_partition(&gap.partition)));
-        found.objection = Some((
-            MissingRecords {
-                gaps,
-                replicas,
-                may_be_compacted,
-            },
-            detail,
+        found.objection = Some((missing, detail));
+    } else {
+        found.warning = Some(format!(
+            "{detail}; {}",
+            describe::copy_step(broker, &replicas)
         ));
     }
     found
@@ -263,7 +279,7 @@ fn partitions_with_gaps(report: &LogReport) -> BTreeSet<TopicPartition> {
 fn unverified(broker: BrokerId, report: &LogReport) -> Option<Unverified> {
     let reason = report.failure.clone().or_else(|| {
         let (name, error) = report.unreadable.first_key_value()?;
-        Some(format!("failed to read the log start of {name}: {error}"))
+        Some(format!("failed to read the log of {name}: {error}"))
     })?;
     let subject = format!("that broker {broker} has deleted no retained records");
     Some(Unverified::new(Some(broker), subject, reason))

@@ -70,19 +70,29 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             .iter()
             .filter_map(|change| screened_leader(self.work, change))
             .collect();
-        brokers.retain(|&id| !is_refused(self.work, id) && !self.screened.contains(&id));
-        self.screened.extend(&brokers);
+        brokers.retain(|&id| !is_refused(self.work, id));
 
         let Some(policy) = &self.terms.policy else {
             return Ok(true);
         };
-        if brokers.is_empty() {
+
+        // A change that is blocked now is screened once its replica can be elected.
+        let mut unscreened = Vec::new();
+        for &change in self.queue.all() {
+            if let Some(broker) = screened_leader(self.work, change)
+                && brokers.contains(&broker)
+                && self.screened.insert((broker, name_of::<W>(change)))
+            {
+                unscreened.push(change);
+            }
+        }
+        if unscreened.is_empty() {
             return Ok(true);
         }
 
         let started = Instant::now();
-        let open = self.queue.all();
-        let refused = screen_changes(self.work, policy, &brokers, open, &mut self.notify).await?;
+        let refused =
+            screen_changes(self.work, policy, &brokers, &unscreened, &mut self.notify).await?;
         if refused.is_empty() {
             return Ok(started.elapsed() < MAX_SCREENING_TIME);
         }
@@ -113,7 +123,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         }
 
         // An admission can take long enough for another broker to restart with other settings.
-        self.screened.retain(|&id| id == broker);
+        self.screened.retain(|&(id, _)| id == broker);
         let Some(admission) = self.test(broker).await? else {
             return Ok(());
         };

@@ -17,8 +17,8 @@ use crate::leadership::read::view::{evidence_timeout, pinned};
 use crate::leadership::weights::{Samples, log_sizes};
 use crate::types::by_topic;
 use crate::{
-    Admin, ConfigResource, ConfigSource, DescribeConfigsOptions, PartitionError, ReplicaOffset,
-    TopicPartition,
+    Admin, ConfigResource, ConfigSource, DescribeConfigsOptions, ErrorCode, PartitionError,
+    ReplicaOffset, TopicPartition,
 };
 
 /// The ListOffsets timestamps that stand for the two ends of a log.
@@ -32,6 +32,9 @@ const DEBUGGING_REPLICA: i32 = -2;
 const MAX_LOOKUPS: usize = 50;
 
 pub(super) type StartResults = BTreeMap<TopicPartition, Result<ReplicaOffset, PartitionError>>;
+
+/// The partitions for which a broker has returned an error.
+pub(super) type Unreadable = BTreeMap<TopicPartition, PartitionError>;
 
 /// A topic's limits, and the source of its cleanup policy.
 type TopicLimits = Result<(LogLimits, Option<ConfigSource>), String>;
@@ -70,11 +73,12 @@ impl Logs {
     }
 
     /// Finds the first record of each partition whose timestamp is at least `timestamp`. The result
-    /// omits a partition without such a record.
+    /// omits a partition without such a record, and one that this adds to `unreadable`.
     pub(super) async fn look_up<T>(
         &self,
         partitions: &BTreeMap<TopicPartition, T>,
         timestamp: impl Fn(&TopicPartition) -> i64,
+        unreadable: &mut Unreadable,
     ) -> Result<BTreeMap<TopicPartition, TimedOffset>, String> {
         let lookups: Vec<_> = partitions
             .keys()
@@ -85,10 +89,13 @@ impl Logs {
             for topic in self.list_offsets(chunk).await?.topics {
                 for found in topic.partitions {
                     let name = TopicPartition::new(topic.name.clone(), found.partition_index);
-                    PartitionError::check(found.error_code, None)
-                        .map_err(|error| self.failure(&name, error))?;
+                    if !partitions.contains_key(&name) {
+                        continue;
+                    }
 
-                    if found.offset >= 0 && partitions.contains_key(&name) {
+                    if let Err(error) = PartitionError::check(found.error_code, None) {
+                        unreadable.insert(name, error);
+                    } else if found.offset >= 0 {
                         let record = TimedOffset {
                             offset: found.offset,
                             timestamp_ms: found.timestamp,
@@ -135,10 +142,11 @@ impl Logs {
         }
     }
 
-    /// Returns the size of each partition's log in bytes.
+    /// Returns the size of each partition's log in bytes, or adds the partition to `unreadable`.
     pub(super) async fn sizes<T>(
         &self,
         partitions: &BTreeMap<TopicPartition, T>,
+        unreadable: &mut Unreadable,
     ) -> Result<Samples, String> {
         if partitions.is_empty() {
             return Ok(Samples::new());
@@ -148,16 +156,27 @@ impl Logs {
         let names = partitions.keys().cloned().collect();
         let sizes = log_sizes(admin.clone(), call(admin), names).await;
         let sizes = sizes.map_err(|error| self.failure("the log sizes", error))?;
-        match partitions.keys().find(|name| !sizes.contains_key(name)) {
-            Some(name) => Err(self.failure(name, "DescribeLogDirs does not list it")),
-            None => Ok(sizes),
+
+        for name in partitions.keys().filter(|name| !sizes.contains_key(name)) {
+            let error = PartitionError {
+                code: ErrorCode::REPLICA_NOT_AVAILABLE,
+                message: Some(
+                    format!("DescribeLogDirs of broker {} does not list it", self.broker).into(),
+                ),
+            };
+            unreadable.insert(name.clone(), error);
         }
+        Ok(sizes)
     }
 
     pub(super) async fn topic_limits(
         &self,
         topics: &BTreeSet<SmallString>,
     ) -> Result<BTreeMap<SmallString, TopicLimits>, String> {
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
         let resources: Vec<_> = topics.iter().cloned().map(ConfigResource::topic).collect();
         let options = DescribeConfigsOptions {
             keys: Some(LogLimits::KEYS.map(Into::into).into()),
@@ -193,10 +212,10 @@ impl Logs {
     fn admin(&self) -> Result<&Admin, String> {
         self.admin
             .as_ref()
-            .ok_or_else(|| self.failure("the logs", "it is fenced"))
+            .ok_or_else(|| self.failure("the logs", "it is fenced or faulty"))
     }
 
-    fn failure(&self, subject: impl Display, cause: impl Display) -> String {
+    pub(super) fn failure(&self, subject: impl Display, cause: impl Display) -> String {
         format!(
             "failed to read {subject} on broker {}: {cause}",
             self.broker

@@ -29,18 +29,39 @@ pub(super) fn tolerated(broker: BrokerId, report: &LogReport) -> Option<String> 
         return None;
     }
 
-    let excuse = if report.gaps.iter().any(|gap| gap.is_wide) {
+    let excuse = if report.wide_gaps().next().is_some() {
         "the present leader is faulty"
+    } else if report.gaps.iter().any(|gap| gap.is_wide) {
+        "they may have expired"
     } else {
         "a raised retention also leaves such a narrow gap"
     };
     Some(format!(
-        "electing broker {broker} deletes {}, that it lacks in {}; this is no refusal, because \
+        "electing broker {broker} deletes {}, that it lacks in {}; this alone is no refusal, because \
          {excuse}{}",
         records(&report.gaps),
         names(&partitions_with_gaps(report)),
         assumption(report),
     ))
+}
+
+/// Explains why a wide `gap` under assumed limits leaves its broker unverified.
+pub(super) fn unproven(gap: &Gap) -> String {
+    let (topic, index) = &gap.partition;
+    format!(
+        "it lacks records of {topic}-{index} that its default retention covers, and klamm has not \
+         read whether the topic sets its own"
+    )
+}
+
+/// Describes the repair of incomplete `replicas` that `broker` is not about to lead.
+pub(super) fn copy_step(broker: BrokerId, replicas: &BTreeSet<TopicPartition>) -> String {
+    let names: Vec<_> = replicas.iter().map(ToString::to_string).collect();
+    format!(
+        "it is not to lead them now, but a failover can elect it. If 'klamm check --stop {broker}' \
+         passes, stop the broker, move these directories out of its log.dirs, and start it: {}",
+        names.join(" ")
+    )
 }
 
 pub(super) fn compacted(broker: BrokerId, replicas: &BTreeSet<TopicPartition>) -> String {
@@ -53,8 +74,7 @@ pub(super) fn compacted(broker: BrokerId, replicas: &BTreeSet<TopicPartition>) -
 }
 
 fn assumption(report: &LogReport) -> &'static str {
-    let is_assumed = |gap: &Gap| report.assumed.contains(&gap.partition.0);
-    if report.gaps.iter().any(is_assumed) {
+    if report.gaps.iter().any(|gap| report.is_assumed(gap)) {
         "; klamm has not read whether the topics set their own retention"
     } else {
         ""
@@ -80,6 +100,10 @@ fn records(gaps: &[Gap]) -> String {
     let count = lengths.fold(0, u64::saturating_add);
 
     let oldest = gaps.iter().map(|gap| gap.age).max().unwrap_or_default();
+    if oldest.is_zero() {
+        return format!("{}, of unknown age", quantity(count, "record"));
+    }
+
     let minutes = oldest.as_secs() / 60;
     let age = match minutes / 60 {
         0..2 => quantity(minutes.max(1), "minute"),
