@@ -21,8 +21,8 @@ pub(crate) fn quorum_is_lost(site: &Site) {
 
     let mut steps = site.diagnose(&["broker_silent 2", "broker_silent 3", "no_quorum"]);
     steps.take(
-        "Start the controllers that are down, on their own directories. There is no \
-         response from nodes 2 and 3",
+        "Start the controllers that are down, on their own directories. They may include \
+         nodes 2 and 3",
     );
     for id in [2, 3] {
         steps.assert_reported(&site.controller(id));
@@ -117,7 +117,7 @@ pub(crate) fn power_loss_cuts_the_last_leaders_log(site: &Site) {
 
     let mut steps = site.diagnose(&["broker_down 3"]);
     steps.confirm(
-        "If broker 3 lost power or has a damaged disk, do not start it yet",
+        "If broker 3 lost power or has a damaged disk, do not start or restart it",
         "recover",
     );
     steps.take("Start broker 3.");

@@ -65,7 +65,7 @@ pub(crate) fn reassignment_target_is_dead(site: &Site) {
     let mut steps = site.diagnose(&["broker_down 3", "reassignment"]);
     steps.skip("Start broker 3, unless you stopped it for a repair that is unfinished");
     steps.skip("If broker 3 has been running all along");
-    steps.skip("In that case");
+    steps.skip("Under the same condition");
     steps.skip("If broker 3 is lost for good");
     steps.run("See what the reassignments wait for", "reassignments");
     steps.confirm(

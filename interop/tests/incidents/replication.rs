@@ -45,7 +45,7 @@ fn stop_the_leader(site: &Site) {
 pub(crate) fn leader_without_elr_is_cut_off(site: &Site) {
     site.cut_off(&[2, 3]);
     let mut steps = site.diagnose(&["broker_hung 1"]);
-    steps.take("Repair the inter-broker listener, credentials, network or disks of broker 1");
+    steps.take("Repair the inter-broker listener, advertised.listeners, credentials");
     steps.skip("unavailable until it returns");
     site.link(2, 1).open();
     site.link(3, 1).open();

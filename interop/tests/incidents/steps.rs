@@ -72,7 +72,7 @@ impl<'a> Steps<'a> {
     pub(crate) fn skip(&mut self, text: &str) {
         let step = self.advance(text);
         let has_condition = step.text.starts_with("If ")
-            || step.text.starts_with("In that case")
+            || step.text.starts_with("Under the same condition")
             || step.text.contains(", unless ");
         assert!(has_condition, "{step:?}");
     }

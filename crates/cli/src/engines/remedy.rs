@@ -118,7 +118,7 @@ fn replace_brokers(ids: &BTreeSet<BrokerId>, replacement: &Replacement) -> Remed
     }
     advice += &match &replacement.reuse {
         Some(reuse) => reuse_id(reuse),
-        None => "plan new replicas on other brokers".to_owned(),
+        None => "plan new replicas on other brokers, and execute that plan".to_owned(),
     };
 
     let Some(excluded) = &replacement.move_except else {

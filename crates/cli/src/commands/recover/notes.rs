@@ -8,7 +8,8 @@ use crate::ui::command;
 use crate::ui::escape::quoted;
 
 /// The advice for an offline partition with a stopped broker.
-const FOLLOW_STEPS: &str = "follow the numbered steps, which may avoid an unclean election";
+const FOLLOW_STEPS: &str = "recover only if that broker lost power, has a damaged disk or cannot \
+    be started. Otherwise, its start needs no unclean election; see the numbered steps";
 
 /// A note on one partition. The report groups the notes with the same [`Heading`].
 pub(super) struct Note {

@@ -131,14 +131,15 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
              that it has lost"
         ),
         Action::CopyLogs(brokers) => format!(
-            "copy the directories of the offline partitions on {} before any start. Kafka will elect the damaged \
+            "back up the directories of the offline partitions on {} before any start. Kafka will elect the damaged \
              replicas, and the others then delete the records that those have lost",
             name_nodes("broker", brokers)
         ),
         Action::Recover if step.condition == Some(Condition::MayHaveLostData) => format!(
-            "do not start or restart {node} until its partitions have new leaders: Kafka would \
-             elect it, even if it has lost records. Copy its partition directories, and elect the \
-             best running replicas. If those left the ISR long before it, read the guide first"
+            "do not start or restart {node} until its replicated partitions have new leaders: \
+             Kafka would elect it, even if it has lost records. Back up its partition directories, \
+             and elect the best running replicas. If those left the ISR long before it, read the \
+             guide first"
         ),
         Action::Recover => "elect the best running replicas".into(),
         Action::PreviewRecovery => "see which replicas could bring the partitions back".into(),
@@ -246,7 +247,7 @@ fn start_quorum(step: &Step, addresses: Option<&str>, is_gradual: bool) -> Strin
     }
     if !step.nodes.is_empty() {
         let nodes = name_nodes("node", &step.nodes);
-        text += &format!(". There is no response from {nodes}");
+        text += &format!(". They may include {nodes}, which klamm cannot reach");
     }
     if let Some(addresses) = addresses {
         text += &format!(". The controllers are {}", addresses.replace(',', ", "));
@@ -307,7 +308,7 @@ fn repair(node: &Subject, suspect: Suspect) -> String {
         ),
         Suspect::Replication => format!(
             "repair {}",
-            node.own("inter-broker listener, credentials, network or disks")
+            node.own("inter-broker listener, advertised.listeners, credentials, network or disks")
         ),
         Suspect::Fetchers => format!(
             "search {log} for ReplicaFetcher errors. Repair what they show: the network to the \
