@@ -53,9 +53,13 @@ class Sandbox:
 
     def create_container(self, name: str, read_only: Mounts, writable: Mounts) -> None:
         system = {path: Path(path) for path in SYSTEM_PATHS if Path(path).exists()}
-        commands = []
+        root = self.directory / name
+        root.mkdir(parents=True, exist_ok=True)
+
+        # DescribeLogDirs fails unless the JVM finds the root directory in the table of mounts.
+        commands = [shlex.join(["mount", "-no", "bind", str(root), str(root)])]
         for path, source in (system | read_only | writable).items():
-            target = self.directory / name / path.lstrip("/")
+            target = root / path.lstrip("/")
             target.parent.mkdir(parents=True, exist_ok=True)
             if source.is_dir():
                 target.mkdir(exist_ok=True)

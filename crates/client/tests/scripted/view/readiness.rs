@@ -104,6 +104,17 @@ async fn missing_evidence_is_an_error() {
         let empty = |_, _: DescribeLogDirsRequest| Reply::Answer(Default::default());
         cluster.broker(2).on(empty);
     };
+    let fail_log_dir: fn(&Cluster) = |cluster| {
+        let response = DescribeLogDirsResponse {
+            results: vec![DescribeLogDirsResult {
+                error_code: ErrorCode::UNKNOWN_SERVER_ERROR.0,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let fail = move |_, _: DescribeLogDirsRequest| Reply::Answer(response.clone());
+        cluster.broker(2).on(fail);
+    };
     let cut_off: fn(&Cluster) = |cluster| {
         let silent = |_, _: DescribeQuorumRequest| Reply::Silence;
         cluster.broker(2).on(silent);
@@ -116,6 +127,7 @@ async fn missing_evidence_is_an_error() {
         (replace, "leads to another cluster"),
         (deny_configs, "DESCRIBE_CONFIGS"),
         (omit_log_dirs, "log directories"),
+        (fail_log_dir, "UNKNOWN_SERVER_ERROR"),
         (cut_off, "DescribeQuorum"),
         (run_redpanda, "Redpanda"),
     ] {

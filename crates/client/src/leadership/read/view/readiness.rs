@@ -234,6 +234,14 @@ async fn find_unlisted_logs(
         return Err(LeadershipError::unreadable("the log directories", cause));
     }
 
+    // A directory with an error lists no replicas, so it could hold hidden partitions.
+    for dir in &dirs {
+        if let Some(error) = dir.error {
+            let cause = format!("the broker reports {error} for one of them; read its log");
+            return Err(LeadershipError::unreadable("the log directories", cause));
+        }
+    }
+
     Ok(dirs
         .iter()
         .flat_map(|dir| dir.replicas.keys())
