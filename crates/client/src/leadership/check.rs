@@ -76,8 +76,8 @@ pub struct CheckOutcome {
     /// The profiles that could be read, for [`View::change_risks`]. Only the final outcome of a
     /// health check has any.
     pub profiles: BTreeMap<BrokerId, NodeProfile>,
-    /// The group coordinators that a health check could not test, and the settings that a stop
-    /// check could not compare. Unlike other missing evidence, they do not change the verdict.
+    /// Missing evidence that does not change the verdict: the group coordinators that a health check
+    /// could not test, denied settings, and the successors of a faulty leader that were not compared.
     pub notes: Vec<Unverified>,
     /// The refusals and warnings about the brokers that would take over. Only the final outcome of
     /// a stop check has any, because comparing logs is too costly for every attempt.

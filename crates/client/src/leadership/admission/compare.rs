@@ -235,7 +235,13 @@ impl Comparison {
                 ));
             }
             if let Some(item) = &logs.unverified {
-                findings.push((level(Strictness::MissingEvidence), None, not_verified(item)));
+                // A healthy broker's gap ends within minutes, whereas a deletion is permanent.
+                let usual = if logs.has_unproven_gap {
+                    Strictness::Differences
+                } else {
+                    Strictness::MissingEvidence
+                };
+                findings.push((level(usual), None, not_verified(item)));
             }
         }
 

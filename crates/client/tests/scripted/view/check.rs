@@ -2,6 +2,7 @@
 
 use klamm_client::leadership::plan::{Cause, FindingKind};
 use klamm_client::leadership::{Check, CheckOptions, CheckOutcome, LeadershipError, ViewPoller};
+use klamm_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use klamm_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsResponse, OngoingPartitionReassignment, OngoingTopicReassignment,
 };
@@ -69,6 +70,10 @@ async fn confirm_completes_a_partial_poll() {
 async fn hopeless_check_does_not_wait() {
     let (cluster, admin) = displaced(1).await;
     cluster.metadata().topics[5].partitions[0].leader_id = -1;
+    // The advice for an offline partition reads its ELR.
+    for broker in &cluster.brokers {
+        broker.on(|_, _: DescribeTopicPartitionsRequest| Reply::Answer(Default::default()));
+    }
     let start = Instant::now();
     let impatient = new_check(waiting).giving_up_if(|_| true);
     assert!(!impatient.run(&admin, |_| {}).await.unwrap().passed);

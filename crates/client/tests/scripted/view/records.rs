@@ -220,6 +220,11 @@ async fn gap_under_assumed_limits_is_not_verified() {
     assert!(!refusal.is_admitted() && refusal.step.is_none());
     assert_eq!(refusal.missing_records, None);
 
+    let mut unpaced = scheduled();
+    unpaced.pace = false;
+    let admissions = election.compare_leaders(&view, &partitions, &unpaced).await;
+    assert!(!admissions[0].is_admitted());
+
     // Even a run that verifies nothing names the records.
     let plain = WaveOptions::default();
     let warned = &election.compare_leaders(&view, &partitions, &plain).await[0];

@@ -27,6 +27,8 @@ pub(crate) struct LogFindings {
     /// Describes the gaps that refuse no broker.
     pub(crate) warning: Option<String>,
     pub(crate) unverified: Option<Unverified>,
+    /// Whether a wide gap is only unverified, because its topic's configs were not read.
+    pub(crate) has_unproven_gap: bool,
 }
 
 /// Compares the `incoming` replicas of brokers without a recorded refusal.
@@ -46,11 +48,12 @@ pub(crate) async fn compare_incoming(
 
         // The topic's own retention may explain such a gap, so it proves nothing either way.
         let is_unproven = |gap: &&Gap| gap.is_wide && report.is_assumed(gap) && can_wait(gap);
-        if let Some(gap) = report.gaps.iter().find(is_unproven) {
-            report.failure = Some(describe::unproven(gap));
-        }
+        let doubt = report.gaps.iter().find(is_unproven).map(describe::unproven);
+        let has_unproven_gap = doubt.is_some();
+        report.failure = doubt.or(report.failure);
 
         let mut found = LogFindings {
+            has_unproven_gap,
             unverified: unverified(broker, &report),
             ..Default::default()
         };
