@@ -10,12 +10,14 @@
 //! | `network`, `apis` | Connect the toolkit to the model, and serve its requests |
 //! | `operator` | Runs, kills and repeats the commands |
 //! | `checker` | Judges every stop, election and result by the model's state |
+//! | `excuses` | Bounds how often the default run may excuse a violation |
 //! | `survey` | Measures how often intermittent producers stop a good roll |
 
 mod apis;
 mod campaign;
 mod checker;
 mod cluster;
+mod excuses;
 mod fault;
 mod network;
 mod operator;

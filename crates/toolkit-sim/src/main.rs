@@ -15,6 +15,7 @@ const USAGE: &str = "\
 usage: klamm-toolkit-sim [OPTION]
 
 Without an option, runs the default seeds and sample 0 of the sweep, and stops at the first failure.
+That run also fails if it excuses violations much more often than usual.
 
   --seed N                shows the run of one seed
   --seeds FIRST..END      runs these seeds
@@ -24,7 +25,8 @@ Without an option, runs the default seeds and sample 0 of the sweep, and stops a
   --producers FIRST..END  reports how often each kind of producers stops a good roll";
 
 fn main() -> ExitCode {
-    let Some(report) = simulate(&Vec::from_iter(std::env::args().skip(1))) else {
+    let args: Vec<_> = std::env::args().skip(1).collect();
+    let Some(report) = simulate(&args) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
@@ -33,9 +35,21 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     println!("{report}");
-    match report.has_passed() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+
+    // Only the default run has known counts.
+    let overused = if args.is_empty() {
+        report.overused_excuses()
+    } else {
+        Vec::new()
+    };
+    for excuse in &overused {
+        eprintln!("{excuse}");
+    }
+
+    if report.has_passed() && overused.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 
