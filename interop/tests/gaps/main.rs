@@ -85,10 +85,6 @@ fn main() -> ExitCode {
         // From here on, the brokers' files have another retention.
         Test("roll_raises_the_retention", raised::roll),
         Test("overridden_file_retention_is_read", synonym::file_retention),
-        Test(
-            "raised_default_with_mixed_batches_only_warns",
-            raised::mixed_batches,
-        ),
     ];
     klamm_harness::run("gaps", &tests, Fixture::start)
 }

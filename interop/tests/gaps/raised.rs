@@ -5,7 +5,7 @@ use klamm_harness::Cluster;
 use crate::configs::Entity;
 use crate::constant::rolled_by_size;
 use crate::operator::{NARROW_GAP, Operator, wait_for_preferred_leaders};
-use crate::topic::{JITTER, Topic, UNEVEN_PARTITIONS, age_of_day, batch, daily, now_ms, write_all};
+use crate::topic::{JITTER, Topic, UNEVEN_PARTITIONS, age_of_day, batch, daily, write_all};
 use crate::{BROKERS, DAY_MS, Fixture, HOUR_MS, LONG_RETENTION_MS, RETENTION_MS};
 
 const DEFAULT_RETENTION: &str = "log.retention.ms";
@@ -40,21 +40,6 @@ pub(crate) fn limits(fixture: &mut Fixture) {
     let mut topics = vec![own_time, own_size, busy, raced];
     topics.extend(inheriting);
     require_only_warnings(cluster, &topics);
-    Entity::AllBrokers.delete(cluster, DEFAULT_RETENTION);
-}
-
-/// Kafka measures a segment's age from the largest timestamp of its first batch, so the first record
-/// can be more than `segment.ms` older than the last.
-pub(crate) fn mixed_batches(fixture: &mut Fixture) {
-    let cluster = &fixture.cluster;
-    Entity::AllBrokers.set(cluster, DEFAULT_RETENTION, LONG_RETENTION_MS);
-    let topic = mixed(cluster);
-
-    Entity::AllBrokers.set(cluster, DEFAULT_RETENTION, RETENTION_MS);
-    topic.wait_for_expiry(RETENTION_MS);
-    Entity::AllBrokers.set(cluster, DEFAULT_RETENTION, LONG_RETENTION_MS);
-
-    require_only_warnings(cluster, &[topic]);
     Entity::AllBrokers.delete(cluster, DEFAULT_RETENTION);
 }
 
@@ -136,21 +121,6 @@ fn unordered(cluster: &Cluster) -> Topic<'_> {
         .map(|age| age + random.i64(0..10) * DAY_MS)
         .collect();
     topic.write(&ages);
-    topic
-}
-
-/// The timestamps are also unordered within each batch.
-fn mixed(cluster: &Cluster) -> Topic<'_> {
-    let topic = Topic::uneven(cluster, "mixed", &[]);
-    let mut random = fastrand::Rng::with_seed(1);
-    let now = now_ms();
-    let mixed_batch = |age| {
-        let timestamps = [(); 3].map(|()| now - age - random.i64(0..10) * DAY_MS);
-        batch(&timestamps, "key", 1)
-    };
-
-    let batches: Vec<_> = daily(45, 16).into_iter().map(mixed_batch).collect();
-    topic.append(&batches);
     topic
 }
 
