@@ -227,21 +227,23 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
 
         4 partitions: broker 1 would allow a clean election, and the loss relative to broker 1 is unknown
           t-0, t-1, t-2, t-3
-          next step: follow the numbered steps, which may avoid an unclean election
+          next step: recover only if that broker lost power, has a damaged disk or cannot be started.
+          Otherwise, its start needs no unclean election; see the numbered steps
         1 partition: the election discards records that another running replica has
           t-1
           next step: if you need those records, copy that replica's log first
         next steps
-          1. If broker 1 lost power or has a damaged disk, do not start it yet: Kafka would elect it, even
-             if it has lost records. Copy its partition directories, and elect the best running replicas.
-             This loses the records that no running replica has.
-               klamm recover --topic t
+          1. If broker 1 lost power or has a damaged disk, do not start or restart it until its replicated
+             partitions have new leaders: Kafka would elect it, even if it has lost records. Back up its
+             partition directories, and elect the best running replicas. If those left the ISR long before
+             it, read the guide first. This loses the records that no running replica has.
+               klamm recover
           2. Start broker 1. If a start fails, read the log, and check free disk space and memory.
           3. If broker 1 has been running all along, repair its host, disks or controller connection. Avoid
              killing it: it may be the last in-sync replica.
           4. If broker 1 cannot be brought back, elect the best running replicas. This loses the records
              that no running replica has.
-               klamm recover --topic t
+               klamm recover
           Then check again. See "Offline partitions" in docs/guides/incidents.md.
         4 partitions would be recovered
     "#]].assert_eq(&without_journal(&f.run(&format!("{RECOVER} --dry-run")).await));

@@ -180,7 +180,8 @@ const INCIDENTS: &[Incident] = &[
             dir.path = "/data/1".into();
             dir.total_bytes = Some(100 << 30);
             dir.usable_bytes = Some(1 << 30);
-            site.broker(1).log_dirs = Some(vec![dir]);
+            dir.replicas.insert((TOPIC.into(), 0), 90 << 30);
+        site.broker(1).log_dirs = Some(vec![dir]);
             site.fence(3);
         },
     ),
@@ -191,6 +192,9 @@ const INCIDENTS: &[Incident] = &[
     ("the offsets topic needs another broker", |site| {
         let factor = site.ids().count() + 1;
         for id in site.ids() {
+            let mut dir = LogDir::default();
+            dir.replicas.insert((TOPIC.into(), 0), 0);
+            site.broker(id).log_dirs = Some(vec![dir]);
             site.broker(id).offsets_replication_factor = Some(factor);
         }
     }),

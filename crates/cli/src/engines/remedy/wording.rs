@@ -241,13 +241,13 @@ fn warning(loss: Loss) -> &'static str {
 
 fn start_quorum(step: &Step, addresses: Option<&str>, is_gradual: bool) -> String {
     let mut text = "start the controllers that are down, on their own directories".to_owned();
-    if is_gradual {
-        text += ". Start one at a time, and check again after each. Begin with the nodes that did \
-                 not lose power, because Kafka can elect a broker that has lost records";
-    }
     if !step.nodes.is_empty() {
         let nodes = name_nodes("node", &step.nodes);
         text += &format!(". They may include {nodes}, which klamm cannot reach");
+    }
+    if is_gradual {
+        text += ". Start one at a time, and check again after each. Begin with the nodes that did \
+                 not lose power, because Kafka can elect a broker that has lost records";
     }
     if let Some(addresses) = addresses {
         text += &format!(". The controllers are {}", addresses.replace(',', ", "));
