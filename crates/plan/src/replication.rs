@@ -5,16 +5,20 @@
 //! 1. The replica lags: it is outside the ISR, or its log end offset differs from the leader's, or
 //!    the high watermark of a full ISR is below the log end (`lag`).
 //! 2. Its offset does not change for the [stall window](View::stall_window). A link that has
-//!    already stalled needs less time for its other partitions (`tracker`).
+//!    already stalled needs less time for its other partitions, and a stall of the previous view
+//!    holds at once if the offset is unchanged (`tracker`).
 //! 3. If the replica is outside the ISR, no other such replica of the link advances or joins the
 //!    ISR meanwhile (`tracker`).
-//! 4. Its offset can be read, and no [harmless explanation](LagExplanation) applies (`lag`).
+//! 4. Its offset can be read, and no [harmless explanation](LagExplanation) applies. An
+//!    explanation counts only for a broker that has records to copy. For an in-sync replica, it
+//!    must be a proven follower throttle (`lag`).
 //! 5. No other fault explains it: the follower was usable when it was sampled (`lag`), the
 //!    partition keeps its leader and both replicas stay online (`tracker`), and neither broker has
 //!    become silent (`diagnosis`).
 //!
 //! `diagnosis` records the [`StalledLink`]s in a view. Checks, moves and rolls all read that set,
-//! through the rules in this module.
+//! through the rules in this module. An unproven explanation makes a link unverified instead. Such
+//! a link blocks elections like a stalled one, but refuses only a strict stop.
 
 mod diagnosis;
 mod lag;

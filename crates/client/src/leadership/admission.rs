@@ -1,12 +1,14 @@
 //! Decides whether a broker may be given leadership. A broker is admitted if both of these hold:
 //!
 //! 1. [`screen()`] has no finding that the command's [`Strictness`] refuses. This compares the
-//!    settings and the logs of every new leader.
+//!    settings and the logs of each new leader, in a paced or strict command, a roll or a
+//!    reassignment. Other moves, a recovery and a take-back screen no broker.
 //! 2. It needs no trial, or [`admit`] admits it. That takes listeners without a refused finding,
 //!    and a trial that it passes. A trial that can have no result, for example because nothing is
 //!    being written, admits it as untested, unless there is a [doubt](Candidate::doubt) about it.
 //!
-//! A broker needs no trial in an unpaced run, as the successor of a failed leader, or if the
+//! A roll tests every broker that it has restarted, and may test an idle partition too. Otherwise,
+//! a broker needs no trial in an unpaced run, as the successor of a failed leader, or if the
 //! command [vouches for it](Terms::admitted). Neither does a [proven leader](View::proven_leaders),
 //! unless it has [failed before](Terms::failed) or [`standing`] doubts it. Having joined the ISRs
 //! is no proof: a follower opens the connection, so that shows only that it can reach the others.

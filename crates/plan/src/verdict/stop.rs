@@ -19,6 +19,10 @@
 //!
 //! Otherwise, missing evidence about the cluster, a stopping node or a needed broker makes the
 //! verdict [unverified](crate::Verdict::Unverified).
+//!
+//! `klamm-client` also screens the successors. `check --stop` refuses an unfit one only with
+//! `--strict`, and never for a faulty leader. A plain roll only warns, unless its plan records a
+//! refusal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

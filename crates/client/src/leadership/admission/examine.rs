@@ -4,12 +4,12 @@
 //! | Observation | Result |
 //! | --- | --- |
 //! | The high watermark rises, and the ISR is unchanged | Passed |
-//! | Nothing is being written, or this client cannot connect to the broker | Untested |
+//! | In a roll, the ISR of an idle partition holds for long enough | Passed |
+//! | Otherwise, nothing is being written, or this client cannot connect to the broker | Untested |
 //! | No follower fetches, or the broker does not respond as the leader | Failed |
 //! | Some followers stall, and resume under another leader | Failed |
 //! | A steady partition receives no record | Failed |
 //! | The stalled followers do not resume, a follower fails, or the leader changes | Deferred |
-//! | The broker already leads a partition that a running follower does not replicate | Deferred |
 //!
 //! If a steady partition falls silent, a command that may reorder replicas also elects a second
 //! partition of its topic.

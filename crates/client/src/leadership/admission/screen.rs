@@ -1,5 +1,5 @@
-//! The one policy for records. Every new leader is screened, whether it is proven or not, and
-//! whichever command moves the partition. [`Strictness`] decides what the evidence leads to.
+//! The one policy for records. Paced and strict commands, rolls and reassignments screen each new
+//! leader, whether it is proven or not. [`Strictness`] decides what the evidence leads to.
 
 use std::collections::{BTreeMap, BTreeSet};
 

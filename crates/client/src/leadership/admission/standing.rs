@@ -2,7 +2,8 @@
 //! partitions have no traffic.
 //!
 //! A proven broker gets a trial if its partitions are idle, while one that it is to lead is being
-//! written.
+//! written. If it has led only new partitions, it gets one if those have committed nothing, while
+//! one that it is to lead has records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

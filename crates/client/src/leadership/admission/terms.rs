@@ -15,7 +15,8 @@ pub(crate) struct Terms {
     pub(crate) policy: Option<Policy>,
     /// The brokers that need no trial. A paced run adds the proven and the admitted ones.
     pub(crate) admitted: BTreeSet<BrokerId>,
-    /// The brokers that have failed a trial or a check. Only a passed trial admits them.
+    /// The brokers that have failed a trial or a check. Only a passed trial admits them. A roll
+    /// does not set this, and so restores such a broker after a trial without a result too.
     pub(crate) failed: BTreeSet<BrokerId>,
     /// The brokers that may lead although they refuse this client's connections.
     pub(crate) firewalled: BTreeSet<BrokerId>,

@@ -26,6 +26,9 @@
 //! - **`Verified`:** The node is neither restarted nor tested again, but each wait requires it to
 //!   be in sync. If it fails, the run ends and leaves it in `Starting`.
 //!
+//! The next run also drains a broker that leads and serves no follower, as after an interrupted
+//! trial. If a restarted broker was not compared yet, any gap in its logs stops the roll.
+//!
 //! The options of the next run can change a saved phase before any of this applies. `again` and
 //! [`RollPart::Before`] return a node to `Waiting`, for a correction or a revert.
 //! [`RollPart::After`] moves it from `Stopping` to `Starting`, because the caller has restarted it.
