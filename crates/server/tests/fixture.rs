@@ -55,6 +55,9 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates an unformatted cluster with these controllers as its bootstrap servers.
     pub(crate) fn new(role: Role, controllers: impl IntoIterator<Item = i32>) -> Self {
+        // Parallel tests can exhaust the limit before any of their nodes has started.
+        klamm_server::raise_limit();
+
         let roles = BTreeMap::from_iter(controllers.into_iter().map(|id| (id, role)));
         let mut cluster = Self {
             nodes: BTreeMap::new(),
