@@ -2,6 +2,7 @@
 
 use klamm_client::leadership::plan::{Cause, FindingKind};
 use klamm_client::leadership::{Check, CheckOptions, CheckOutcome, LeadershipError, ViewPoller};
+use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use klamm_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsResponse, OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -72,6 +73,7 @@ async fn hopeless_check_does_not_wait() {
     cluster.metadata().topics[5].partitions[0].leader_id = -1;
     // The advice for an offline partition reads its ELR.
     for broker in &cluster.brokers {
+        broker.on(|_, _: DescribeClusterRequest| Reply::Answer(Default::default()));
         broker.on(|_, _: DescribeTopicPartitionsRequest| Reply::Answer(Default::default()));
     }
     let start = Instant::now();
