@@ -181,7 +181,7 @@ const INCIDENTS: &[Incident] = &[
             dir.total_bytes = Some(100 << 30);
             dir.usable_bytes = Some(1 << 30);
             dir.replicas.insert((TOPIC.into(), 0), 90 << 30);
-        site.broker(1).log_dirs = Some(vec![dir]);
+            site.broker(1).log_dirs = Some(vec![dir]);
             site.fence(3);
         },
     ),
