@@ -78,7 +78,10 @@ pub(super) fn lagging_voter(view: &View, id: BrokerId) -> Procedure {
 impl View {
     /// Whether a voter is also an observer, which it becomes if it returns with a new directory id.
     pub fn has_new_metadata_directory(&self, voter: BrokerId) -> bool {
-        matches!(&self.controllers, Controllers::Quorum(quorum) if quorum.observers.contains(&voter))
+        match &self.controllers {
+            Controllers::Quorum(quorum) => quorum.observers.contains(&voter),
+            _ => false,
+        }
     }
 }
 

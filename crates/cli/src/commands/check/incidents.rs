@@ -275,7 +275,7 @@ fn listed_commands_gain_no_drain_or_recovery() {
         let causes = json["causes"].as_array().unwrap().iter();
         for owner in causes.chain([&json["unverified_advice"]]) {
             let commands = owner["commands"].to_string();
-            for verb in ["klamm drain", "klamm recover", "--cancel"] {
+            for verb in [" drain ", " recover", " --cancel"] {
                 assert!(!commands.contains(verb), "{name}: {commands}");
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! | The broker has | Compared | Evidence |
 //! | --- | --- | --- |
-//! | No recorded refusal | Its incoming partitions | A wide gap, unless the leader is faulty or the limits are assumed |
+//! | No recorded refusal | Its incoming partitions | A proven wide gap, under a healthy leader |
 //! | A recorded refusal | All its replicas | Any gap, and a possible compaction |
 
 mod describe;
