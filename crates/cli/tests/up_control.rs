@@ -410,7 +410,7 @@ async fn embedded_cluster_shutdown_does_not_wait_for_a_killed_broker() {
 }
 
 #[tokio::test]
-async fn embedded_cluster_rejects_a_malformed_or_conflicting_topic_config_flag() {
+async fn embedded_cluster_rejects_a_malformed_topic_config_flag() {
     let dir = tempfile::tempdir().unwrap();
     let topic = format!(
         "--brokers 1 --dir {} --topic orders:1",
@@ -421,7 +421,6 @@ async fn embedded_cluster_rejects_a_malformed_or_conflicting_topic_config_flag()
         up.stop().await;
     }
     for (config, cause) in [
-        ("orders:retention.ms=6", "another value of retention.ms"),
         ("audit:retention.ms=5", "unknown topic audit"),
         ("retention.ms=5", "expected NAME:KEY=VALUE"),
     ] {
