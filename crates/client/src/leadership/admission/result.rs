@@ -39,8 +39,7 @@ pub struct Admission {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MissingRecords {
-    /// The gaps for which the broker is refused, or would be as the leader of its other partitions.
-    /// Deleting their records ends that refusal.
+    /// The gaps for which the broker is refused. Deleting their records ends that refusal.
     pub gaps: Vec<Gap>,
     /// The replicas that the broker must copy again. After a refusal, this includes those that it
     /// was not to lead.

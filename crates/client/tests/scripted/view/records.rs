@@ -276,16 +276,19 @@ async fn unlimited_retention_needs_no_timestamps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_lists_the_gaps_of_other_partitions() {
+async fn refusal_lists_all_replicas_but_offers_to_delete_only_its_own_gaps() {
     let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
     for has_refusal in [false, true] {
         let missing = preview(&cluster, has_refusal)
             .await
             .remove(0)
             .missing_records;
-        let gaps = missing.unwrap().gaps;
+        let missing = missing.unwrap();
+        assert_eq!(missing.replicas.len(), 2);
+
+        let gaps = missing.gaps;
         let topics: Vec<_> = gaps.iter().map(|gap| gap.partition.0.as_str()).collect();
-        assert_eq!(topics, ["t", "u"]);
+        assert_eq!(topics, ["t"]);
     }
 }
 

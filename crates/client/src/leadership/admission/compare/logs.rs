@@ -57,7 +57,13 @@ pub(crate) async fn compare_incoming(
             unverified: unverified(broker, &report),
             ..Default::default()
         };
-        if !report.wide_gaps().any(can_wait) {
+        // The printed deletion must not reach beyond the partitions for which the run is refused.
+        let gaps: Vec<_> = report
+            .wide_gaps()
+            .filter(|gap| can_wait(gap))
+            .cloned()
+            .collect();
+        if gaps.is_empty() {
             found.warning = describe::tolerated(broker, &report);
         } else {
             // One restart should repair a refused broker, so the operator needs the whole list.
@@ -65,7 +71,7 @@ pub(crate) async fn compare_incoming(
                 add_other_gaps(admin, view, query(admin, view, broker, policy), &mut report).await;
             }
             let missing = MissingRecords {
-                gaps: report.wide_gaps().cloned().collect(),
+                gaps,
                 replicas: partitions_with_gaps(&report),
                 may_be_compacted: false,
             };
@@ -137,9 +143,11 @@ pub(crate) async fn compare_refused(
     } else {
         describe::deleted(broker, &report)
     };
-    if replicas.iter().any(is_incoming) {
+    if replicas.iter().any(&is_incoming) {
+        let mut gaps = report.gaps;
+        gaps.retain(|gap| is_incoming(&topic_partition(&gap.partition)));
         let missing = MissingRecords {
-            gaps: report.gaps,
+            gaps,
             replicas,
             may_be_compacted,
         };
