@@ -7,6 +7,10 @@
 //! Raising a retention leaves gaps on healthy brokers too, but only inside the leader's oldest
 //! segment. Kafka does not report segment boundaries, so `segment.ms` and `segment.bytes` bound
 //! that segment. A gap that cannot end inside it is *wide*.
+//!
+//! The follower may have had one more retention check under the old limit than the leader, so both
+//! bounds have a margin. Neither margin hides a second full segment: in a busy partition, such a
+//! check and a faulty limit leave the same logs, and only a refusal keeps the records in both cases.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -141,23 +145,15 @@ impl LogLimits {
         self.retention_bytes.is_some_and(|limit| bytes >= limit)
     }
 
-    /// Returns a timestamp that is too late for the oldest segment of a leader with these limits, and
-    /// for any segment that expires within one retention check of it. That log begins with `oldest`,
-    /// and is `surplus_bytes` larger than the follower's.
-    pub fn after_oldest_segment(&self, oldest: TimedOffset, surplus_bytes: i64) -> i64 {
-        // Such a log rolls by size, so `segment.ms` would hide the loss of many segments.
-        let lacks_several_segments = surplus_bytes > self.segment_bytes.saturating_mul(2);
-        let span = if lacks_several_segments {
-            0
-        } else {
-            self.segment_ms
-        };
+    /// Returns a timestamp that is too late, by a margin, for the segment that begins with `oldest`.
+    pub fn after_oldest_segment(&self, oldest: TimedOffset) -> i64 {
+        let margin_ms = self.segment_ms.min(GRACE_MS);
 
         oldest
             .timestamp_ms
             .max(0)
-            .saturating_add(span)
-            .saturating_add(GRACE_MS + 1)
+            .saturating_add(self.segment_ms)
+            .saturating_add(margin_ms + 1)
     }
 }
 
@@ -184,13 +180,27 @@ impl Gap {
         })
     }
 
-    /// Decides whether the gap is wide. `later` is the leader's first record
+    /// Decides whether the gap is wide. The leader has these `limits`, and a log that is
+    /// `surplus_bytes` larger than the follower's. `later` is its first record
     /// [after its oldest segment](LogLimits::after_oldest_segment), if it has one.
-    pub fn measure(&mut self, follower_end: i64, later: Option<TimedOffset>) {
+    pub fn measure(
+        &mut self,
+        limits: &LogLimits,
+        surplus_bytes: i64,
+        later: Option<TimedOffset>,
+        follower_end: i64,
+    ) {
         let start = self.offsets.end;
         let is_empty = follower_end <= start;
 
         // Offsets are compared, because the timestamps of producers can be out of order.
-        self.is_wide = is_empty || later.is_some_and(|record| record.offset <= start);
+        let exceeds_segment_ms = later.is_some_and(|record| record.offset <= start);
+
+        // Timestamps show no boundary between the segments of a bulk load.
+        let margin_bytes = limits.segment_bytes / 2;
+        let exceeds_segment_bytes =
+            surplus_bytes > limits.segment_bytes.saturating_add(margin_bytes);
+
+        self.is_wide = is_empty || exceeds_segment_ms || exceeds_segment_bytes;
     }
 }

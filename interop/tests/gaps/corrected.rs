@@ -1,14 +1,15 @@
-//! Broker 2 has deleted records under a retention of one hour. After the correction, only its logs
-//! show that, because each command runs on a host without an earlier file.
+//! Broker 2 has deleted records under a shorter retention. After the correction, only its logs show
+//! that, because each command runs on a host without an earlier file.
 
 use std::fs;
 
 use klamm_harness::Cluster;
 
+use crate::configs::Entity;
 use crate::operator::{
     ELECT, Operator, restart_with_retention, wait_for_full_isrs, wait_for_preferred_leaders,
 };
-use crate::topic::{Topic, age_of_day, daily};
+use crate::topic::{Topic, age_of_day, batch, daily, now_ms};
 use crate::{BROKERS, Fixture};
 
 const REPLICAS: [&[i32]; 2] = [&[2, 1, 3], &[2, 3, 1]];
@@ -63,6 +64,26 @@ pub(crate) fn broker(fixture: &mut Fixture) {
     assert_eq!(topics.map(Topic::count), [2, 40]);
     copy_replicas(cluster);
     assert_eq!(topics.map(Topic::count), [2, 40]);
+}
+
+/// A size limit has cost broker 2 two segments whose records all have the same timestamp.
+pub(crate) fn bulk_load(fixture: &mut Fixture) {
+    let cluster = &fixture.cluster;
+    let small_segments = [("segment.bytes", "1048576")];
+    let topic = Topic::create(cluster, "loaded", &[&[1, 2, 3]], &small_segments);
+    topic.append(&vec![batch(&[now_ms()], "key", 50_000); 60]);
+
+    Entity::Broker(2).set(cluster, "log.retention.bytes", 1);
+    let partition = &topic.partitions()[0];
+    cluster.wait("the deletion", || topic.start(2, partition) == 40);
+    Entity::Broker(2).delete(cluster, "log.retention.bytes");
+    topic.prefer_latest_follower();
+
+    for line in [ELECT, "klamm check --stop 1 --strict"] {
+        let output = Operator::new(cluster).run(line, 1);
+        assert!(output.contains(REFUSAL), "{output}");
+        assert_eq!(topic.count(), 60);
+    }
 }
 
 /// Runs the printed alternative, after which the refused command must pass.

@@ -81,6 +81,7 @@ fn main() -> ExitCode {
         Test("live_retention_leaves_no_gap", live::retention),
         Test("healthy_histories_leave_no_gap", constant::histories),
         Test("raised_limits_only_warn", raised::limits),
+        Test("lost_bulk_load_is_refused", corrected::bulk_load),
         Test("corrected_broker_is_refused", corrected::broker),
         // From here on, the brokers' files have another retention.
         Test("roll_raises_the_retention", raised::roll),

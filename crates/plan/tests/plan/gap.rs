@@ -27,8 +27,8 @@ fn gap(limits: LogLimits, ages: &[i64], start: i64, surplus_bytes: i64) -> Optio
     let covered = limits.first_covered(0, look_up(limits.covered_since(NOW)), NOW)?;
     let mut gap = Gap::find(("t".into(), 0), covered, start, NOW)?;
 
-    let later = look_up(limits.after_oldest_segment(look_up(0)?, surplus_bytes));
-    gap.measure(ages.len() as i64, later);
+    let later = look_up(limits.after_oldest_segment(look_up(0)?));
+    gap.measure(&limits, surplus_bytes, later, ages.len() as i64);
     Some(gap)
 }
 
@@ -41,16 +41,35 @@ fn gap_is_wide_only_beyond_the_oldest_segment() {
         ("expired",                  &[31 * DAY, 0],                   1, 0,   None),
         ("about to expire",          &[30 * DAY - 9 * MINUTE, 0],      1, 0,   None),
         ("covered",                  &[30 * DAY - 11 * MINUTE, 0],     1, 0,   WIDE),
-        ("in one segment",           &[20 * DAY, 14 * DAY, 0],         1, 200, NARROW),
+        ("in one segment",           &[20 * DAY, 14 * DAY, 0],         1, 150, NARROW),
         ("within a retention check", &[20 * DAY, 13 * DAY - MINUTE],   1, 0,   NARROW),
         ("in the next segment",      &[20 * DAY, 14 * DAY, 12 * DAY],  2, 0,   WIDE),
-        ("rolled by size",           &[20 * DAY, 19 * DAY],            1, 201, WIDE),
+        ("rolled by size",           &[20 * DAY, 19 * DAY],            1, 151, WIDE),
         ("emptied",                  &[DAY],                           1, 0,   WIDE),
         ("out of order",             &[20 * DAY, DAY, 20 * DAY],       2, 0,   WIDE),
     ];
     for (name, ages, start, surplus, expected) in cases {
         let found = gap(limits(""), ages, start, surplus);
         assert_eq!(found.map(|gap| gap.is_wide), expected, "{name}");
+    }
+}
+
+#[test]
+fn two_lost_segments_are_wide_at_any_rate_of_writes() {
+    for interval in [0, 1, 1_000, MINUTE, 60 * MINUTE, DAY] {
+        let ages: Vec<_> = (0..10).map(|index| 20 * DAY - index * interval).collect();
+
+        // Each record fills a segment: by its size, or else by its time.
+        let mut forms = vec![(limits(""), 90)];
+        if interval > 1 {
+            forms.push((limits(&format!("segment.ms={}", interval - 1)), 1));
+        }
+        for (limits, bytes) in forms {
+            for lost in 1..10 {
+                let found = gap(limits, &ages, lost, lost * bytes).unwrap();
+                assert_eq!(found.is_wide, lost > 1, "{interval} ms, {limits:?}");
+            }
+        }
     }
 }
 

@@ -180,11 +180,8 @@ impl LogQuery {
         let (leader_limits, assumed) = self.read_limits(&leader, topics).await?;
         let leader_sizes = leader.sizes(&gaps, &mut unreadable).await?;
         let oldest = leader.look_up(&gaps, |_| 0, &mut unreadable).await?;
-        let after_oldest_segment = |name: &TopicPartition| {
-            let both = leader_sizes.get(name).zip(sizes.get(name));
-            let surplus = both.map_or(0, |(leader, own)| leader.saturating_sub(*own));
-            leader_limits[&name.topic].after_oldest_segment(oldest[name], surplus)
-        };
+        let after_oldest_segment =
+            |name: &TopicPartition| leader_limits[&name.topic].after_oldest_segment(oldest[name]);
         let later = leader
             .look_up(&oldest, after_oldest_segment, &mut unreadable)
             .await?;
@@ -201,7 +198,10 @@ impl LogQuery {
 
         for (name, gap) in &mut gaps {
             let end = ends.get(name).map_or(i64::MAX, |end| end.offset);
-            gap.measure(end, later.get(name).copied());
+            let both = leader_sizes.get(name).zip(sizes.get(name));
+            let surplus = both.map_or(0, |(leader, own)| leader.saturating_sub(*own));
+            let limits = &leader_limits[&name.topic];
+            gap.measure(limits, surplus, later.get(name).copied(), end);
         }
         Ok(LogReport {
             gaps: gaps.into_values().collect(),

@@ -109,6 +109,41 @@ async fn narrow_gap_after_a_refusal_refuses_all_checked_forms() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lost_segments_of_a_bulk_load_are_a_wide_gap() {
+    let mut case = Case::new(CHECK, true).await;
+    case.set_retention(7).await;
+    case.lengthen_segments().await;
+    let topic = ConfigResource::topic("t");
+    case.f.set_config(topic, "segment.bytes", "1048576").await;
+
+    // Two records fill a segment, and the timestamps show no boundary.
+    let producer = Producer::connect(case.f.config.clone(), Default::default())
+        .await
+        .unwrap();
+    for _ in 0..6 {
+        let record = ProducerRecord::new("t").partition(0);
+        let delivery = producer.send(record.value(vec![0; 450_000])).await;
+        delivery.unwrap().await.unwrap();
+    }
+
+    let broker = ConfigResource::broker(BrokerId(2));
+    let limit = "log.retention.bytes";
+    case.f.set_config(broker.clone(), limit, "1").await;
+    eventually("the deletion", async || {
+        case.offset(2, 0, LogStart).await == Some(6)
+    })
+    .await;
+    case.f.set_config(broker, limit, "-1").await;
+
+    case.f.reassign(0, &[2, 1]).await;
+    for command in [CHECK, "elect --all", "drain 1 --pace --plan @p"] {
+        case.command = command;
+        case.run("--strict", 1, INCOMPLETE).await;
+        assert_eq!(case.records().await, RECORDS + 6);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn expected_key_accepts_no_gap_in_a_roll() {
     let mut case = Case::new(
         "roll --plan @p --settle 0s --expect log.retention.ms",
