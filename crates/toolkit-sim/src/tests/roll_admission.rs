@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use crate::fault::{BadChange, Fault};
-use crate::scenario::{Command, DeniedApi, RollSpec, Scenario};
+use crate::scenario::{Command, DeniedApi, Mistake, RollSpec, Scenario};
 use crate::simulate;
+use crate::traffic::Traffic;
 
 const DEFAULT: RollSpec = RollSpec {
     settle: Duration::from_secs(10),
@@ -67,4 +68,55 @@ fn broker_that_twice_does_not_lead_is_drained() {
         ["as the leader of t0-0", "Draining"].map(|it| report.time_of(it).unwrap());
     let delay = drain.abs_diff(first);
     assert!(delay < Duration::from_secs(30), "{delay:?}");
+}
+
+#[test]
+fn trial_without_a_result_does_not_undo_a_failed_one() {
+    for change in [BadChange::Isolates, BadChange::CutsLink] {
+        // Such a short settling time leaves the trial of an idle partition without a result.
+        let spec = RollSpec {
+            change: Some(change),
+            mistake: Some(Mistake::Continues),
+            ..RollSpec::GOOD
+        };
+        let mut roll = Scenario::new(Command::Roll(spec), &[1], &[3]);
+        let failure = roll.pass(0).time_of("klamm fails").unwrap();
+        roll.cluster.topics[0].traffic = Traffic::Ending(failure);
+
+        let report = roll.pass(0).since("klamm fails");
+        let [revert, success] = ["--again", "klamm succeeds"].map(|text| report.time_of(text));
+        assert!(revert.is_some() && success > revert, "{:#?}", report.trace);
+    }
+}
+
+#[test]
+fn each_corrected_broker_has_an_idle_trial() {
+    let spec = RollSpec {
+        change: Some(BadChange::AddsSetting),
+        mistake: Some(Mistake::Continues),
+        corrects: true,
+        parallel: 2,
+        ..DEFAULT
+    };
+    let mut roll = Scenario::new(Command::Roll(spec), &[1, 4], &[3]);
+    roll.cluster.brokers = 6;
+    roll.cluster.topics[0].partitions = 6;
+    roll.cluster.topics[0].traffic = Traffic::Idle;
+
+    // Broker 4 crashes during the first run, and broker 1 during the continued one.
+    let first = simulate(0, |_| roll.clone()).time_of("reason: Trial");
+    roll.inject(Fault::Crash, 4, first.unwrap(), 5);
+    let continued = simulate(0, |_| roll.clone()).since("klamm fails");
+    roll.inject(
+        Fault::Crash,
+        1,
+        continued.time_of("reason: Trial").unwrap(),
+        5,
+    );
+
+    let report = roll.pass(0).since("--again");
+    for broker in [1, 4] {
+        let trial = report.time_of(&format!("Trial(BrokerId({broker}))"));
+        assert!(trial.is_some(), "{:#?}", report.trace);
+    }
 }

@@ -4,14 +4,15 @@
 //! An idle partition is tested on the first broker of a run, and on a broker that has failed
 //! before. It must keep its ISR for 1.5 times `replica.lag.time.max.ms`. A continued roll waits
 //! while the broker is alone in an ISR whose other replicas are running. A deferred trial is
-//! repeated.
+//! repeated. A trial without a result admits the broker, unless it is drained for a failed one,
+//! and has not restarted since its last failure.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_plan::{
-    Cluster, Move, Obstacle, PartitionId, Plan, PlanError, RollNode, RollPhase, Step, Unverified,
-    View, drained_brokers,
+    Cluster, DrainReason, Move, Obstacle, PartitionId, Plan, PlanError, RollNode, RollPhase, Step,
+    Unverified, View, drained_brokers,
 };
 use klamm_protocol::BrokerId;
 
@@ -19,10 +20,10 @@ use super::execute::{Purpose, Setback};
 use super::run::Run;
 use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
-use crate::leadership::AdmissionResult;
 use crate::leadership::admission::{
     Candidate, Command, DrainRecord, Progress, TrafficWatch, Trial, admit, incoming,
 };
+use crate::leadership::{AdmissionResult, AdmissionStep};
 
 /// The limits of the search for a partition that is being written.
 const MIN_SEARCH: Duration = Duration::from_millis(500);
@@ -69,8 +70,24 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             broker: id,
             has_begun_trial: false,
         };
-        let result = admit(admin, &mut step, candidate).await;
+        let mut result = admit(admin, &mut step, candidate).await;
         let has_begun_trial = step.has_begun_trial;
+
+        // The earlier failure is still the latest evidence about the broker's process.
+        if let Ok(Some(admission)) = &mut result
+            && admission.result == AdmissionResult::Untested
+            && will_lead
+            && self.has_failed_trial_since_restart(id)
+        {
+            admission.result = AdmissionResult::Failed;
+            // The broker still leads the partition of this trial, so its drain is urgent.
+            admission.step = has_begun_trial.then_some(AdmissionStep::Replication);
+            admission.detail = format!(
+                "broker {id} has failed a trial, so it must pass one or restart again; its new \
+                 trial has no result, because {}",
+                admission.detail
+            );
+        }
 
         // After a failure, the run cannot be cancelled safely until it has drained the broker.
         let has_failed =
@@ -103,6 +120,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
     }
 
+    fn has_failed_trial_since_restart(&self, id: BrokerId) -> bool {
+        // A restart clears the failure, but not the reason of the drain.
+        self.node(id).failure.is_some()
+            && self.roll.plan.drain_reason(id) == Some(DrainReason::FailedTrial)
+    }
+
     /// Whether broker `id` has failed or needed another restart, but a drain outside this roll has
     /// left it no partition for a trial.
     fn is_suspect_without_partitions(&self, id: BrokerId) -> bool {
@@ -118,7 +141,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     fn candidate(&mut self, id: BrokerId) -> Candidate {
         // An idle partition takes long to test, and a bad change shows on the first broker.
-        let tests_idle = !self.has_tested_change || self.node(id).failure.is_some();
+        let tests_idle = !self.has_tested_change || self.node(id).has_failed_check();
         let options = &self.roll.options;
 
         // The watch that began during the settling serves one trial.
