@@ -212,7 +212,12 @@ fn settling_counts_towards_the_address_cache() {
 
 #[test]
 fn rerun_drains_the_leader_of_an_interrupted_trial_at_once() {
-    let mut roll = scenario(ISOLATING, &[1], &[3]);
+    for factor in [3, 2] {
+        interrupt_trial(scenario(ISOLATING, &[1], &[factor]));
+    }
+}
+
+fn interrupt_trial(mut roll: Scenario) {
     let is_in_trial = |report: &Report| {
         let times = ["reason: Trial", "is killed", "Draining"].map(|it| report.time_of(it));
         times.iter().all(Option::is_some) && times.is_sorted()

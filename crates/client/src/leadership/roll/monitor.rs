@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, RollNode, RollState, Unverified, View};
+use klamm_plan::{BrokerStatus, RollNode, RollState, StalledLink, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
@@ -164,20 +164,46 @@ impl Monitor {
         let detail = format!("after its restart, {fault}");
         record(&self.failures, id, cause, detail);
     }
+
+    /// Records the failure of broker `id`, which an interrupted trial may have left as a leader. As
+    /// in a trial, a single follower is evidence enough, because the ISR is about to lose it.
+    pub(super) fn inspect_interrupted_trial(&self, id: BrokerId, view: &View) {
+        let is_witness = |link: &&StalledLink| {
+            link.is_in_sync
+                && link
+                    .follower
+                    .is_some_and(|follower| view.is_usable(follower))
+        };
+
+        if let Some(link) = cut_links(id, view).find(is_witness)
+            && !is_proven(id, view)
+        {
+            let detail = format!("after its restart, broker {id} serves no follower; {link}");
+            record(&self.failures, id, StopCause::NotReplicating, detail);
+        }
+    }
 }
 
 /// Describes a leader that several followers cannot reach, and that serves no other. The view calls
 /// it hung only if it is on every stalled link, but all brokers of a step can have the same fault.
 fn isolation(id: BrokerId, view: &View) -> Option<String> {
-    let mut stalled = view
-        .stalled_links
-        .iter()
-        .filter(|link| link.leader == id && link.follower.is_some() && !link.is_partial);
+    let mut stalled = cut_links(id, view);
     let first = stalled.next()?;
     let has_several = stalled.next().is_some();
 
-    let is_isolated = has_several && !view.proven_leaders(|_, _| true).contains(&id);
+    let is_isolated = has_several && !is_proven(id, view);
     is_isolated.then(|| format!("broker {id} serves no follower; {first}"))
+}
+
+/// Iterates over the links from `leader` to known followers that carry no records.
+fn cut_links(leader: BrokerId, view: &View) -> impl Iterator<Item = &StalledLink> {
+    view.stalled_links
+        .iter()
+        .filter(move |link| link.leader == leader && link.follower.is_some() && !link.is_partial)
+}
+
+fn is_proven(leader: BrokerId, view: &View) -> bool {
+    view.proven_leaders(|_, _| true).contains(&leader)
 }
 
 /// Whether broker `id` leads a partition that has an in-sync follower.

@@ -5,7 +5,7 @@
 //!      Restart             AwaitSync  Compare     Test     Elect     Verify
 //! ```
 //!
-//! Any failure ends the run, and `failure` then drains the broker.
+//! Any failure ends the run. If it is attributed to a broker, `failure` then drains that broker.
 //!
 //! # After an interruption
 //!
@@ -26,8 +26,9 @@
 //! - **`Verified`:** The node is neither restarted nor tested again, but each wait requires it to
 //!   be in sync. If it fails, the run ends and leaves it in `Starting`.
 //!
-//! The next run also drains a broker that leads and serves no follower, as after an interrupted
-//! trial. If a restarted broker was not compared yet, any gap in its logs stops the roll.
+//! The next run also drains a broker in `Starting` to `Leading` that leads and serves no follower,
+//! as after an interrupted trial. That takes one stalled follower before `Tested`, and two from
+//! then on. If a restarted broker was not compared yet, any gap in its logs stops the roll.
 //!
 //! The options of the next run can change a saved phase before any of this applies. `again` and
 //! [`RollPart::Before`] return a node to `Waiting`, for a correction or a revert.

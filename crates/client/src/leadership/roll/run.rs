@@ -59,6 +59,9 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     /// Begins a run, which may continue an interrupted one. `phases` lists what follows from each
     /// saved phase.
     pub(super) fn new(roll: &'a mut Roll<'b>, file: &'a mut RollFile, notify: N) -> Self {
+        let untested =
+            roll.select(|node| (RollPhase::Starting..RollPhase::Tested).contains(&node.phase()));
+
         // Nothing has watched the nodes in `Starting` to `Leading` since the previous run, so all
         // their checks are repeated.
         for node in &mut roll.plan.nodes {
@@ -90,13 +93,13 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         };
 
         run.rivals.observe(&run.view, &run.view, run.roll.nodes());
-        run.inspect_first_view();
+        run.inspect_first_view(&untested);
         run
     }
 
     /// Looks for a failed broker at once. An interrupted trial may have left a leader that does not
     /// replicate, and whose ISR would shrink before the second view.
-    fn inspect_first_view(&self) {
+    fn inspect_first_view(&self, untested: &BTreeSet<BrokerId>) {
         // A repeated restart comes first, because it may remove the cause.
         if self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
             return;
@@ -104,6 +107,9 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
 
         for node in self.roll.plan.in_state(RollState::Restarted) {
             self.monitor.inspect(node, &self.roll.view);
+        }
+        for &id in untested {
+            self.monitor.inspect_interrupted_trial(id, &self.roll.view);
         }
     }
 
