@@ -274,6 +274,24 @@ fn rerun_neither_finishes_nor_elects_an_isolated_leader() {
 }
 
 #[test]
+fn revert_of_the_last_in_sync_replica_offers_the_exclusion() {
+    let spec = RollSpec {
+        settle: DEFAULT_SETTLE,
+        ..ISOLATING
+    };
+    for factor in [3, 2] {
+        let mut roll = scenario(spec, &[1], &[factor]);
+        let topic = &mut roll.cluster.topics[0];
+        topic.min_isr = 1;
+        topic.traffic = Traffic::Idle;
+
+        let report = roll.pass(0).since("--again");
+        let wait = report.time_of("reason: NoSuccessor");
+        assert!(wait.is_some(), "{:#?}", report.trace);
+    }
+}
+
+#[test]
 fn isolated_brokers_are_drained_after_a_rebalance() {
     for (restart, wait) in [
         (Restart::Graceful, "Settling"),

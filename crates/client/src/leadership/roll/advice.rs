@@ -183,7 +183,7 @@ impl Roll<'_> {
         }
     }
 
-    /// Excludes the topics whose unwritable partitions keep their leaders from restarting again.
+    /// Excludes the topics that lack a successor for a leader which is to restart again.
     fn waive_missing_successors(&self) -> Option<Waiver> {
         let view = self.views.view()?;
         let topics = self

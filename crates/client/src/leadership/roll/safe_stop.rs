@@ -380,19 +380,26 @@ impl Roll<'_> {
         }
     }
 
-    /// Returns the unwritable partitions that keep their leader `id` from restarting again.
+    /// Returns the partitions that keep their leader `id` from restarting again, because they have
+    /// lost their followers.
     pub(super) fn without_successor(&self, id: BrokerId, view: &View) -> BTreeSet<PartitionId> {
         let Some(node) = self.plan.node(id).filter(|node| node.is_repeat_pending()) else {
             return BTreeSet::new();
         };
 
+        // With a min ISR of 1, such a partition is still writable.
+        let is_alone_in_isr = |(name, index): &PartitionId| {
+            let partition = view.cluster.partition(name, *index);
+            partition.is_some_and(|partition| partition.isr == [id] && partition.replicas.len() > 1)
+        };
+        let unwritable = node.unwritable(view);
+
         let problems = node.check_repeated_stop(view, &self.with_elr).problems;
-        let blocking: BTreeSet<_> = problems
+        problems
             .into_iter()
             .filter_map(|(_, finding)| finding.partition)
-            .collect();
-
-        &blocking & &node.unwritable(view)
+            .filter(|partition| unwritable.contains(partition) || is_alone_in_isr(partition))
+            .collect()
     }
 
     /// The last check before a stop. Another node may have failed since `view` was read.
