@@ -78,10 +78,17 @@ pub fn steps(situation: Situation<'_>) -> Vec<Step> {
         procedures.push(situation.procedure(&cause).for_causes([cause].into()));
     }
 
-    // A wait would hold up every later step.
-    procedures.sort_by_cached_key(|procedure| (procedure.waits(), procedure.urgency(&urgencies)));
+    // A wait would hold up every later step, and a checked stop would rule out an unchecked one.
+    procedures.sort_by_cached_key(|procedure| {
+        let has_checked_stop = procedure.steps.iter().any(is_checked_stop);
+        (
+            procedure.waits(),
+            procedure.urgency(&urgencies),
+            has_checked_stop,
+        )
+    });
     procedures.splice(..0, offline);
-    keep_one_unchecked_stop(&mut procedures);
+    remove_later_unchecked_stops(&mut procedures);
 
     merge(procedures)
         .into_iter()
@@ -244,22 +251,29 @@ impl Procedure {
 }
 
 /// Each stop was judged with all other brokers running, so a second one needs a new check.
-fn keep_one_unchecked_stop(procedures: &mut [Procedure]) {
-    let is_unchecked = |step: &Step| {
-        matches!(
-            step.action,
-            Action::StopLeader | Action::StopLastLeader | Action::RestartLastReplica
-        )
-    };
+fn remove_later_unchecked_stops(procedures: &mut [Procedure]) {
+    let is_stop = |step: &Step| is_unchecked_stop(step) || is_checked_stop(step);
 
     let stopping = procedures
         .iter_mut()
-        .filter(|procedure| procedure.steps.iter().any(is_unchecked));
+        .filter(|procedure| procedure.steps.iter().any(is_stop));
     for later in stopping.skip(1) {
         later
             .steps
-            .retain(|step| !is_unchecked(step) && step.action != Action::CheckAllTopics);
+            .retain(|step| !is_unchecked_stop(step) && step.action != Action::CheckAllTopics);
     }
+}
+
+fn is_checked_stop(step: &Step) -> bool {
+    matches!(step.action, Action::StopIfSafe(_))
+}
+
+/// Whether `step` stops a broker that `check --stop` would refuse.
+fn is_unchecked_stop(step: &Step) -> bool {
+    matches!(
+        step.action,
+        Action::StopLeader | Action::StopLastLeader | Action::RestartLastReplica
+    )
 }
 
 /// Joins the procedures that differ only in their nodes, at the place of the most urgent one.

@@ -333,6 +333,27 @@ fn removal_of_a_hung_broker_keeps_the_min_isr() {
 }
 
 #[test]
+fn unchecked_stop_precedes_a_checked_one() {
+    for last_replica in [1, 2] {
+        let replicas: [&[i32]; 3] = [&[1, 2, 3], &[2, 1, 3], &[last_replica]];
+        let mut view = View::new(cluster(3, &replicas));
+        for id in [1, 2] {
+            let mut dir = LogDir::default();
+            dir.error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+            broker(&mut view, id).log_dirs = Some(vec![dir]);
+        }
+
+        let expected = [
+            Action::RestartLastReplica,
+            Action::StopIfSafe(Shutdown::Stop),
+        ];
+        let mut stops = actions(&view);
+        stops.retain(|action| expected.contains(action));
+        assert_eq!(stops, expected);
+    }
+}
+
+#[test]
 fn unreachable_leader_is_drained_only_to_a_reachable_one() {
     let repair = || Action::Repair(Suspect::Address);
     for (unreachable, expected) in [
