@@ -11,7 +11,9 @@
 //!    ISR meanwhile (`tracker`).
 //! 4. Its offset can be read, and no [harmless explanation](LagExplanation) applies. An
 //!    explanation counts only for a broker that has records to copy. For an in-sync replica, it
-//!    must be a proven follower throttle (`lag`).
+//!    must be a follower throttle (`lag`). Kafka does not report whether a quota is used up, so any
+//!    configured throttle counts, without a time limit. It is unproven if all followers have left
+//!    the partition's ISR, unless a reassignment is adding the replica.
 //! 5. No other fault explains it: the follower was usable when it was sampled (`lag`), the
 //!    partition keeps its leader and both replicas stay online (`tracker`), and neither broker has
 //!    become silent (`diagnosis`).

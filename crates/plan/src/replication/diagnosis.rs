@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | A replica has not advanced for the stall window | A stalled link |
 //! | The same, on several links that share one broker and carry no records | That broker is hung |
-//! | The same, but remote storage or an unknown throttle may explain it | Not verified |
+//! | The same, but remote storage or an unproven throttle may explain it | Not verified |
 //! | The same, but the leader is unreachable, and the replica may be new | Not verified |
 //! | An in-sync replica stays behind, but advances or is throttled | Its broker is slow |
 //! | A replica keeps up with its leader, but stays outside the ISR | The leader's ISR is stuck |
@@ -223,6 +223,9 @@ impl LagTracker {
             Some(LagExplanation::MayBeThrottled) => ", and the throttles could not be read",
             Some(LagExplanation::Tiered) => ", but it may be rebuilding from remote storage",
             Some(LagExplanation::MayBeAdded) => ", but a reassignment may be adding that replica",
+            Some(LagExplanation::ThrottledOrCutOff) => {
+                "; the cause may be its throttle, or the leader's inter-broker listener"
+            }
             Some(LagExplanation::Throttled) | None => "",
         };
 

@@ -35,6 +35,8 @@ pub struct ReplicaLag {
     pub follower: Option<BrokerId>,
     /// Whether the follower is in the ISR.
     pub is_in_sync: bool,
+    /// Whether the ISR had no follower at the first sample.
+    pub is_leader_alone: bool,
     /// The follower's log end offset, or the high watermark if the follower is unknown.
     pub(super) offset: Result<i64, ErrorCode>,
     /// The leader's log end offset, or `None` if this client cannot reach the leader.
@@ -78,6 +80,9 @@ pub enum LagExplanation {
     /// The leader is unreachable, and a reassignment is adding the replica or could not be ruled
     /// out.
     MayBeAdded,
+    /// The replica is throttled, but all followers have left its ISR. A leader that serves no
+    /// follower causes that too.
+    ThrottledOrCutOff,
 }
 
 impl ReplicaLag {
@@ -112,6 +117,7 @@ impl ReplicaLag {
             leader,
             follower,
             is_in_sync,
+            is_leader_alone: partition.reported_isr == [leader],
             offset,
             leader_end,
             target: leader_end.unwrap_or(0),

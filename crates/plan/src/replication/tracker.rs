@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use super::lag::LagExplanation::{Throttled, ThrottledOrCutOff};
 use super::lag::{LagExplanation, Link, Progress, ReplicaLag};
 use super::sample::{OffsetSample, readable_log_end};
 use crate::{Cluster, Partition, PartitionId, View};
@@ -269,13 +270,13 @@ impl LagTracker {
             if lag.follower.is_some_and(|id| copying_brokers.contains(&id)) {
                 lag.explanation = find(lag).or(lag.explanation);
             }
-            if lag.explanation != Some(LagExplanation::Throttled) {
-                return true;
+
+            if let Some(Throttled | ThrottledOrCutOff) = lag.explanation {
+                self.throttled.extend(lag.follower);
             }
 
             // A throttled replica never counts as stalled, but one in the ISR can still be slow.
-            self.throttled.extend(lag.follower);
-            lag.is_in_sync
+            lag.explanation != Some(Throttled) || lag.is_in_sync
         });
     }
 

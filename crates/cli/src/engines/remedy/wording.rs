@@ -334,7 +334,9 @@ fn repair(node: &Subject, suspect: Suspect) -> String {
         Suspect::LogDir => format!("repair {}", node.own("failed disk")),
         Suspect::Load => format!("check {}", node.own("disks, network and load")),
         Suspect::Throttle => {
-            "raise leader.replication.throttled.rate and follower.replication.throttled.rate".into()
+            "raise leader.replication.throttled.rate and follower.replication.throttled.rate. If \
+             they are already high enough, delete both, because a throttle can hide a stalled link"
+                .into()
         }
         Suspect::ProtocolVersion => format!(
             "set {} to that of the other brokers",

@@ -226,6 +226,26 @@ async fn follower_stalled_by_a_replication_throttle_is_not_reported_as_hung() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn throttle_does_not_hide_a_leader_that_has_lost_its_followers() {
+    let cases: [(Row, Verdict); 3] = [
+        ((1, &[1], [Level, Stuck, Stuck]), Verdict::Unverified),
+        ((1, &[1], [Level, Crawling, Crawling]), Verdict::Safe),
+        ((1, &[1, 2], [Level, Level, Stuck]), Verdict::Safe),
+    ];
+    for keys in [FOLLOWER_THROTTLE, LEADER_THROTTLE] {
+        for (row, verdict) in cases {
+            // The stop of broker 2 would move the second partition to broker 1.
+            let cluster = replicating(&[row, (2, ALL, [Level; 3])]);
+            set_throttle(&cluster, keys, "*", "1000000000");
+
+            let view = view(&cluster).await;
+            assert_eq!(stop(&view, 2), verdict, "{keys:?}");
+            assert!(view.brokers[&BrokerId(3)].is_throttled);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn broker_that_hangs_on_describe_log_dirs_is_reported_as_slow() {
     let cluster = healthy(&modern(), 1);
     let hang = |_, _: DescribeLogDirsRequest| Reply::Silence;

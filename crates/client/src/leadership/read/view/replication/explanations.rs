@@ -92,17 +92,20 @@ impl Settings {
         let keys = only(&[LEADER.rate, FOLLOWER.rate]);
         let rates = readable(admin.describe_configs(&resources, &keys).await);
 
-        let mut reassignments = None;
-        if lags.iter().any(|lag| lag.has_unreachable_leader()) {
-            let listing = admin.list_partition_reassignments(None, Default::default());
-            reassignments = listing.await.ok();
-        }
-
-        Self {
+        let mut settings = Self {
             topics,
             rates,
-            reassignments,
+            reassignments: None,
+        };
+        let needs_reassignments = |lag: &&ReplicaLag| {
+            lag.has_unreachable_leader()
+                || settings.explain(lag) == Some(LagExplanation::ThrottledOrCutOff)
+        };
+        if lags.iter().any(needs_reassignments) {
+            let listing = admin.list_partition_reassignments(None, Default::default());
+            settings.reassignments = listing.await.ok();
         }
+        settings
     }
 
     fn explain(&self, lag: &ReplicaLag) -> Option<LagExplanation> {
@@ -112,10 +115,15 @@ impl Settings {
             if lag.has_unreachable_leader() {
                 return Some(LagExplanation::MayBeThrottled);
             }
+
+            // A forgotten throttle must not hide a broken leader.
+            if lag.is_leader_alone && !self.is_added(lag) {
+                return Some(LagExplanation::ThrottledOrCutOff);
+            }
             return Some(LagExplanation::Throttled);
         }
 
-        // An in-sync replica that does not advance blocks commits, so it needs a proven throttle.
+        // An in-sync replica that does not advance blocks commits, so it needs a known throttle.
         if lag.is_in_sync {
             return None;
         }
@@ -126,7 +134,9 @@ impl Settings {
         if self.is_tiered(&lag.partition.0) && lag.may_lack_records() {
             return Some(LagExplanation::Tiered);
         }
-        if lag.has_unreachable_leader() && self.may_be_added(lag) {
+
+        let may_be_added = self.reassignments.is_none() || self.is_added(lag);
+        if lag.has_unreachable_leader() && may_be_added {
             return Some(LagExplanation::MayBeAdded);
         }
         None
@@ -140,9 +150,10 @@ impl Settings {
             .is_some_and(|entry| entry.value.as_deref() == Some("true"))
     }
 
-    fn may_be_added(&self, lag: &ReplicaLag) -> bool {
+    /// Whether a reassignment is known to add the replica.
+    fn is_added(&self, lag: &ReplicaLag) -> bool {
         let Some(reassignments) = &self.reassignments else {
-            return true;
+            return false;
         };
 
         let (topic, index) = &lag.partition;
