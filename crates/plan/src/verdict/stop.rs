@@ -3,14 +3,16 @@
 //! A partition is *affected* if a stopping node is in its ISR, or has a replica of it while it is
 //! offline. A broker is *needed* if it keeps running, and is in the ISR of an affected partition.
 //!
-//! The stop is refused if any of these holds:
+//! The caller first removes any excluded topics from the view, but the faults of brokers and links
+//! that they have shown still count. The stop is refused if any of these holds:
 //!
 //! 1. No controller is active, the controllers would have no majority, or DescribeQuorum is denied
 //!    and a stopping node may be a controller.
 //! 2. An affected partition would be offline or under its min ISR.
 //! 3. A needed broker is faulty, or rejects requests for a partition in whose ISR it is. A TLS
 //!    fault does not count if all stopping nodes have one too.
-//! 4. A stopping leader serves no follower, and has a partition with another in-sync replica.
+//! 4. A stopping broker is hung as the leader of at least two stalled links, and leads a partition
+//!    with another in-sync replica.
 //! 5. The metadata came only from stale brokers.
 //! 6. A stopping node hosts a partition that the user may not describe.
 //! 7. An affected partition would [depend on a stalled link](View::links_after_stop), and neither
@@ -18,11 +20,12 @@
 //! 8. Any topic cannot be described, or the min ISR of an affected one cannot be read.
 //!
 //! Otherwise, missing evidence about the cluster, a stopping node or a needed broker makes the
-//! verdict [unverified](crate::Verdict::Unverified).
+//! verdict [unverified](crate::Verdict::Unverified). So does a successor that serves no follower,
+//! and has a stalled link to a stopping node.
 //!
 //! `klamm-client` also screens the successors. `check --stop` refuses an unfit one only with
-//! `--strict`, and never for a faulty leader. A plain roll only warns, unless its plan records a
-//! refusal.
+//! `--strict`, and never for a faulty leader. A roll refuses one with `--strict`, with `--expect`,
+//! or if its plan records a refusal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,8 +36,8 @@ use super::{Assessment, Cause};
 use crate::check::{check_partition, is_exposed};
 use crate::hang::Hang;
 use crate::{
-    BrokerStatus, Controllers, FindingKind, Partition, PartitionId, PlanError, Topic, Unverified,
-    View,
+    BrokerStatus, Controllers, FindingKind, Partition, PartitionId, PlanError, StalledLink, Topic,
+    Unverified, View,
 };
 
 impl View {
@@ -284,6 +287,37 @@ impl<'a> Stop<'a> {
             unverified.push(Unverified::new(None, subject, reason));
         }
 
+        unverified.extend(self.doubtful_successors());
         unverified
+    }
+
+    /// A link that ends at a stopping follower does not refuse the stop, which may be its repair.
+    /// But if its leader serves no other follower, that leader may be at fault instead.
+    fn doubtful_successors(&self) -> impl Iterator<Item = Unverified> {
+        let view = self.view;
+        let is_doubtful = move |link: &&StalledLink| {
+            let has_stopping_follower = link.follower.is_some_and(|id| self.nodes.contains(&id));
+            let is_unexplained = !link.is_partial && view.hung_end(link).is_none();
+
+            has_stopping_follower
+                && is_unexplained
+                && self.takes_over_followers(link.leader)
+                && !view.proven_leaders(|_, _| true).contains(&link.leader)
+        };
+
+        view.stalled_links.iter().filter(is_doubtful).map(|link| {
+            let subject = format!("that followers can fetch from broker {}", link.leader);
+            Unverified::new(Some(link.leader), subject, link)
+        })
+    }
+
+    /// Whether a partition would fail over to `broker`, and still have an in-sync follower.
+    fn takes_over_followers(&self, broker: BrokerId) -> bool {
+        self.partitions.iter().any(|(.., partition)| {
+            let fails_over = partition.leader.is_some_and(|id| self.nodes.contains(&id));
+            let mut remaining = partition.in_sync().filter(|id| !self.nodes.contains(id));
+
+            fails_over && remaining.next() == Some(broker) && remaining.next().is_some()
+        })
     }
 }

@@ -226,6 +226,27 @@ fn may_lead(view: &View, index: i32, broker: i32) -> bool {
 }
 
 #[test]
+fn stop_is_unverified_if_its_successor_serves_no_follower() {
+    let cases: [(&[&[i32]], _); 4] = [
+        (&[&[2, 1, 3]], Verdict::Unverified),
+        (&[&[2, 1, 3], &[1, 3]], Verdict::Safe),
+        (&[&[2, 3, 1]], Verdict::Safe),
+        (&[&[2, 1]], Verdict::Safe),
+    ];
+    for (others, verdict) in cases {
+        // Broker 2 does not fetch the first partition from broker 1.
+        let replicas = [&[&[1, 2][..]], others].concat();
+        let before = View::new(cluster(3, &replicas));
+        let offsets = |_, index, id| 100 - i64::from((index, id) == (0, 2));
+
+        let (view, _) = measure(&before, None, &offsets);
+        assert_eq!(causes(&view), [link(1, 2)]);
+        let stop = view.check_stop(&[BrokerId(2)].into());
+        assert_eq!(stop.verdict(), verdict, "{others:?}");
+    }
+}
+
+#[test]
 fn move_behind_a_link_is_refused() {
     let view = idle(&[&[1, 2], &[2, 1, 3], &[3, 1, 2]]);
     let moves = [(1, 1), (2, 1), (1, 3), (0, 2)];
