@@ -41,6 +41,8 @@ pub(crate) struct Comparison {
     pub(crate) objections: BTreeMap<BrokerId, Vec<Objection>>,
     /// The settings and listeners that could not be read.
     pub(crate) unverified: Vec<Unverified>,
+    /// The brokers whose settings are unverified because the user may not read them.
+    pub(crate) denied: BTreeSet<BrokerId>,
     /// The listeners that klamm cannot probe on a present leader either, as behind a firewall.
     pub(crate) inconclusive: Vec<Unverified>,
     /// The objection to the listener that a trial is about to test.

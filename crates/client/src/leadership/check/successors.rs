@@ -1,12 +1,12 @@
 //! Applies the policy for records to the brokers that would take over after a stop.
 
-use klamm_plan::{Refusals, Unverified, Verdict};
+use klamm_plan::{Refusals, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
+use crate::Admin;
 use crate::leadership::admission::logs::has_healthy_leader;
 use crate::leadership::admission::{Incoming, Policy, Role, Strictness, compare, successors};
 use crate::leadership::moves::find;
-use crate::{Admin, ErrorCode};
 
 /// Adds the findings about the successors to `outcome`. They fail only a strict check.
 pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut CheckOutcome) {
@@ -44,7 +44,10 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             let is_reported = known.iter().any(|other| other.broker == item.broker);
 
             // A check does not require DESCRIBE_CONFIGS on the cluster.
-            if is_repair || is_reported || is_denied(&item) {
+            let is_denied = item
+                .broker
+                .is_some_and(|id| comparison.denied.contains(&id));
+            if is_repair || is_reported || is_denied {
                 outcome.notes.push(item);
             } else {
                 known.push(item);
@@ -77,9 +80,4 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
     if options.strict && outcome.assessment.verdict() != Verdict::Safe {
         outcome.passed = false;
     }
-}
-
-fn is_denied(item: &Unverified) -> bool {
-    let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-    item.reason.contains(&code.to_string())
 }

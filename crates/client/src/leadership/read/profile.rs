@@ -12,11 +12,30 @@ use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
 use crate::{
     Admin, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
-    QuorumDescription,
+    ErrorCode, ItemError, QuorumDescription,
 };
 
 /// The profile of each node, or the reason why it is unknown.
-pub(crate) type Profiles = BTreeMap<BrokerId, Result<NodeProfile, String>>;
+pub(crate) type Profiles = BTreeMap<BrokerId, Result<NodeProfile, ProfileError>>;
+
+/// Why the profile of a node could not be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProfileError {
+    #[error("klamm cannot connect to it")]
+    Unreachable,
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("DescribeConfigs failed: {0}")]
+    Rejected(ItemError),
+}
+
+impl ProfileError {
+    /// Whether the user lacks DESCRIBE_CONFIGS on the cluster.
+    pub(crate) fn is_denied(&self) -> bool {
+        let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+        matches!(self, Self::Rejected(error) if error.code == denied)
+    }
+}
 
 /// Reads all `nodes` at once. `quorum` has the directory ids, and the controllers' addresses.
 pub(crate) async fn read_profiles(
@@ -42,13 +61,11 @@ async fn read_profile(
     client: Option<Admin>,
     id: BrokerId,
     directory_id: Option<String>,
-) -> Result<NodeProfile, String> {
-    let client = client.ok_or("klamm cannot connect to it")?;
+) -> Result<NodeProfile, ProfileError> {
+    let client = client.ok_or(ProfileError::Unreachable)?;
 
     let mut profile = read_settings(&client, id).await?;
-    add_features(&client, &mut profile)
-        .await
-        .map_err(|error| error.to_string())?;
+    add_features(&client, &mut profile).await?;
     profile.directory_id = directory_id;
     Ok(profile)
 }
@@ -107,20 +124,17 @@ fn client_for(
     Some(pinned(&Admin { client }, endpoint.clone(), timeout))
 }
 
-pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProfile, String> {
+pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProfile, ProfileError> {
     let options = DescribeConfigsOptions {
         synonyms: true,
         ..Default::default()
     };
     let own = [ConfigResource::broker(id)];
 
-    let results = node
-        .describe_configs(&own, &options)
-        .await
-        .map_err(|error| error.to_string())?;
+    let results = node.describe_configs(&own, &options).await?;
     let configs = results[&own[0]]
         .as_ref()
-        .map_err(|error| format!("DescribeConfigs failed: {error}"))?;
+        .map_err(|error| ProfileError::Rejected(error.clone()))?;
 
     let settings = configs.iter().flat_map(|(key, entry)| values(key, entry));
     Ok(NodeProfile::new(settings))

@@ -7,7 +7,7 @@ use klamm_plan::{Controllers, PlanError, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 
 use super::{Roll, RollPart, RollWait, WaitReason};
-use crate::leadership::read::profile::{Profiles, read_profiles};
+use crate::leadership::read::profile::{ProfileError, Profiles, read_profiles};
 use crate::leadership::read::view::forwarder;
 
 impl Roll<'_> {
@@ -61,7 +61,7 @@ impl Roll<'_> {
             if !node.is_touched()
                 && let Some(Err(reason)) = current.get(&node.id)
             {
-                return Err(PlanError::Incomparable(node.id, reason.clone()));
+                return Err(PlanError::Incomparable(node.id, reason.to_string()));
             }
 
             // A revert must stay possible.
@@ -134,7 +134,7 @@ impl Roll<'_> {
                 Err(error) if has_expectations => {
                     return nodes
                         .iter()
-                        .map(|&id| (id, Err(error.to_string())))
+                        .map(|&id| (id, Err(error.clone().into())))
                         .collect();
                 }
                 Err(_) => None,
@@ -156,6 +156,6 @@ impl Roll<'_> {
 
 pub(super) const NO_BASELINE: &str = "klamm could not read its settings before its restart";
 
-pub(super) fn unreadable(id: BrokerId, reason: &str) -> String {
+pub(super) fn unreadable(id: BrokerId, reason: &ProfileError) -> String {
     format!("failed to read the settings of node {id}: {reason}")
 }

@@ -98,7 +98,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     self.retry_comparison(&mut poller, id, unreadable(id, &reason))
                         .await?;
                 }
-                result => return Ok(result),
+                result => return Ok(result.map_err(|error| error.to_string())),
             }
         }
     }

@@ -92,6 +92,9 @@ pub(super) async fn compare(
             comparison
                 .unverified
                 .push(Unverified::new(Some(id), subject, reason));
+            if reason.is_denied() {
+                comparison.denied.insert(id);
+            }
         }
     }
 
