@@ -13,7 +13,6 @@ mod screening;
 
 use klamm_plan::{Cluster, Partition};
 
-pub(super) use super::{pacing, reorder, request};
 use crate::TopicPartition;
 
 pub(super) fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {

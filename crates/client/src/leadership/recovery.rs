@@ -25,8 +25,8 @@ pub use groups::GroupsBeyondEnd;
 use self::fenced::FencedBrokers;
 use super::moves::batched::{WaveOptions, run_waves};
 use super::moves::health::{Gate, HealthCheck, RECOVERY_WAIT, without_evidence};
-use super::moves::reorder::Rejections;
 use super::read::view::find_starting;
+use super::reorder::Rejections;
 use super::{
     Event, JournalFile, LeadershipError, Poller, ViewOptions, observe_with_elr, read_view,
     topic_partition,

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 use super::{ReassignError, Reassigner};
 use crate::leadership::moves::epochs::wait_for_new_epochs;
 use crate::leadership::moves::find;
-use crate::leadership::moves::pacing::{LeaderChange, PROBE_DELAY, Rounds};
-use crate::leadership::moves::request::without_late_retries;
+use crate::leadership::pacing::{LeaderChange, PROBE_DELAY, Rounds};
 use crate::leadership::read::view::wait_for_followers;
+use crate::leadership::request::without_late_retries;
 use crate::leadership::{Pacing, topic_partition};
 use crate::retry::Deadline;
 

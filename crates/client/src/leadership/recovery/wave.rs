@@ -13,10 +13,10 @@ use super::{PartitionRecovery, Recovery, RecoveryOutcome, find_all, topic_partit
 use crate::client::Route;
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Stage;
-use crate::leadership::moves::reorder::reorder;
-use crate::leadership::moves::request::{Outcome, elect, without_late_retries};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading};
+use crate::leadership::reorder::reorder;
+use crate::leadership::request::{Outcome, elect, without_late_retries};
 use crate::leadership::{LeadershipError, Poller};
 use crate::{
     Admin, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, ReplicaOffsetKind,
