@@ -7,11 +7,15 @@
 //!    and a trial that it passes. A trial that can have no result, for example because nothing is
 //!    being written, admits it as untested, unless there is a [doubt](Candidate::doubt) about it.
 //!
-//! A roll tests every broker that it has restarted, and may test an idle partition too. Otherwise,
-//! a broker needs no trial in an unpaced run, as the successor of a failed leader, or if the
-//! command [vouches for it](Terms::admitted). Neither does a [proven leader](View::proven_leaders),
-//! unless it has [failed before](Terms::failed) or [`standing`] doubts it. Having joined the ISRs
-//! is no proof: a follower opens the connection, so that shows only that it can reach the others.
+//! A roll tests every broker that it has restarted. It tests an idle partition too, but only until
+//! the run has completed one trial, or for a broker that has failed. A `--settle` below 10 s
+//! shortens that test, and disables the test of the producers.
+//!
+//! Any other broker needs no trial in an unpaced run, as the successor of a failed leader, or if
+//! the command [vouches for it](Terms::admitted). Neither does a
+//! [proven leader](View::proven_leaders), unless it has [failed before](Terms::failed) or
+//! [`standing`] doubts it. Having joined the ISRs is no proof: a follower opens the connection, so
+//! that shows only that it can reach the others.
 //!
 //! | Step | Evidence against the broker | Module |
 //! | --- | --- | --- |

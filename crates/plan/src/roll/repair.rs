@@ -68,7 +68,7 @@ impl RollNode {
     ///
     /// - The node may lead partitions below their min ISR, if a responding replica would take them
     ///   over. `with_elr` has their eligible leader replicas.
-    /// - Its followers may have stalled, because waiting would only let its ISRs shrink.
+    /// - Known followers may have stalled behind it, because waiting would only let its ISRs shrink.
     /// - The node itself may be faulty, if the view's metadata is current.
     pub fn check_repeated_stop(&self, view: &View, with_elr: &Cluster) -> Assessment {
         let exempt = self.unwritable_with_successor(view, with_elr);

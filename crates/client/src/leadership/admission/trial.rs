@@ -2,7 +2,7 @@
 //!
 //! A follower may stall for ten seconds or four fetch backoffs, whichever is longer, but never for
 //! more than half of `replica.lag.time.max.ms`. If that leaves no time for two backoffs, the broker
-//! is untested.
+//! is untested. That time counts from the election, and half of it must be observed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The one rule for failure: a broker that fails any check is drained.
+//! The one rule for failure: a broker that fails any check is drained. A stalled link in the
+//! postcondition, or a cluster that stays degraded, only stops the roll, because another broker may
+//! be at fault.
 //!
 //! The drain is part of the roll's plan, so a later run restores it only after the same checks. It
 //! also keeps scheduled elections and Kafka's automatic rebalancer from electing the broker.
