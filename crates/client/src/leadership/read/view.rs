@@ -57,7 +57,7 @@ pub(crate) use starting::find_starting;
 use self::metadata::MetadataReader;
 use crate::leadership::read::metadata::require_complete;
 use crate::leadership::{LeadershipError, boxed};
-use crate::{Admin, BrokerId, ClientError, QuorumReplica};
+use crate::{Admin, BrokerId, ClientError, QuorumDescription, QuorumReplica};
 
 /// Half of the time after which the voters replace a failed leader by default.
 const MIN_FAILOVER_TIME: Duration = Duration::from_secs(1);
@@ -227,7 +227,7 @@ async fn read_scope(
         return Ok(view);
     }
 
-    let (Attempt::Current(view) | Attempt::SpansFailover(view)) = read.attempt().await?;
+    let (Attempt::Current(view) | Attempt::Outdated(view)) = read.attempt().await?;
     Ok(view)
 }
 
@@ -243,9 +243,9 @@ struct ViewRead<'a> {
 
 enum Attempt {
     Current(View),
-    /// The last requests have waited for a new active controller. The view lacks the failure of the
-    /// old one, which may be a broker too.
-    SpansFailover(View),
+    /// A broker or the active controller has failed during the last requests, and the view lacks
+    /// that failure.
+    Outdated(View),
 }
 
 impl<'a> ViewRead<'a> {
@@ -279,9 +279,11 @@ impl<'a> ViewRead<'a> {
         if options.health && reader.description().is_some() {
             find_starting(admin, &mut view).await;
         }
+        let mut has_lost_broker = false;
         if options.log_dirs {
             let previous = self.previous.filter(|_| options.only_failed_log_dirs);
-            log_dirs::read(&Brokers::responding(admin, &view), &mut view, previous).await;
+            let brokers = Brokers::responding(admin, &view);
+            has_lost_broker = log_dirs::read(&brokers, &mut view, previous).await;
         }
         if options.health {
             self.add_health_evidence(&mut view, reader).await?;
@@ -289,14 +291,19 @@ impl<'a> ViewRead<'a> {
             read_reassignments(admin, &mut view).await?;
         }
 
-        let may_span_failover = quorum_epoch.is_some()
+        if has_lost_broker {
+            return Ok(Attempt::Outdated(view));
+        }
+
+        // A request may have waited for a failed node, before another one served it.
+        let may_span_failure = quorum_epoch.is_some()
             && started.elapsed() > MIN_FAILOVER_TIME
             && !matches!(view.controllers, Controllers::Unavailable(_));
-        if may_span_failover
-            && let Ok(latest) = forwarder(admin).describe_quorum().await
-            && Some(latest.leader_epoch) > quorum_epoch
-        {
-            return Ok(Attempt::SpansFailover(view));
+        if may_span_failure && let Ok(latest) = forwarder(admin).describe_quorum().await {
+            let has_failed_over = Some(latest.leader_epoch) > quorum_epoch;
+            if has_failed_over || has_silent_broker(&view, &latest, evidence_timeout(admin)) {
+                return Ok(Attempt::Outdated(view));
+            }
         }
 
         Ok(Attempt::Current(view))
@@ -359,6 +366,15 @@ impl<'a> ViewRead<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether a broker that responds in `view` has not fetched the metadata log for `timeout`.
+fn has_silent_broker(view: &View, latest: &QuorumDescription, timeout: Duration) -> bool {
+    view.brokers
+        .iter()
+        .filter(|(_, broker)| broker.status == BrokerStatus::Responding)
+        .filter_map(|(&id, _)| quorum::fetch_age(latest, find_replica(latest, id)?))
+        .any(|age| age >= timeout)
 }
 
 /// Fails if the metadata is known to be stale, and records it if that could not be tested.

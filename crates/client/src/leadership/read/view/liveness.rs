@@ -65,6 +65,11 @@ impl Failure {
         self.symptom == Symptom::NoResponse
     }
 
+    /// Whether the broker's host refused or closed the connection.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.symptom == Symptom::Refused
+    }
+
     /// Returns the broker's fault if its TLS handshake was rejected. The caller must have reached
     /// another broker, which rules out this client's own settings.
     pub(super) fn tls_fault(&self) -> Option<BrokerState> {

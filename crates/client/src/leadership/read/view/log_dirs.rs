@@ -27,12 +27,18 @@ const WITH_ERROR_CODE: i16 = 3;
 ///
 /// Finding a failed or hung disk needs no list of replicas. With a `previous` view, a broker whose
 /// directories all work therefore lists none, and keeps its hidden partitions.
-pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Option<&View>) {
+///
+/// Returns whether one of the `brokers` has refused the connection, and so may have just exited.
+pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Option<&View>) -> bool {
     let only_if_failed = previous.is_some();
     let permits = large_read_permits();
     let requests =
         brokers.spawn(|_, broker| list_replicas(broker, only_if_failed, permits.clone()));
     let mut responses: BTreeMap<_, _> = requests.join_all().await.into_iter().collect();
+    let is_any_refused = responses
+        .values()
+        .filter_map(|response| response.as_ref().err())
+        .any(|error| Failure::new(error).is_refusal());
 
     for (&id, broker) in &mut view.brokers {
         let earlier = previous.and_then(|previous| previous.brokers.get(&id));
@@ -47,6 +53,7 @@ pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Optio
 
     view.mark_failed_replicas();
     find_hidden(&brokers.forwarder(), view).await;
+    is_any_refused
 }
 
 enum Listing {
