@@ -179,7 +179,13 @@ async fn static_quorum_from_an_old_release_can_change_voters_after_a_kraft_versi
         code.is_ok() || code == ErrorCode::VOTER_NOT_FOUND,
         "RemoveRaftVoter failed with {code}"
     );
-    let response = call(&broker, &describe_quorum_request()).await;
+
+    // On an overloaded host, the election after the removal can outlast a forwarded request.
+    let request = describe_quorum_request();
+    let response = call_until(slice::from_ref(&broker), &request, |response| {
+        ErrorCode(response.error_code) != ErrorCode::REQUEST_TIMED_OUT
+    })
+    .await;
     let voters = response.topics[0].partitions[0].current_voters.iter();
     assert_eq!(
         Vec::from_iter(voters.map(|it| it.replica_id)),
