@@ -323,6 +323,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lost_tunnel_is_not_reported_as_a_running_node() {
+        // The message has the error of the last retry, whose time has random jitter.
+        fastrand::seed(0);
+
         let (server, admin) = single_broker().await;
         let mut view = View::new(observe(&admin, &TopicSelection::All).await.unwrap());
         let plan = klamm_plan::RollPlan::new(&view, &[].into(), false, None).unwrap();
