@@ -82,6 +82,11 @@ impl StalledLink {
         [self.leader].into_iter().chain(self.follower)
     }
 
+    /// Whether the link carries no records, and its follower is known.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.follower.is_some() && !self.is_partial
+    }
+
     /// Whether `follower` may be the broker that does not fetch from `leader`. If the link's
     /// follower is unknown, that may be any of them.
     pub(crate) fn separates(&self, leader: BrokerId, follower: BrokerId) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::{BrokerId, SmallString};
 
-use crate::{Partition, View};
+use crate::{Partition, StalledLink, View};
 
 #[doc(hidden)]
 impl View {
@@ -32,6 +32,12 @@ impl View {
         }
 
         proven
+    }
+
+    /// Whether `link` carries no records to a known follower, while its leader serves no other
+    /// follower either. The fault may then be the leader's.
+    pub fn isolates_leader(&self, link: &StalledLink) -> bool {
+        link.is_cut() && !self.proven_leaders(|_, _| true).contains(&link.leader)
     }
 
     /// Describes a stalled link to `leader` from a follower that is not `ignored`.

@@ -257,11 +257,8 @@ impl ReplicaLag {
     }
 }
 
-/// Iterates over the links that carry no records, and whose follower is known.
 fn cut_links(links: &[StalledLink]) -> impl Iterator<Item = &StalledLink> {
-    links
-        .iter()
-        .filter(|link| link.follower.is_some() && !link.is_partial)
+    links.iter().filter(|link| link.is_cut())
 }
 
 /// Returns the broker that alone explains all `links`, which takes several of them.

@@ -297,12 +297,12 @@ impl<'a> Stop<'a> {
         let view = self.view;
         let is_doubtful = move |link: &&StalledLink| {
             let has_stopping_follower = link.follower.is_some_and(|id| self.nodes.contains(&id));
-            let is_unexplained = !link.is_partial && view.hung_end(link).is_none();
+            let is_unexplained = view.hung_end(link).is_none();
 
             has_stopping_follower
                 && is_unexplained
                 && self.takes_over_followers(link.leader)
-                && !view.proven_leaders(|_, _| true).contains(&link.leader)
+                && view.isolates_leader(link)
         };
 
         view.stalled_links.iter().filter(is_doubtful).map(|link| {

@@ -175,9 +175,7 @@ impl Monitor {
                     .is_some_and(|follower| view.is_usable(follower))
         };
 
-        if let Some(link) = cut_links(id, view).find(is_witness)
-            && !is_proven(id, view)
-        {
+        if let Some(link) = isolating_links(id, view).find(is_witness) {
             let detail = format!("after its restart, broker {id} serves no follower; {link}");
             record(&self.failures, id, StopCause::NotReplicating, detail);
         }
@@ -187,23 +185,17 @@ impl Monitor {
 /// Describes a leader that several followers cannot reach, and that serves no other. The view calls
 /// it hung only if it is on every stalled link, but all brokers of a step can have the same fault.
 fn isolation(id: BrokerId, view: &View) -> Option<String> {
-    let mut stalled = cut_links(id, view);
+    let mut stalled = isolating_links(id, view);
     let first = stalled.next()?;
     let has_several = stalled.next().is_some();
 
-    let is_isolated = has_several && !is_proven(id, view);
-    is_isolated.then(|| format!("broker {id} serves no follower; {first}"))
+    has_several.then(|| format!("broker {id} serves no follower; {first}"))
 }
 
-/// Iterates over the links from `leader` to known followers that carry no records.
-fn cut_links(leader: BrokerId, view: &View) -> impl Iterator<Item = &StalledLink> {
+fn isolating_links(leader: BrokerId, view: &View) -> impl Iterator<Item = &StalledLink> {
     view.stalled_links
         .iter()
-        .filter(move |link| link.leader == leader && link.follower.is_some() && !link.is_partial)
-}
-
-fn is_proven(leader: BrokerId, view: &View) -> bool {
-    view.proven_leaders(|_, _| true).contains(&leader)
+        .filter(move |link| link.leader == leader && view.isolates_leader(link))
 }
 
 /// Whether broker `id` leads a partition that has an in-sync follower.
