@@ -173,7 +173,10 @@ impl Watch {
         });
 
         let admin = self.admin.clone();
-        let mut ended = pin!(self.ended());
+
+        // The timeout below must own and drop this future. If it were only suspended, its connection
+        // attempt would block the read in `describe_missing_exit`.
+        let mut ended = Box::pin(self.ended());
         let (disconnect, is_after_command) = tokio::select! {
             biased;
             () = &mut ended => (command.await?, false),
@@ -321,17 +324,39 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn lost_tunnel_is_not_reported_as_a_running_node() {
-        // The message has the error of the last retry, whose time has random jitter.
-        fastrand::seed(0);
-
-        let (server, admin) = single_broker().await;
-        let mut view = View::new(observe(&admin, &TopicSelection::All).await.unwrap());
+    /// Watches the only broker, which `admin` reaches only through its bootstrap address.
+    async fn watch_through_tunnel(admin: &Admin) -> Watch {
+        let mut view = View::new(observe(admin, &TopicSelection::All).await.unwrap());
         let plan = klamm_plan::RollPlan::new(&view, &[].into(), false, None).unwrap();
         let node = &plan.nodes[0];
         view.brokers.get_mut(&node.id).unwrap().status = BrokerStatus::Unreachable;
-        let mut watch = Watch::start(&admin, node, None, &view).await;
+        Watch::start(admin, node, None, &view).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_attempt_of_an_expired_watch_does_not_block_the_last_read() {
+        let network = klamm_net::testing::FakeNetwork::new();
+        let (server, admin) = single_broker_in(&network).await;
+        let mut watch = watch_through_tunnel(&admin).await;
+        server.on(|_, _: MetadataRequest| Reply::Close);
+        network.swallow(&ServerAddress::new("broker-1", 9092));
+
+        // The watch is still in its first attempt when the wait expires.
+        let wait = Duration::from_secs(4);
+        let reopen = async {
+            sleep(wait / 2).await;
+            single_broker_in(&network).await
+        };
+        let (result, _) = tokio::join!(watch.supervise(async { Ok(()) }, wait), reopen);
+
+        let cause = result.err().unwrap();
+        assert!(!cause.contains("cannot read the cluster"), "{cause}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_tunnel_is_not_reported_as_a_running_node() {
+        let (server, admin) = single_broker().await;
+        let mut watch = watch_through_tunnel(&admin).await;
         let mut restart = async || {
             let result = watch.supervise(async { Ok(()) }, SHUTDOWN_TIMEOUT).await;
             result.err().unwrap()
