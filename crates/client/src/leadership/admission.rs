@@ -5,11 +5,11 @@
 //!    reassignment. Other moves, a recovery and a take-back screen no broker.
 //! 2. It needs no trial, or [`admit`] admits it. That takes listeners without a refused finding,
 //!    and a trial that it passes. A trial that can have no result, for example because nothing is
-//!    being written, admits it as untested, unless there is a [doubt](Candidate::doubt) about it.
+//!    being written, admits it as untested, unless there is a [`Doubt`] about it.
 //!
 //! A roll tests every broker that it has restarted. It tests an idle partition too, but only until
 //! the run has completed one trial, or for a broker that has failed. A `--settle` below 10 s
-//! shortens that test, and disables the test of the producers.
+//! disables the test of the producers, and shortens the idle test unless there is a doubt.
 //!
 //! Any other broker needs no trial in an unpaced run, as the successor of a failed leader, or if
 //! the command [vouches for it](Terms::admitted). Neither does a
@@ -77,10 +77,18 @@ pub(super) struct Candidate {
     pub(super) search_time: Duration,
     /// The longest time for which an idle partition is tested, if one is.
     pub(super) idle_test: Option<Duration>,
-    /// A reason to distrust the broker. With one, only a passed trial admits it.
-    pub(super) doubt: Option<String>,
+    pub(super) doubt: Option<Doubt>,
     /// Whether a take-back may change a replica order.
     pub(super) may_reorder: bool,
+}
+
+/// A reason to distrust a broker. With one, only a passed trial admits it.
+pub(super) enum Doubt {
+    /// A trial without a result defers the broker, for this reason.
+    Suspicion(String),
+    /// Its running process has failed a trial of a roll. A trial without a result fails it again,
+    /// because a roll repeats a deferred trial, and each one may stall a partition.
+    FailedTrial,
 }
 
 /// The command on whose behalf a broker is admitted. It makes the elections, because each command
@@ -141,7 +149,7 @@ pub(super) async fn admit<C: Command>(
             candidate.traffic = None;
 
             if policy.strictness >= Strictness::Differences {
-                candidate.doubt = Some(suspicion.detail);
+                candidate.doubt = Some(Doubt::Suspicion(suspicion.detail));
             } else {
                 has_tolerated_difference = true;
                 warnings.push(suspicion.detail);

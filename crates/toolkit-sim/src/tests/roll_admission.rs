@@ -71,9 +71,8 @@ fn broker_that_twice_does_not_lead_is_drained() {
 }
 
 #[test]
-fn trial_without_a_result_does_not_undo_a_failed_one() {
+fn end_of_the_traffic_does_not_undo_a_failed_trial() {
     for change in [BadChange::Isolates, BadChange::CutsLink] {
-        // Such a short settling time leaves the trial of an idle partition without a result.
         let spec = RollSpec {
             change: Some(change),
             mistake: Some(Mistake::Continues),
@@ -87,6 +86,47 @@ fn trial_without_a_result_does_not_undo_a_failed_one() {
         let [revert, success] = ["--again", "klamm succeeds"].map(|text| report.time_of(text));
         assert!(revert.is_some() && success > revert, "{:#?}", report.trace);
     }
+}
+
+/// Returns a roll with a short settling time, whose broker is repaired after its failed trial.
+fn roll_with_repaired_broker() -> Scenario {
+    let mut roll = Scenario::new(Command::Roll(RollSpec::GOOD), &[1], &[3]);
+    let restart = roll.pass(0).time_of("node 1 serves").unwrap();
+    roll.inject(Fault::FollowerCut, 1, restart, 20);
+    roll
+}
+
+#[test]
+fn repaired_broker_passes_on_an_idle_cluster() {
+    let mut roll = roll_with_repaired_broker();
+    let failure = simulate(0, |_| roll.clone()).time_of("klamm fails");
+    roll.cluster.topics[0].traffic = Traffic::Ending(failure.unwrap());
+
+    let report = simulate(0, |_| roll);
+    assert!(report.has_passed(), "{:#?}", report.trace);
+    let continued = report.since("klamm fails").since("$ klamm roll");
+    assert_eq!(continued.time_of("klamm fails"), None);
+    assert!(continued.time_of("klamm succeeds").is_some());
+}
+
+#[test]
+fn trial_without_a_result_does_not_undo_a_failed_one() {
+    let mut roll = roll_with_repaired_broker();
+    let continued = |roll: &Scenario| simulate(0, |_| roll.clone()).since("klamm fails");
+
+    // The producers stop between the choice of the partition and its election.
+    let trial = continued(&roll).time_of("Trial(BrokerId(1))").unwrap();
+    roll.cluster.topics[0].traffic = Traffic::Ending(trial);
+
+    let trace = continued(&roll).trace;
+    let is_refusal = |line: &String| line.contains("must pass one or restart again");
+    let Some(refusal) = trace.iter().position(is_refusal) else {
+        panic!("{trace:#?}");
+    };
+    let state = trace[..refusal]
+        .iter()
+        .rfind(|line| line.contains("t0-0 ("));
+    assert!(!state.unwrap().contains("leader 1"), "{trace:#?}");
 }
 
 #[test]

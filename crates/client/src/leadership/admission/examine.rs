@@ -24,7 +24,8 @@ use super::take_back::{TakeBack, take_back};
 use super::traffic::Search;
 use super::trial::{Limits, Trial, TrialResult};
 use super::{
-    Admission, AdmissionResult, AdmissionStep, Candidate, Command, POLL_INTERVAL, Progress, Traffic,
+    Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, POLL_INTERVAL, Progress,
+    Traffic,
 };
 use crate::leadership::LeadershipError;
 use crate::{Admin, TopicPartition};
@@ -95,14 +96,24 @@ async fn prepare(
 
 /// Admits a broker that could not be tested for `reason`, unless there is a doubt about it.
 fn untested(candidate: &Candidate, reason: &str) -> Admission {
-    let Some(doubt) = &candidate.doubt else {
-        return Admission::new(candidate.broker, AdmissionResult::Untested, reason);
-    };
-    let detail = format!(
-        "{doubt}, and it cannot pass a trial now, because {reason}; an unpaced command needs \
-         no trial"
-    );
-    Admission::new(candidate.broker, AdmissionResult::Deferred, detail)
+    let id = candidate.broker;
+    match &candidate.doubt {
+        None => Admission::new(id, AdmissionResult::Untested, reason),
+        Some(Doubt::Suspicion(suspicion)) => {
+            let detail = format!(
+                "{suspicion}, and it cannot pass a trial now, because {reason}; an unpaced command \
+                 needs no trial"
+            );
+            Admission::new(id, AdmissionResult::Deferred, detail)
+        }
+        Some(Doubt::FailedTrial) => {
+            let detail = format!(
+                "broker {id} has failed a trial, so it must pass one or restart again; its new \
+                 trial has no result, because {reason}"
+            );
+            Admission::new(id, AdmissionResult::Failed, detail)
+        }
+    }
 }
 
 struct Examination<'a, C> {
@@ -295,6 +306,10 @@ async fn reconsider(
         // The followers have confirmed that it was the leader.
         (TrialResult::NotLeading(_), TakeBack::Moved(_) | TakeBack::Failed(_)) => {
             AdmissionStep::Listeners
+        }
+        // A broker that has failed again may still lead the partition, so its drain is urgent.
+        (TrialResult::Untested(_), _) if admission.result == AdmissionResult::Failed => {
+            AdmissionStep::Replication
         }
         _ => return,
     };

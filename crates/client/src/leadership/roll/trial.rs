@@ -20,10 +20,10 @@ use super::execute::{Purpose, Setback};
 use super::run::Run;
 use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
+use crate::leadership::AdmissionResult;
 use crate::leadership::admission::{
-    Candidate, Command, DrainRecord, Progress, TrafficWatch, Trial, admit, incoming,
+    Candidate, Command, Doubt, DrainRecord, Progress, TrafficWatch, Trial, admit, incoming,
 };
-use crate::leadership::{AdmissionResult, AdmissionStep};
 
 /// The limits of the search for a partition that is being written.
 const MIN_SEARCH: Duration = Duration::from_millis(500);
@@ -70,24 +70,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             broker: id,
             has_begun_trial: false,
         };
-        let mut result = admit(admin, &mut step, candidate).await;
+        let result = admit(admin, &mut step, candidate).await;
         let has_begun_trial = step.has_begun_trial;
-
-        // The earlier failure is still the latest evidence about the broker's process.
-        if let Ok(Some(admission)) = &mut result
-            && admission.result == AdmissionResult::Untested
-            && will_lead
-            && self.has_failed_trial_since_restart(id)
-        {
-            admission.result = AdmissionResult::Failed;
-            // The broker still leads the partition of this trial, so its drain is urgent.
-            admission.step = has_begun_trial.then_some(AdmissionStep::Replication);
-            admission.detail = format!(
-                "broker {id} has failed a trial, so it must pass one or restart again; its new \
-                 trial has no result, because {}",
-                admission.detail
-            );
-        }
 
         // After a failure, the run cannot be cancelled safely until it has drained the broker.
         let has_failed =
@@ -140,9 +124,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     fn candidate(&mut self, id: BrokerId) -> Candidate {
-        // An idle partition takes long to test, and a bad change shows on the first broker.
-        let tests_idle = !self.has_tested_change || self.node(id).has_failed_check();
         let options = &self.roll.options;
+        let partitions = self.roll.partitions_of(&self.view, id);
+
+        // The earlier failure is still the latest evidence about the broker's process.
+        let must_pass = !partitions.is_empty() && self.has_failed_trial_since_restart(id);
+
+        let idle_test = if must_pass {
+            // A shortened test has no result, so the roll could never continue.
+            Some(Duration::MAX)
+        } else if !self.has_tested_change || self.node(id).has_failed_check() {
+            Some(options.shorten(Duration::MAX))
+        } else {
+            // An idle partition takes long to test, and a bad change shows on the first broker.
+            None
+        };
 
         // The watch that began during the settling serves one trial.
         let traffic = match self.traffic.remove(&id) {
@@ -153,12 +149,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         Candidate {
             broker: id,
-            partitions: self.roll.partitions_of(&self.view, id),
+            partitions,
             policy: None,
             traffic,
             search_time: options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
-            idle_test: tests_idle.then(|| options.shorten(Duration::MAX)),
-            doubt: None,
+            idle_test,
+            doubt: must_pass.then_some(Doubt::FailedTrial),
             may_reorder: true,
         }
     }

@@ -14,7 +14,7 @@ use super::refusal::{drain_refused, is_refused, refusal_of};
 use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
-use crate::leadership::admission::{Candidate, Terms, TrafficWatch, admit};
+use crate::leadership::admission::{Candidate, Doubt, Terms, TrafficWatch, admit};
 use crate::leadership::moves::screening::{is_screened, screen_changes};
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
@@ -167,7 +167,8 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             policy: self.terms.policy.clone(),
             search_time: SEARCH_TIME,
             idle_test: None,
-            doubt: has_failed_before.then(|| "it has failed a trial or a check".to_owned()),
+            doubt: has_failed_before
+                .then(|| Doubt::Suspicion("it has failed a trial or a check".to_owned())),
             may_reorder: self.terms.may_reorder,
         };
 
