@@ -21,7 +21,7 @@
 //!
 //! Otherwise, missing evidence about the cluster, a stopping node or a needed broker makes the
 //! verdict [unverified](crate::Verdict::Unverified). So does a successor that serves no follower,
-//! and has a stalled link to a stopping node.
+//! and has a stalled or unverified link to one.
 //!
 //! `klamm-client` also screens the successors. `check --stop` refuses an unfit one only with
 //! `--strict`, and never for a faulty leader. A roll refuses one with `--strict`, with `--expect`,
@@ -291,21 +291,16 @@ impl<'a> Stop<'a> {
         unverified
     }
 
-    /// A link that ends at a stopping follower does not refuse the stop, which may be its repair.
-    /// But if its leader serves no other follower, that leader may be at fault instead.
+    /// A link on which no affected partition would depend does not refuse the stop, which may be its
+    /// repair. But if its leader serves no other follower, that leader may be at fault instead.
     fn doubtful_successors(&self) -> impl Iterator<Item = Unverified> {
         let view = self.view;
         let is_doubtful = move |link: &&StalledLink| {
-            let has_stopping_follower = link.follower.is_some_and(|id| self.nodes.contains(&id));
             let is_unexplained = view.hung_end(link).is_none();
-
-            has_stopping_follower
-                && is_unexplained
-                && self.takes_over_followers(link.leader)
-                && view.isolates_leader(link)
+            is_unexplained && self.takes_over_followers(link.leader) && view.isolates_leader(link)
         };
 
-        view.stalled_links.iter().filter(is_doubtful).map(|link| {
+        view.evidence().links().filter(is_doubtful).map(|link| {
             let subject = format!("that followers can fetch from broker {}", link.leader);
             Unverified::new(Some(link.leader), subject, link)
         })

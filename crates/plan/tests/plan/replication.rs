@@ -247,6 +247,26 @@ fn stop_is_unverified_if_its_successor_serves_no_follower() {
 }
 
 #[test]
+fn successor_is_doubted_even_if_the_stop_needs_none_of_its_followers() {
+    let cases: [(&[i32], _); 3] = [
+        (&[1, 4], None),
+        (&[1, 4], Some(DebtExcuse::ThrottledOrCutOff)),
+        (&[1, 4, 5], Some(DebtExcuse::ThrottledOrCutOff)),
+    ];
+    for (replicas, explanation) in cases {
+        // Broker 1 has lost all followers of the first partition, and would take over the second.
+        let mut cluster = cluster(5, &[&[1], &[2, 1, 3]]);
+        let first = partitions_mut(&mut cluster).next().unwrap();
+        first.replicas = replicas.iter().copied().map(BrokerId).collect();
+        let offsets = |_, _, id| 100 - i64::from(id > 3);
+
+        let (view, _) = measure(&View::new(cluster), explanation, &offsets);
+        let stop = view.check_stop(&[BrokerId(2)].into());
+        assert_eq!(stop.verdict(), Verdict::Unverified, "{replicas:?}");
+    }
+}
+
+#[test]
 fn move_behind_a_link_is_refused() {
     let view = idle(&[&[1, 2], &[2, 1, 3], &[3, 1, 2]]);
     let moves = [(1, 1), (2, 1), (1, 3), (0, 2)];
