@@ -9,10 +9,9 @@ use tokio::time::sleep;
 
 use crate::{Report, Result, Samples, Target, Unit, connect, topics, usage};
 
-/// 25 MB.
-const MAX_IDLE_MIB: f64 = 23.8;
-/// 60 MB.
-const MAX_LOADED_MIB: f64 = 57.2;
+// Both limits are about twice the usual result.
+const MAX_IDLE_MIB: f64 = 8.0;
+const MAX_LOADED_MIB: f64 = 32.0;
 /// The number of records and their size in bytes.
 const LOADS: [(usize, usize); 2] = [(300_000, 100), (60_000, 1_000)];
 const TOPIC: &str = "load";
@@ -32,8 +31,12 @@ pub(crate) fn run(report: &mut Report) -> Result<()> {
 }
 
 async fn measure(up: &Up, report: &mut Report) -> Result<()> {
-    let memory = || usage::resident_mib(up.process_id()).map(Samples::of_klamm);
-    report.add(memory()?.row("memory, idle", Unit::MiB, Target::most(MAX_IDLE_MIB)));
+    let memory = || usage::anonymous_mib(up.process_id()).map(Samples::of_klamm);
+    report.add(memory()?.row(
+        "anonymous memory, idle",
+        Unit::MiB,
+        Target::most(MAX_IDLE_MIB),
+    ));
 
     let client = connect(up.bootstrap.split(',').next().unwrap_or_default()).await?;
     for (records, bytes) in LOADS {
@@ -52,7 +55,7 @@ async fn measure(up: &Up, report: &mut Report) -> Result<()> {
     }
     topics::create(&client, "idle", IDLE_PARTITIONS).await?;
     sleep(SETTLE).await;
-    let name = format!("memory with {IDLE_PARTITIONS} partitions, after the load");
+    let name = format!("anonymous memory with {IDLE_PARTITIONS} partitions, after the load");
     report.add(memory()?.row(name, Unit::MiB, Target::most(MAX_LOADED_MIB)));
     Ok(())
 }

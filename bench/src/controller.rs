@@ -7,7 +7,8 @@ use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 
 use crate::{Report, Result, Samples, Target, Unit, connect, klamm, usage};
 
-const MAX_MIB: f64 = 13.5;
+/// About twice the usual result.
+const MAX_MIB: f64 = 4.0;
 /// How long the controller is idle before its memory is measured.
 const IDLE: Duration = Duration::from_secs(2);
 
@@ -20,8 +21,8 @@ pub(crate) fn run(report: &mut Report) -> Result<()> {
             .unwrap_or(false)
     });
     std::thread::sleep(IDLE);
-    let memory = Samples::of_klamm(usage::resident_mib(nodes.process_ids()[0])?);
-    report.add(memory.row("memory, idle", Unit::MiB, Target::most(MAX_MIB)));
+    let memory = Samples::of_klamm(usage::anonymous_mib(nodes.process_ids()[0])?);
+    report.add(memory.row("anonymous memory, idle", Unit::MiB, Target::most(MAX_MIB)));
     Ok(())
 }
 

@@ -7,12 +7,15 @@ use crate::Result;
 /// Clock ticks per second in `/proc/PID/stat`; the same on every architecture.
 const TICKS: u32 = 100;
 
-/// The resident memory, in MiB.
-pub(crate) fn resident_mib(pid: u32) -> Result<f64> {
+/// The resident heap and stacks, in MiB. Mapped files do not count, because their share depends on
+/// the size of the whole binary and on the page cache.
+pub(crate) fn anonymous_mib(pid: u32) -> Result<f64> {
     let status = read(pid, "status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("RssAnon:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-    Ok(kib.ok_or(format!("the status of process {pid} has no VmRSS"))? / 1024.0)
+    Ok(kib.ok_or(format!("the status of process {pid} has no RssAnon"))? / 1024.0)
 }
 
 /// The user and system CPU time of all threads of a process.
@@ -69,7 +72,7 @@ mod tests {
     #[test]
     fn reads_the_usage_of_this_process() {
         let pid = std::process::id();
-        assert!(resident_mib(pid).is_ok_and(|mib| mib > 0.1));
+        assert!(anonymous_mib(pid).is_ok_and(|mib| mib > 0.1));
         // Spins until at least one tick of CPU time is recorded.
         while cpu_time(pid).unwrap() == Duration::ZERO {}
         assert!(cpu_time(0).is_err());
