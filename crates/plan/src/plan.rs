@@ -208,7 +208,8 @@ impl Plan {
     ///
     /// If both plans are for the same operation, this plan inherits the original orders of
     /// `previous`. It keeps its own target orders, because a broker may have failed in the
-    /// meantime. If `previous` has nothing to restore, only its [refusals](Self::refusals) remain.
+    /// meantime. It also inherits the completed elections of an unfinished `previous`, and the
+    /// [refusals](Self::refusals) of any plan for the same cluster.
     ///
     /// Fails if `previous` is for a different operation and has not been restored. Also fails if a
     /// third plan or tool has since reordered a partition of `previous`. Plans must be restored in
@@ -256,6 +257,14 @@ impl Plan {
                 (Err(_), _) => old.clone(),
             };
             moves.insert(key(old), merged);
+        }
+
+        // An interrupted run has not verified its elections, even those that reordered nothing.
+        if previous.state == State::Applying {
+            let is_done = |old: &&Move| previous.step(old, cluster) == Step::Done;
+            for old in previous.moves.iter().filter(is_done) {
+                moves.entry(key(old)).or_insert_with(|| old.clone());
+            }
         }
         self.moves = moves.into_values().collect();
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use crate::fault::Fault;
+use crate::report::Milestone;
 use crate::scenario::{Command, ElectSpec, OFFSETS_TOPIC, Placement, RollSpec, START, Scenario};
-use crate::simulate;
 use crate::traffic::Traffic;
+use crate::{Report, simulate};
 
 /// Returns strict commands, each with a broker to which it gives a partition of each topic.
 fn commands() -> [(Scenario, i32); 4] {
@@ -88,5 +89,32 @@ fn stall_after_the_last_election_fails_every_command() {
             scenario.inject(Fault::FollowerCut, broker, elected_at, 3_600);
             fails_until_repaired(scenario, &format!("broker {broker}"));
         }
+    }
+}
+
+#[test]
+fn continued_balance_fails_for_an_election_of_the_killed_run() {
+    for factor in [3, 2] {
+        // The replica orders are balanced already, so the plan has only an election.
+        let mut balance = Scenario::new(Command::BalanceAndRestore, &[1], &[factor]);
+        balance.cluster.returned = Some(BrokerId(1));
+        balance.cluster.max_lag = Duration::from_secs(600);
+        balance.inject(Fault::LinkCut, 1, Duration::ZERO, 3_600);
+
+        let is_killed_in_trial = |report: &Report| {
+            let [election, kill] = ["ElectLeaders", "is killed"].map(|text| report.time_of(text));
+            election.is_some() && election < kill
+        };
+        let mut reports = (1..20).map(|step| {
+            balance.interruptions = vec![step * 40];
+            simulate(0, |_| balance.clone())
+        });
+        let report = reports.find(is_killed_in_trial).unwrap().since("is killed");
+
+        let [failure, success, repair] =
+            ["klamm fails", "klamm succeeds", "ends on node"].map(|text| report.time_of(text));
+        let has_repeated = report.count(Milestone::Repetition) > 0;
+        assert!(failure.is_some() && has_repeated, "{:#?}", report.trace);
+        assert!(repair.is_some() && success > repair, "{:#?}", report.trace);
     }
 }

@@ -106,7 +106,7 @@ pub struct Executor<'a> {
     /// Whether the cluster state in `view` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
     is_verified: bool,
-    /// Whether a paced run has begun, and has not passed its last check.
+    /// Whether a paced run has begun, and has not passed its last check. A take-back has none.
     awaits_postcondition: bool,
     /// The controller's response for each partition whose change has been requested, and the
     /// obstacle of each that was skipped.
@@ -278,7 +278,7 @@ impl<'a> Executor<'a> {
         let open = self.open_moves(&plan);
         terms.failed.extend(plan.failed_leaders());
 
-        self.awaits_postcondition = true;
+        self.awaits_postcondition = !self.is_take_back;
         let waves = (options.batch_size, options.pause);
         Box::pin(run_paced(self, &open, waves, gate, terms, notify)).await?;
         require_admitted(&self.admissions)?;
@@ -401,9 +401,16 @@ impl<'a> Executor<'a> {
             plan.record(&after);
         }
 
-        // A finished restore does not run again, so its repetition would succeed during the outage.
-        if self.awaits_postcondition && plan.state() == State::Restored {
-            plan = Plan::clone(&self.plan);
+        // The repetition of a finished plan does not verify all of its elections, and so could
+        // succeed during the outage.
+        if self.awaits_postcondition {
+            match plan.state() {
+                State::Restored => plan = Plan::clone(&self.plan),
+                State::Applied => plan
+                    .begin_apply(&after)
+                    .expect("the run has verified the cluster id"),
+                _ => {}
+            }
         }
         plan.set_refusals(self.refusals());
 
