@@ -210,10 +210,12 @@ impl Advisor<'_> {
         let mut lines = Vec::new();
         let comment = match choice {
             RollChoice::Continue if !self.args.expect.is_empty() => {
-                "if the nodes are running and now match --expect, continue".to_owned()
+                "if the nodes are running and now match --expect, repair any fault and continue"
+                    .to_owned()
             }
             RollChoice::Continue => {
-                "if the change is good and the nodes are running, continue".to_owned()
+                "if the change is good and the nodes are running, repair any fault and continue"
+                    .to_owned()
             }
             RollChoice::Recheck(id) => {
                 format!("if node {id} is running, check it again, and then repeat your --before")
