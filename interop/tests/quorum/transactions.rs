@@ -1,5 +1,9 @@
 //! Changes that are written as metadata transactions.
 
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
 use klamm_harness::java::json;
 use klamm_harness::{Phantom, Wire};
 
@@ -7,6 +11,7 @@ use crate::{CONTROLLER, Context};
 
 /// More records than Apache Kafka's controller writes for one request.
 const PARTITIONS: usize = 10_001;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Apache Kafka's brokers see a large topic atomically. Its only replicas are on a broker that is
 /// registered but has no process.
@@ -14,15 +19,18 @@ pub(crate) fn large_topic(context: &mut Context) {
     const PHANTOM: i32 = 9;
     let name = context.topic("large");
     let cluster = context.healthy_cluster();
-    // Reading the log is slow, and must not use up the scripted broker's only session.
     let from = cluster.metadata_end();
     let mut connection = Wire::connect(&cluster.controller(CONTROLLER));
     let phantom = Phantom::start(&mut connection, cluster.id(), PHANTOM);
     let replicas = vec![[PHANTOM]; PARTITIONS];
-    cluster.admin(
-        "create_topic",
-        json!({ "topic": name, "replicas": replicas }),
-    );
+
+    // On a busy machine, this request can take longer than a session to reach the controller.
+    with_heartbeats(&phantom, &mut connection, || {
+        cluster.admin(
+            "create_topic",
+            json!({ "topic": name, "replicas": replicas }),
+        );
+    });
     assert_eq!(cluster.partitions(&name).len(), PARTITIONS);
 
     let records = cluster.metadata_since(from);
@@ -36,4 +44,17 @@ pub(crate) fn large_topic(context: &mut Context) {
 
     cluster.admin("delete_topics", json!({ "topics": [name] }));
     phantom.unregister(&mut connection);
+}
+
+/// Keeps `phantom` unfenced until `action` returns or panics.
+fn with_heartbeats(phantom: &Phantom, connection: &mut Wire, action: impl FnOnce()) {
+    thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                phantom.set_fenced(connection, false);
+            }
+        });
+        action();
+    });
 }
