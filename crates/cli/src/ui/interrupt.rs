@@ -2,6 +2,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 
+use crate::ui::errors::Problem;
 use crate::ui::exit::Signal;
 
 /// Cancels async work on SIGINT, SIGTERM or SIGHUP. The first [`Interrupt::race`] installs the
@@ -68,6 +69,16 @@ impl Interrupt {
             }
             done = work => Ok(done),
         }
+    }
+
+    /// Like [`Self::race`], for a step that can fail. `state` describes what a signal leaves behind.
+    pub(crate) async fn run<T>(
+        &mut self,
+        state: &str,
+        step: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        let result = self.race(step).await;
+        result.map_err(|by| Problem::interrupted(by, state))?
     }
 }
 

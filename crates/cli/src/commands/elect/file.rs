@@ -1,17 +1,19 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
+use std::path::Path;
 
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::ui::errors::Problem;
+use crate::ui::input;
 use crate::ui::patterns::check_name;
 use klamm_client::TopicPartition;
 
 /// The size limit of the `--path-to-json-file` input, enough for a million partitions.
-pub(super) const MAX_BYTES: u64 = 128 << 20;
+const MAX_BYTES: u64 = 128 << 20;
 
 /// The content of the `--path-to-json-file` input. Unknown fields are ignored.
 #[derive(Deserialize)]
@@ -50,6 +52,24 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 }
 
 const FORM: &str = r#"use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#;
+
+/// Reads the partitions from the file at `path`, or else from standard input.
+pub(super) fn read(path: Option<&Path>) -> Result<Vec<TopicPartition>, Problem> {
+    let (name, bytes) = match path {
+        Some(path) => (path.display().to_string(), input::file(path, MAX_BYTES)),
+        None => (
+            "standard input".to_owned(),
+            input::limited(std::io::stdin(), MAX_BYTES),
+        ),
+    };
+
+    let text = bytes.and_then(input::json_text).map_err(|error| {
+        Problem::misuse(format!("{name} cannot be read"))
+            .because(error.to_string())
+            .next("check what is given with --path-to-json-file")
+    })?;
+    parse(&name, &text)
+}
 
 /// Parses the file given with `--path-to-json-file`. `name` is used in messages.
 pub(crate) fn parse(name: &str, text: &str) -> Result<Vec<TopicPartition>, Problem> {

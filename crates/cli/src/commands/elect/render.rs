@@ -7,8 +7,9 @@ use serde::Serialize;
 use crate::engines::leadership::AdmissionRow;
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::command;
+use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
-use crate::ui::output::Format;
+use crate::ui::output::{self, Format, Output};
 use crate::ui::table::{
     Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, wrapped,
 };
@@ -20,6 +21,28 @@ use super::report::{Counts, Report, Row};
 /// The maximum number of partitions printed for each error, and in the preview before the
 /// confirmation prompt.
 const MAX_NAMED: usize = 10;
+
+/// Prints the report. For machine-readable formats, advice and the summary go to standard error.
+pub(super) fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
+    let shown = output::show(&results(report, format, out.look()), out);
+    // If standard output fails, the summary must still reach the user.
+    if format != Format::Table || shown.is_err() {
+        let look = out.talk_look();
+        let advice = failures(report, look);
+        out.talk(format!("{advice}{}", summary(report, look)).trim_end());
+    }
+    if report.visible_only && report.checks_leaders {
+        out.talk("A paced or strict election covers only the topics that this user may describe.");
+    } else if report.visible_only && report.has_exclusions {
+        out.talk("With --exclude-topic, only the topics that this user may describe are covered.");
+    } else if report.visible_only {
+        out.talk("Waves and dry runs cover only the topics that this user may describe.");
+    }
+    if report.brokers.is_none() && format == Format::Table {
+        out.talk("Controllers serve no metadata: leaders before and after are not known.");
+    }
+    shown
+}
 
 /// Renders the report in `format`, for standard output.
 pub(crate) fn results(report: &Report, format: Format, look: Look) -> String {

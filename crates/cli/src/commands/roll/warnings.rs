@@ -1,7 +1,9 @@
 //! What the operator should know about a planned roll before it begins.
 
-use klamm_client::leadership::{Roll, RollOptions};
-use klamm_plan::{Controllers, RollState};
+use std::path::Path;
+
+use klamm_client::leadership::{Roll, RollOptions, RollPart};
+use klamm_plan::{BrokerStatus, Controllers, RollNode, RollState};
 
 use super::advice::named;
 use super::args::RollArgs;
@@ -9,50 +11,13 @@ use super::lost_plan;
 use crate::engines::leadership::warn_if_unmatched;
 use crate::ui::duration::Shown;
 use crate::ui::output::Output;
+use crate::ui::table::plural;
 
 pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
-    for node in roll
-        .nodes()
-        .iter()
-        .filter(|it| it.state != RollState::Pending)
-    {
-        if let (id, Some(failure)) = (node.id, &node.failure) {
-            out.warn(&format!("an earlier run stopped at node {id}: {failure}"));
-        }
-    }
-    if let Some(warning) = lost_plan::warning(roll) {
-        out.warn(&warning);
-    }
-    for key in roll.new_keys() {
-        out.warn(&format!("no node has the expected setting {key} yet"));
-    }
-    let listeners = roll.listeners();
-    for name in &args.exclude_listener {
-        if !listeners.iter().any(|it| it.eq_ignore_ascii_case(name)) {
-            out.warn(&format!(
-                "--exclude-listener {name} matches no listener from before the roll"
-            ));
-        }
-    }
-    let pending = roll.nodes().iter().filter(|it| !it.is_touched());
-    for absence in pending.filter_map(|node| node.absence(roll.view())) {
-        out.warn(&format!("{absence}; the roll waits until it runs"));
-    }
-    warn_if_unmatched(roll.view(), &args.exclude_topic, out);
-    if args.controllers && roll.view().controllers == Controllers::Unknown {
-        out.warn("--controllers has no effect: the cluster has no KRaft quorum");
-    }
-    if args.options().drain && roll.view().cluster.broker_ids().len() == 1 {
-        out.warn("--drain has no effect: the cluster has only one broker");
-    }
-    for &id in &args.recopied {
-        let node = roll.current_plan().node(id);
-        if node.is_none_or(|it| it.incomplete_replicas().is_empty()) {
-            out.warn(&format!(
-                "--recopied {id} has no effect: the plan lists no incomplete replica of that node"
-            ));
-        }
-    }
+    print_node_states(roll, out);
+    print_unmatched_names(args, roll, out);
+    print_ineffective_flags(args, roll, out);
+
     let full_settle = RollOptions::default().settle;
     if args.options().settle < full_settle {
         out.note(&format!(
@@ -60,10 +25,86 @@ pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
             Shown(full_settle)
         ));
     }
+
     if args.dry_run
         && let Some(warning) = first_wait(args, roll)
     {
         out.warn(&warning);
+    }
+}
+
+pub(super) fn print_earlier_restarts(args: &RollArgs, roll: &Roll<'_>, path: &Path, out: &Output) {
+    let finished = roll.current_plan().in_state(RollState::Finished).count();
+    if finished > 0 && args.part() == RollPart::Whole {
+        out.warn(&format!(
+            "{} records the restart of {}, which is not repeated",
+            path.display(),
+            plural(finished, "node")
+        ));
+    }
+}
+
+fn print_node_states(roll: &Roll<'_>, out: &Output) {
+    for node in roll.nodes() {
+        if node.state != RollState::Pending
+            && let Some(failure) = &node.failure
+        {
+            let id = node.id;
+            out.warn(&format!("an earlier run stopped at node {id}: {failure}"));
+        }
+    }
+
+    if let Some(warning) = lost_plan::warning(roll) {
+        out.warn(&warning);
+    }
+
+    let pending = roll.nodes().iter().filter(|node| !node.is_touched());
+    for absence in pending.filter_map(|node| node.absence(roll.view())) {
+        out.warn(&format!("{absence}; the roll waits until it runs"));
+    }
+}
+
+fn print_unmatched_names(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
+    for key in roll.new_keys() {
+        out.warn(&format!("no node has the expected setting {key} yet"));
+    }
+
+    let listeners = roll.listeners();
+    for name in &args.exclude_listener {
+        if !listeners
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(name))
+        {
+            out.warn(&format!(
+                "--exclude-listener {name} matches no listener from before the roll"
+            ));
+        }
+    }
+
+    warn_if_unmatched(roll.view(), &args.exclude_topic, out);
+}
+
+fn print_ineffective_flags(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
+    if args.controllers && roll.view().controllers == Controllers::Unknown {
+        out.warn("--controllers has no effect: the cluster has no KRaft quorum");
+    }
+    if args.options().drain && roll.view().cluster.broker_ids().len() == 1 {
+        out.warn("--drain has no effect: the cluster has only one broker");
+    }
+
+    for &id in &args.recopied {
+        let node = roll.current_plan().node(id);
+        if node.is_none_or(|node| node.incomplete_replicas().is_empty()) {
+            out.warn(&format!(
+                "--recopied {id} has no effect: the plan lists no incomplete replica of that node"
+            ));
+        }
+    }
+
+    let is_unreachable =
+        |node: &RollNode| roll.view().status(node.id) == Some(BrokerStatus::Unreachable);
+    if args.parallel.get() > 1 && roll.nodes().iter().any(is_unreachable) {
+        out.warn("--parallel does not apply to brokers that klamm cannot connect to");
     }
 }
 

@@ -1,0 +1,167 @@
+//! Runs a planned election, and reports how it has ended.
+
+use klamm_client::leadership::{Event, LeadershipError};
+use klamm_plan::Cluster;
+
+use super::advice::{election_problem, recorded_problem};
+use super::report::{Report, report};
+use super::run::PlannedElection;
+use super::{UNCHANGED, observe, render};
+use crate::connect::Target;
+use crate::engines::leadership::{
+    Trials, note_backoff, note_untested, refusal_problem, warn_about_lag,
+};
+use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::{Interrupt, Interrupted};
+use crate::ui::progress::Progress;
+use crate::ui::unverified;
+
+impl PlannedElection<'_> {
+    pub(super) async fn execute(
+        mut self,
+        target: &Target,
+        interrupt: &mut Interrupt,
+    ) -> Result<Exit, Problem> {
+        let Self { args, out, .. } = self;
+        let trials = Trials::new(out);
+        let result = trials.race(interrupt, self.elect(&trials)).await;
+
+        let mut problems = Vec::new();
+        match &result {
+            Ok(Ok(()) | Err(LeadershipError::NotAdmitted(_))) => {}
+            Ok(Err(error)) => match self.describe_partial_result(error) {
+                Some(what) => problems.push(election_problem(error, what)),
+                None => return Err(election_problem(error, "no leader was elected")),
+            },
+            Err(_) if self.election.has_results() => {}
+            Err(by) => return Err(self.explain_early_signal(*by)),
+        }
+
+        let is_interrupted = result.is_err();
+        let after = self.observe_after(target, is_interrupted, interrupt).await;
+        if let Some(latest) = after.as_ref().or(self.before.as_ref()) {
+            problems.extend(self.explain_refusals(latest));
+        }
+
+        let report = self.into_report(after.as_ref(), is_interrupted);
+        let shown = render::show(&report, args.execution.output, out);
+        for problem in &problems {
+            out.problem(problem);
+        }
+        shown?;
+
+        Ok(match result {
+            Err(Interrupted(signal)) => Exit::Interrupted(signal),
+            Ok(_) if problems.is_empty() && report.counts().failed == 0 => Exit::Done,
+            Ok(_) => Exit::Failed,
+        })
+    }
+
+    async fn elect(&mut self, trials: &Trials<'_>) -> Result<(), LeadershipError> {
+        if self.request.uses_null_list() {
+            return self.election.run_all(&self.partitions).await;
+        }
+
+        let mut options = self.request.wave_options();
+        if self.request.stop_if_degraded {
+            options.baseline = self.before.clone();
+        }
+
+        let out = self.out;
+        let mut progress = Progress::new(out);
+        let mut has_noted_backoff = false;
+        let notify = move |event| {
+            if let Event::Paced { pacing, .. } = event
+                && !std::mem::replace(&mut has_noted_backoff, true)
+            {
+                // This erases the line of a wait.
+                progress = Progress::new(out);
+                note_backoff(pacing, out);
+            }
+            trials.show(event, &mut progress);
+        };
+        let result = self.election.run(&self.partitions, options, notify).await;
+
+        unverified::warn(self.election.unverified(), out);
+        warn_about_lag(self.election.lagging_leaders(), out);
+        note_untested(self.election.admissions(), out);
+        result
+    }
+
+    /// Says how far the election got before `error`. Returns `None` if it has nothing to report.
+    fn describe_partial_result(&self, error: &LeadershipError) -> Option<&'static str> {
+        let is_from_health_check = matches!(
+            error,
+            LeadershipError::Degraded(_)
+                | LeadershipError::Unverified(_)
+                | LeadershipError::NotServing { .. }
+                | LeadershipError::Stalled { .. }
+        );
+        if is_from_health_check && !self.election.has_pending() {
+            return Some("the final health check did not pass");
+        }
+
+        self.election
+            .has_results()
+            .then_some("the election ended early")
+    }
+
+    /// Explains a signal that arrived before any partition had a result.
+    fn explain_early_signal(&self, by: Interrupted) -> Problem {
+        // A read of the cluster precedes the first request.
+        let reads_first = self.request.stop_if_degraded || self.request.checks_leaders();
+        if reads_first && !self.partitions.is_empty() {
+            return Problem::interrupted(by, UNCHANGED);
+        }
+
+        Problem::interrupted(
+            by,
+            "the election request got no response: leaders may have changed",
+        )
+    }
+
+    async fn observe_after(
+        &mut self,
+        target: &Target,
+        is_interrupted: bool,
+        interrupt: &mut Interrupt,
+    ) -> Option<Cluster> {
+        let before = self.before.as_ref()?;
+        let after = if is_interrupted {
+            observe::after_signal(target, &self.request.scope.topics()).await
+        } else {
+            let observed = observe::after(&mut self.election, self.request, before, self.out);
+            interrupt.race(observed).await.ok()?
+        };
+
+        Some(self.request.scope.narrow(after?))
+    }
+
+    /// Returns an error for each broker that was not admitted as a leader.
+    fn explain_refusals(&self, cluster: &Cluster) -> Vec<Problem> {
+        let recorded = self.request.plan_file.as_ref().zip(self.election.plan());
+        self.election
+            .admissions()
+            .iter()
+            .filter(|admission| !admission.is_admitted())
+            .map(|refusal| match recorded {
+                Some((path, plan)) => recorded_problem(refusal, cluster, plan, path),
+                None => refusal_problem(refusal, cluster),
+            })
+            .collect()
+    }
+
+    fn into_report(self, after: Option<&Cluster>, is_interrupted: bool) -> Report {
+        let admissions = self.election.admissions().to_vec();
+        let outcomes = self.election.finish();
+        let before = self.before.as_ref();
+
+        let mut report = report(self.request, outcomes, before, after, is_interrupted);
+        report.admissions = admissions.iter().map(Into::into).collect();
+        if self.request.pace {
+            report.add_caveats(&admissions);
+        }
+        report
+    }
+}

@@ -1,0 +1,148 @@
+//! Runs the steps of a confirmed roll, and reports how it has ended.
+
+use std::path::Path;
+
+use klamm_client::leadership::{LeadershipError, Roll, RollFile, StopCause};
+use klamm_plan::Expectation;
+
+use super::advice::{Advisor, consequence, extent};
+use super::args::RollArgs;
+use super::progress::Progress;
+use super::report::Report;
+use super::shell::Shell;
+use super::{changes, lost_plan};
+use crate::engines::leadership::{Trials, conclude, execution_problem, save_problem};
+use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::Interrupt;
+use crate::ui::output::{Format, Output, show};
+
+const INCOMPLETE: &str = "the roll is incomplete";
+
+pub(super) async fn run(
+    advisor: &Advisor<'_>,
+    roll: &mut Roll<'_>,
+    path: &Path,
+    mut file: RollFile,
+    interrupt: &mut Interrupt,
+    out: &Output,
+) -> Result<Exit, Problem> {
+    let args = advisor.args;
+    let trials = Trials::new(out);
+    let mut progress = Progress::new(args, &trials, out);
+    let restarted = restart_nodes(args, roll, &mut file, &mut progress, out);
+    let result = trials.race(interrupt, restarted).await;
+
+    let mut report = Report::new(roll.current_plan(), &progress.steps, false);
+    report.differing = progress.differing;
+    report.interrupted = result.is_err();
+    report.completed = matches!(result, Ok(Ok(()))).then(|| args.part());
+    let shown = show_report(&report, args.output, out);
+    warn_about_changes(args, roll, out);
+
+    let result = match result {
+        Ok(Ok(())) => Ok(Exit::Done),
+        Ok(Err(error)) => Err(explain_stop(advisor, roll, path, error, interrupt).await),
+        Err(by) => {
+            let problem = Problem::interrupted(by, format!("{INCOMPLETE}; {}", extent(roll)));
+            Err(advisor.interrupted(problem, roll))
+        }
+    };
+    conclude(result, shown, out)
+}
+
+/// Runs the roll with the user's commands, and continues after each change that the user accepts.
+async fn restart_nodes(
+    args: &RollArgs,
+    roll: &mut Roll<'_>,
+    file: &mut RollFile,
+    progress: &mut Progress<'_>,
+    out: &Output,
+) -> Result<(), LeadershipError> {
+    let shell = Shell::new(args.parallel.get() == 1);
+    let restart = |node: &_| {
+        let command = args.restart.as_deref();
+        shell.restart(command.expect("a whole roll requires --restart"), node)
+    };
+    let verify = |node: &_| shell.verify(args.verify.as_deref(), node);
+
+    loop {
+        let notify = |event| progress.update(event);
+        let result = roll.run_verified(file, restart, verify, notify).await;
+        if !confirm_change(roll, out).await {
+            return result;
+        }
+    }
+}
+
+/// Prompts for a change that has stopped the roll, but may be intended. Returns whether it is.
+async fn confirm_change(roll: &mut Roll<'_>, out: &Output) -> bool {
+    match roll.stop_cause().cloned() {
+        Some(StopCause::ListenerRemoved(name)) => {
+            out.warn(&format!(
+                "the restart has removed listener {name}, so its clients cannot connect"
+            ));
+            roll.allow_removal(name);
+            out.confirm("Continue without this listener?").await
+        }
+        Some(StopCause::Hazard(change)) => {
+            out.warn(&format!("the restart has changed {change}"));
+            if let Some(consequence) = consequence(&change) {
+                out.warn(consequence);
+            }
+            roll.allow_change(change);
+            out.confirm("Continue with this change on every node?")
+                .await
+        }
+        _ => false,
+    }
+}
+
+/// For machine-readable formats, the caveats go to standard error.
+fn show_report(report: &Report<'_>, format: Format, out: &Output) -> Result<(), Problem> {
+    let shown = show(&report.render(format, out.look()), out);
+    if format != Format::Table
+        && let Some(caveats) = report.caveats().strip_prefix("; ")
+    {
+        out.talk(&format!("roll: {caveats}"));
+    }
+    shown
+}
+
+fn warn_about_changes(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
+    for name in roll.removed_listeners() {
+        out.warn(&format!("this roll has removed listener {name}"));
+    }
+
+    // A pattern may cover more than the operator had in mind.
+    let may_be_unintended =
+        args.expect.is_empty() || args.expect.iter().any(Expectation::is_pattern);
+    if may_be_unintended && let Some(hazards) = changes::hazards(roll.current_plan()) {
+        out.warn(&hazards);
+    }
+}
+
+async fn explain_stop(
+    advisor: &Advisor<'_>,
+    roll: &Roll<'_>,
+    path: &Path,
+    error: LeadershipError,
+    interrupt: &mut Interrupt,
+) -> Problem {
+    let has_lost_plan = roll.stop_cause() == Some(&StopCause::LostPlan);
+    match error {
+        LeadershipError::Roll { node, cause } if has_lost_plan => {
+            lost_plan::problem(advisor.args, node, &cause)
+        }
+        LeadershipError::Roll { node, cause } => {
+            let problem = interrupt.race(advisor.stopped(roll, node, &cause)).await;
+            problem.unwrap_or_else(|by| Problem::interrupted(by, INCOMPLETE).because(cause))
+        }
+        LeadershipError::Journal(error) => save_problem(path, &error),
+        error => {
+            let what = format!("{INCOMPLETE}; {}", extent(roll));
+            execution_problem(&what, "remove the cause, and choose one command:", error)
+                .commands(advisor.continuations(roll))
+        }
+    }
+}

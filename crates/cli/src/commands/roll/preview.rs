@@ -1,0 +1,94 @@
+//! Shows what a planned roll will do, in a dry run or before the prompt.
+
+use std::collections::BTreeSet;
+
+use klamm_client::leadership::{Pacing, Roll};
+use klamm_plan::{NodeProfile, RollNode, RollState};
+
+use super::UNCHANGED;
+use super::args::RollArgs;
+use super::report::Report;
+use crate::engines::leadership::{note_backoff, warn_about_preview};
+use crate::ui::errors::Problem;
+use crate::ui::output::{Format, Output, show};
+use crate::ui::table::printable;
+
+pub(super) async fn show_dry_run(
+    args: &RollArgs,
+    roll: &Roll<'_>,
+    out: &Output,
+) -> Result<(), Problem> {
+    let restarts_broker = roll
+        .nodes()
+        .iter()
+        .any(|node| node.is_broker && node.state != RollState::Finished);
+    // The backoff takes a roll of its own to change, so this is advice for planning.
+    if restarts_broker && args.options().pace {
+        note_backoff(Pacing::of(roll.view()), out);
+    }
+
+    note_hidden_settings(args, roll, out);
+    warn_about_preview(&roll.compare_leaders().await, out);
+
+    let forecast = Report::new(roll.current_plan(), &roll.forecast(), true);
+    show(&forecast.render(args.output, out.look()), out)
+}
+
+/// Prompts before the first restart. An unattended roll only warns if it lacks `--expect`.
+pub(super) async fn confirm(args: &RollArgs, roll: &Roll<'_>, out: &Output) -> Result<(), Problem> {
+    let steps = roll.forecast();
+    if steps.is_empty() {
+        return Ok(());
+    }
+
+    let is_unattended = args.yes || !out.can_ask();
+    if is_unattended {
+        if args.expect.is_empty() {
+            out.warn(
+                "without --expect, this roll will not stop a bad change of settings, even one \
+                 that deletes records; for a plain restart, add --expect none",
+            );
+        }
+        return Ok(());
+    }
+
+    let admissions = roll.compare_leaders().await;
+    let forecast = Report::new(roll.current_plan(), &steps, true);
+    out.talk(forecast.render(Format::Table, out.talk_look()).trim_end());
+    out.talk(&describe_intent(args, roll));
+    note_hidden_settings(args, roll, out);
+    warn_about_preview(&admissions, out);
+
+    if out.confirm("Continue?").await {
+        return Ok(());
+    }
+    Err(Problem::failure(UNCHANGED).because("the roll was not confirmed"))
+}
+
+/// Returns one line about the expected changes, and one about the drain.
+fn describe_intent(args: &RollArgs, roll: &Roll<'_>) -> String {
+    let expected = match args.expect.is_empty() {
+        true => "not declared; --expect would stop the roll at any other change".to_owned(),
+        false => Vec::from_iter(args.expect.iter().map(ToString::to_string)).join(", "),
+    };
+    let drain = if roll.view().cluster.broker_ids().len() == 1 {
+        "none, because the cluster has only one broker"
+    } else if args.options().drain || !args.expect.is_empty() {
+        "each broker before its restart; its leaders return after its checks"
+    } else {
+        "only a broker that fails a check"
+    };
+    format!("Expected changes: {}\nDrain: {drain}", printable(&expected))
+}
+
+/// Names the settings in which a roll with `--expect` cannot see an unexpected change.
+fn note_hidden_settings(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
+    let baselines = roll.nodes().iter().filter_map(RollNode::baseline);
+    let keys = BTreeSet::from_iter(baselines.flat_map(NodeProfile::hidden_keys));
+    if !args.expect.is_empty() && !keys.is_empty() {
+        out.note(&format!(
+            "Kafka hides the values of {}, so --expect cannot compare them; use --verify",
+            Vec::from_iter(keys).join(", ")
+        ));
+    }
+}
