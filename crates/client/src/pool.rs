@@ -262,10 +262,14 @@ impl Pool {
 
     /// Whether the latest attempt to connect to `server` showed that it supports `api`.
     pub(crate) fn has_advertised(&self, server: &ServerAddress, api: ApiKey) -> bool {
-        let advertised = lock(&self.advertised);
-        advertised
+        !self.advertised(server, api).is_empty()
+    }
+
+    /// Returns the versions of `api` in a server's latest handshake.
+    pub(crate) fn advertised(&self, server: &ServerAddress, api: ApiKey) -> VersionRange {
+        lock(&self.advertised)
             .get(server)
-            .is_some_and(|it| !it.offered(api).is_empty())
+            .map_or(VersionRange::NONE, |versions| versions.offered(api))
     }
 
     /// Records that a server responded to a request other than ApiVersions. A server that requires

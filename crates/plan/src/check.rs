@@ -18,6 +18,9 @@ pub struct Quorum {
     pub caught_up: BTreeSet<BrokerId>,
     /// The nodes that replicate the metadata log without voting.
     pub observers: BTreeSet<BrokerId>,
+    /// The running brokers that the leader does not list, if no running broker is an observer.
+    /// The controllers may then have lost their metadata log. Only a view has them.
+    pub unknown_brokers: BTreeSet<BrokerId>,
 }
 
 impl Quorum {
@@ -56,7 +59,7 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FindingKind {
-    /// The caught-up voters are not a majority.
+    /// The caught-up voters are not a majority, or their leader does not know the running brokers.
     NoQuorum,
     /// A partition has no leader, or its leader does not serve it.
     Offline,

@@ -36,7 +36,8 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The controllers have no majority, or would have none after the stop.
+    /// The controllers have no majority, would have none after the stop, or do not know the
+    /// running brokers.
     NoQuorum,
     /// A leader or an in-sync follower lacks the listener to which the client is connected.
     MissingListener,

@@ -238,6 +238,15 @@ impl View {
         has(BrokerStatus::Responding) || !has(BrokerStatus::Stale)
     }
 
+    /// Whether the active controller [does not know the running brokers](Quorum::unknown_brokers).
+    #[doc(hidden)]
+    pub fn has_unknown_brokers(&self) -> bool {
+        match &self.controllers {
+            Controllers::Quorum(quorum) => !quorum.unknown_brokers.is_empty(),
+            _ => false,
+        }
+    }
+
     /// Returns the cluster without the faulty brokers in any [`Partition::isr`], so that no plan
     /// elects them.
     ///

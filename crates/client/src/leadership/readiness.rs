@@ -48,6 +48,9 @@ pub enum Readiness {
         /// The number of these partitions.
         count: usize,
     },
+    /// The quorum leader does not list the broker, as after the loss of the controllers' metadata
+    /// log. The broker may be unable to rejoin after a restart.
+    UnknownToController,
 }
 
 /// A check that a broker has caught up after its start. It only reads, and other brokers may be

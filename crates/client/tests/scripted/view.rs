@@ -5,6 +5,7 @@ mod check;
 mod coordinators;
 mod evidence;
 mod large;
+mod observers;
 mod offsets;
 mod pace;
 mod platforms;

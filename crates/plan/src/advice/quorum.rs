@@ -13,9 +13,14 @@ const ADDRESS_KEYS: [&str; 2] = [
     "controller.quorum.bootstrap.servers",
 ];
 
-/// Returns the steps for a cluster that has no controller.
+/// Returns the steps for a cluster that has no controller, or none that knows its brokers.
 pub(super) fn restore(situation: Situation<'_>) -> Option<Procedure> {
     let view = situation.unfiltered;
+    if view.has_unknown_brokers() {
+        let repair = Step::general(Action::Repair(Suspect::MetadataLog));
+        return Some(Procedure::new(Section::LostQuorum, [repair]));
+    }
+
     let candidates = match &view.controllers {
         Controllers::Unavailable(_) => unresponsive_brokers(view),
         Controllers::Quorum(quorum) if quorum.require_majority().is_err() => {

@@ -122,6 +122,8 @@ pub enum Shutdown {
 pub enum Suspect {
     /// The controllers' disks, and the network to and between them.
     Quorum,
+    /// The controllers' metadata log, which may not be the one that the brokers have followed.
+    MetadataLog,
     /// The ZooKeeper ensemble, and the broker that is the controller.
     ZooKeeper,
     /// A controller's disk and network.

@@ -6,6 +6,7 @@ use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
 use super::Cause;
 use crate::check::{broker_down, check_majority};
+use crate::cluster::id_list;
 use crate::{
     BrokerState, BrokerStatus, Controllers, Finding, FindingKind, PartitionId, Unverified, View,
 };
@@ -88,6 +89,14 @@ impl View {
     pub(super) fn quorum_problem(&self, stopped: &BTreeSet<BrokerId>) -> Option<Problem> {
         let finding = match &self.controllers {
             Controllers::Unknown => return None,
+            Controllers::Quorum(quorum) if self.has_unknown_brokers() => {
+                let ids = id_list(&quorum.unknown_brokers);
+                let detail = format!(
+                    "brokers [{ids}] are running, but do not replicate the active controller's \
+                     metadata log"
+                );
+                Finding::general(FindingKind::NoQuorum, detail)
+            }
             Controllers::Quorum(quorum) => check_majority(quorum, stopped)?,
             Controllers::Denied(brokers) => {
                 let id = stopped.difference(brokers).next()?;

@@ -6,8 +6,8 @@
 //! The caller first removes any excluded topics from the view, but the faults of brokers and links
 //! that they have shown still count. The stop is refused if any of these holds:
 //!
-//! 1. No controller is active, the controllers would have no majority, or DescribeQuorum is denied
-//!    and a stopping node may be a controller.
+//! 1. No controller is active, the active one does not know the running brokers, the controllers
+//!    would have no majority, or DescribeQuorum is denied and a stopping node may be a controller.
 //! 2. An affected partition would be offline or under its min ISR.
 //! 3. A needed broker is faulty, or rejects requests for a partition in whose ISR it is. A TLS
 //!    fault does not count if all stopping nodes have one too.

@@ -88,6 +88,9 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Head
         Cause::NoQuorum if matches!(view.controllers, Controllers::Denied(_)) => {
             general("no_quorum", "the controller quorum is unknown")
         }
+        Cause::NoQuorum if view.has_unknown_brokers() => {
+            general("no_quorum", "the controller does not know the brokers")
+        }
         Cause::NoQuorum => general("no_quorum", "too few controllers"),
         Cause::VoterLagging(id) if view.has_new_metadata_directory(id) => (
             "voter_lagging",

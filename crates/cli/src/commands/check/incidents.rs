@@ -100,6 +100,12 @@ const INCIDENTS: &[Incident] = &[
             quorum.observers.insert(BrokerId(103));
         }
     }),
+    ("the controllers have lost their metadata log", |site| {
+        site.set_voters(101..=101, 101..=101);
+        if let Controllers::Quorum(quorum) = &mut site.view.controllers {
+            quorum.unknown_brokers = site.view.cluster.broker_ids();
+        }
+    }),
     ("a broker is frozen", |site| {
         site.fail(3, BrokerStatus::Silent, "timed out");
     }),

@@ -127,6 +127,10 @@ impl Report {
             Readiness::StaleMetadata => {
                 unready("stale", "it has not caught up with the metadata log")
             }
+            Readiness::UnknownToController => unready(
+                "unknown_to_controller",
+                "the active controller does not know it; do not restart it, and run 'klamm check'",
+            ),
             Readiness::OutOfSync {
                 partition,
                 leader,

@@ -288,6 +288,12 @@ fn repair(node: &Subject, suspect: Suspect) -> String {
         Suspect::Quorum => {
             "read the controllers' logs, and check their disks and the network to them".into()
         }
+        Suspect::MetadataLog => {
+            "do not restart the running brokers: they may be unable to rejoin. Read the Raft \
+             errors in their logs. If the controllers started on empty or wrong disks, restore \
+             their original metadata directories"
+                .into()
+        }
         Suspect::ZooKeeper => {
             "check that a majority of the ZooKeeper servers runs, and read controller.log on the \
              brokers. Do not restart the running brokers"

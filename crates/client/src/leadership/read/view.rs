@@ -18,6 +18,7 @@ mod liveness;
 mod log_dirs;
 mod metadata;
 mod min_isr;
+mod observers;
 mod platform;
 mod poller;
 mod quorum;
@@ -408,21 +409,45 @@ async fn read_controllers(
             view.controllers = Controllers::Denied(identity::dedicated_brokers(brokers).await);
         }
         Some(Err(error)) => return Err(error),
-        Some(Ok(earlier)) => {
-            let is_usable = |replica: &QuorumReplica| view.is_usable(replica.id);
-            let latest = quorum::confirm(&admin, earlier, brokers.timeout, is_usable).await?;
-
-            for (&id, broker) in &mut view.brokers {
-                if broker.status.is_usable() && quorum::is_lagging(&latest, id, None) {
-                    broker.status = BrokerStatus::Stale;
-                    broker.reason = "it has stopped following the metadata log".to_owned();
-                }
-            }
-            view.controllers = Controllers::Quorum(Quorum::from(&latest));
-        }
+        Some(Ok(earlier)) => record_quorum(&admin, earlier, brokers.timeout, view).await?,
     }
 
     read_reassignments(&admin, view).await
+}
+
+/// Records the confirmed quorum in `view`, and the brokers that do not follow its leader.
+async fn record_quorum(
+    admin: &Admin,
+    mut earlier: QuorumDescription,
+    timeout: Duration,
+    view: &mut View,
+) -> Result<(), ClientError> {
+    let expected = observers::expected(admin, view);
+    let mut missing = observers::find_missing(admin, &mut earlier, expected, timeout).await?;
+
+    let is_usable = |replica: &QuorumReplica| view.is_usable(replica.id);
+    let latest = quorum::confirm(admin, earlier, timeout, is_usable).await?;
+    let mut confirmed = Quorum::from(&latest);
+
+    // A controller that serves another broker has the right log, so the missing ones are at fault.
+    let serves_broker = confirmed
+        .observers
+        .iter()
+        .any(|&id| view.status(id).is_some_and(BrokerStatus::responds));
+    if !serves_broker {
+        confirmed.unknown_brokers = std::mem::take(&mut missing);
+    }
+
+    for (&id, broker) in &mut view.brokers {
+        let has_stopped = missing.contains(&id) || quorum::is_lagging(&latest, id, None);
+        if broker.status.is_usable() && has_stopped {
+            broker.status = BrokerStatus::Stale;
+            broker.reason = "it has stopped following the metadata log".to_owned();
+        }
+    }
+
+    view.controllers = Controllers::Quorum(confirmed);
+    Ok(())
 }
 
 /// Records the running reassignments in `view`. This must follow the read of the metadata, so that

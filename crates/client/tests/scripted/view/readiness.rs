@@ -25,7 +25,7 @@ async fn run(cluster: &Cluster, check: ReadinessCheck<'_>) -> Result<Readiness, 
     check.run(&cluster.admin().await, |_| {}).await
 }
 
-async fn readiness(cluster: &Cluster, node: i32) -> Readiness {
+pub(super) async fn readiness(cluster: &Cluster, node: i32) -> Readiness {
     run(cluster, once(node)).await.unwrap()
 }
 

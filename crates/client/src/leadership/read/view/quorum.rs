@@ -10,7 +10,7 @@ use crate::{Admin, ClientError, QuorumDescription, QuorumReplica};
 
 /// How long a replica has to catch up again. This exceeds the two seconds for which a stopped
 /// replica still counts as caught up.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a voter has to send its first fetch to a new leader.
 const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -121,8 +121,7 @@ pub(super) async fn describe(admin: &Admin) -> Option<Result<QuorumDescription, 
 /// Whether a node has stopped following the metadata log, or has not fetched it up to `committed`.
 /// The converse proves nothing, because a hung broker fetches records without applying them.
 pub(super) fn is_lagging(quorum: &QuorumDescription, id: BrokerId, committed: Option<i64>) -> bool {
-    // A broker that is missing has not fetched from this leader yet, or runs in ZooKeeper mode
-    // during a migration.
+    // One response cannot show why a broker is missing. `observers::find_missing` decides that.
     let Some(replica) = find_replica(quorum, id) else {
         return false;
     };

@@ -17,7 +17,7 @@ use super::identity::{Identity, identify, read_setting};
 use super::log_dirs::describe_log_dirs;
 use super::metadata::MAX_UNPUBLISHED;
 use super::round::read_offset;
-use super::{ViewOptions, platform, quorum};
+use super::{ViewOptions, observers, platform, quorum};
 use crate::leadership::read::metadata::require_complete;
 use crate::leadership::{LeadershipError, Readiness, observe, topic_partition};
 use crate::metadata::Cluster as Listing;
@@ -167,6 +167,14 @@ async fn find_metadata_lag(
     let Some(quorum) = quorum::describe(broker).await.transpose()? else {
         return Ok(None);
     };
+
+    // A broker is not caught up at its first fetch, so the tests below use the earlier response.
+    let mut latest = quorum.clone();
+    let timeout = evidence_timeout(broker);
+    let missing = observers::find_missing(broker, &mut latest, [node].into(), timeout).await?;
+    if !missing.is_empty() {
+        return Ok(Some(Readiness::UnknownToController));
+    }
 
     // After the loss of its disk, the node also fetches as an observer, which has no vote.
     let voter = quorum.voters.iter().find(|voter| voter.id == node);
