@@ -42,6 +42,8 @@ mod merge;
 mod placement;
 mod plan;
 mod planners;
+#[doc(hidden)]
+pub mod policy;
 mod reassignment;
 mod recovery;
 mod refusals;

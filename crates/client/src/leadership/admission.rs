@@ -1,6 +1,6 @@
 //! Decides whether a broker may be given leadership. A broker is admitted if both of these hold:
 //!
-//! 1. [`screen()`] has no finding that the command's [`Strictness`] refuses. This compares the
+//! 1. [`screen()`] has no finding that [the policy](klamm_plan::policy) refuses. This compares the
 //!    settings and the logs of each new leader, in a paced or strict command, a roll or a
 //!    reassignment. Other moves, a recovery and a take-back screen no broker.
 //! 2. It needs no trial, or [`admit`] admits it. That takes listeners without a refused finding,
@@ -47,6 +47,7 @@ mod trial;
 
 use std::time::Duration;
 
+use klamm_plan::policy::Evidence;
 use klamm_plan::{Cluster, Partition, View};
 
 pub(super) use self::compare::{Accepted, Role, compare, is_retention, logs};
@@ -56,7 +57,7 @@ use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
 pub(super) use self::screen::{Incoming, incoming, incoming_of, is_comparable, screen, successors};
 pub(super) use self::steady::TrafficWatch;
-pub(super) use self::terms::{Policy, Replicas, Strictness, Terms, replicas_of};
+pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
 use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
 use crate::leadership::LeadershipError;
@@ -136,7 +137,7 @@ pub(super) async fn admit<C: Command>(
     let mut warnings = Vec::new();
     if let Some(policy) = &candidate.policy {
         let comparison = probe_listeners(admin, view, &candidate, policy, &search).await;
-        let decision = comparison.decide(candidate.broker, policy.strictness);
+        let decision = comparison.decide(candidate.broker, policy.command);
         if !decision.is_admitted() {
             return Ok(Some(decision));
         }
@@ -148,7 +149,7 @@ pub(super) async fn admit<C: Command>(
             // because the ISRs of any partitions that the broker leads will soon shrink.
             candidate.traffic = None;
 
-            if policy.strictness >= Strictness::Differences {
+            if policy.refuses(Evidence::BrokenListener) {
                 candidate.doubt = Some(Doubt::Suspicion(suspicion.detail));
             } else {
                 has_tolerated_difference = true;

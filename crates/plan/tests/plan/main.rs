@@ -14,6 +14,7 @@ mod gap;
 mod maintenance;
 mod merge;
 mod placement;
+mod policy;
 mod reassignment;
 mod reassignment_goal;
 mod reassignment_journal;

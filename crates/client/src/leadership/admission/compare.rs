@@ -7,12 +7,13 @@ mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::{Command, Evidence};
 use klamm_plan::{BrokerStatus, Expectations, ReassignmentPlan, Refusals, Unverified, View};
 use klamm_protocol::SmallString;
 
 use self::logs::LogFindings;
 pub(crate) use self::settings::{is_deleting, is_retention};
-use super::{Admission, AdmissionResult, AdmissionStep, Incoming, Policy, Strictness, find};
+use super::{Admission, AdmissionResult, AdmissionStep, Incoming, Policy, find};
 use crate::leadership::boxed;
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -42,7 +43,7 @@ pub(crate) struct Comparison {
     /// The settings and listeners that could not be read.
     pub(crate) unverified: Vec<Unverified>,
     /// The brokers whose settings are unverified because the user may not read them.
-    pub(crate) denied: BTreeSet<BrokerId>,
+    denied: BTreeSet<BrokerId>,
     /// The listeners that klamm cannot probe on a present leader either, as behind a firewall.
     pub(crate) inconclusive: Vec<Unverified>,
     /// The objection to the listener that a trial is about to test.
@@ -61,6 +62,15 @@ pub(crate) struct Objection {
     /// The key or the listener's name by which it can be [`Accepted`].
     pub(crate) name: String,
     pub(crate) detail: String,
+}
+
+impl Objection {
+    pub(crate) fn evidence(&self) -> Evidence {
+        match self.step {
+            AdmissionStep::Listeners => Evidence::BrokenListener,
+            _ => Evidence::HarmfulSetting,
+        }
+    }
 }
 
 /// For each broker, the present leaders of its incoming partitions, with the topics of those.
@@ -157,7 +167,7 @@ impl Comparison {
     ) {
         let mut unrecorded = Incoming::new();
         for (&broker, names) in incoming {
-            if policy.strictness >= Strictness::Differences
+            if policy.refuses(Evidence::HarmfulSetting)
                 && let Some(&compacts) = self.deleting.get(&broker)
             {
                 refusals.insert(broker, compacts);
@@ -176,12 +186,12 @@ impl Comparison {
         self.logs.extend(boxed(found).await);
     }
 
-    /// Defers `broker` if `strictness` refuses one of its findings. The others become warnings.
-    pub(crate) fn decide(&self, broker: BrokerId, strictness: Strictness) -> Admission {
+    /// Defers `broker` if `command` refuses one of its findings. The others become warnings.
+    pub(crate) fn decide(&self, broker: BrokerId, command: Command) -> Admission {
         let mut admission = Admission::new(broker, AdmissionResult::Compared, "it had no trial");
         let mut grounds = Vec::new();
-        for (refused_from, step, detail) in self.findings(broker) {
-            if strictness >= refused_from {
+        for (evidence, step, detail) in self.findings(broker) {
+            if command.refuses(evidence) {
                 admission.step = admission.step.or(step);
                 grounds.push(detail);
             } else {
@@ -200,7 +210,6 @@ impl Comparison {
             .collect();
         if let Some(logs) = self.logs.get(&broker) {
             admission.missing_records = logs.objection.clone().map(|(missing, _)| missing.into());
-            admission.warnings.extend(logs.warning.clone());
         }
         admission
             .warnings
@@ -208,51 +217,43 @@ impl Comparison {
         admission
     }
 
-    /// Lists the findings about `broker`. Each has the least strictness that refuses it, and its
-    /// step if it is evidence.
-    fn findings(&self, broker: BrokerId) -> Vec<(Strictness, Option<AdmissionStep>, String)> {
+    /// Classifies an item of [`Self::unverified`].
+    pub(crate) fn evidence_of(&self, item: &Unverified) -> Evidence {
+        if item.broker.is_some_and(|id| self.denied.contains(&id)) {
+            Evidence::DeniedSettings
+        } else {
+            Evidence::Unreadable
+        }
+    }
+
+    /// Lists the findings about `broker`. Only one that proves a fault has a step.
+    fn findings(&self, broker: BrokerId) -> Vec<(Evidence, Option<AdmissionStep>, String)> {
         let mut findings = Vec::new();
         for objection in self.objections_to(broker) {
-            findings.push((
-                Strictness::Differences,
-                Some(objection.step),
-                objection.detail.clone(),
-            ));
+            let detail = objection.detail.clone();
+            findings.push((objection.evidence(), Some(objection.step), detail));
         }
 
-        if let Some(logs) = self.logs.get(&broker) {
-            // After a recorded refusal, the broker must prove that its logs are complete.
-            let level = |usual| {
-                if logs.has_refusal {
-                    Strictness::Logs
-                } else {
-                    usual
-                }
-            };
-            if let Some((_, detail)) = &logs.objection {
-                findings.push((
-                    level(Strictness::Differences),
-                    Some(AdmissionStep::Logs),
-                    detail.clone(),
-                ));
-            }
-            if let Some(item) = &logs.unverified {
-                // A healthy broker's gap ends within minutes, whereas a deletion is permanent.
-                let usual = if logs.has_unproven_gap {
-                    Strictness::Differences
-                } else {
-                    Strictness::MissingEvidence
-                };
-                findings.push((level(usual), None, not_verified(item)));
-            }
+        let no_logs = LogFindings::default();
+        let logs = self.logs.get(&broker).unwrap_or(&no_logs);
+        if let Some((_, detail)) = &logs.objection {
+            let step = Some(AdmissionStep::Logs);
+            findings.push((logs.objection_evidence(), step, detail.clone()));
+        }
+        if let Some(item) = &logs.unverified {
+            findings.push((logs.unverified_evidence(), None, not_verified(item)));
         }
 
         let leaders = self.pairs.get(&broker);
         let is_compared = |id| id == broker || leaders.is_some_and(|all| all.contains_key(&id));
         for item in &self.unverified {
             if item.broker.is_none_or(is_compared) {
-                findings.push((Strictness::MissingEvidence, None, not_verified(item)));
+                findings.push((self.evidence_of(item), None, not_verified(item)));
             }
+        }
+
+        if let Some(detail) = &logs.warning {
+            findings.push((Evidence::ExcusedGap, None, detail.clone()));
         }
         findings
     }

@@ -1,12 +1,13 @@
-//! The one policy for records. Paced and strict commands, rolls and reassignments screen each new
-//! leader, whether it is proven or not. [`Strictness`] decides what the evidence leads to.
+//! Screens each new leader of a paced or strict move, and of a roll, whether it is proven or not.
+//! [`Command::refuses`] decides what the evidence leads to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::Command;
 use klamm_plan::{Move, Obstacle, Plan, Refusals, Step, View};
 
 use super::compare::{Role, compare, find_peer};
-use super::{Admission, Policy, Strictness, find};
+use super::{Admission, Policy, find};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The partitions that each broker is to receive.
@@ -27,7 +28,7 @@ pub(crate) async fn screen(
         .add_logs(admin, view, incoming, policy, refusals)
         .await;
 
-    if policy.strictness == Strictness::Override {
+    if policy.command == Command::OVERRIDE {
         // Such a run verifies nothing, so its preview shows only what it has found.
         comparison.unverified.clear();
         for logs in comparison.logs.values_mut() {
@@ -39,7 +40,7 @@ pub(crate) async fn screen(
 
     incoming
         .keys()
-        .map(|&broker| comparison.decide(broker, policy.strictness))
+        .map(|&broker| comparison.decide(broker, policy.command))
         .filter(|decision| !decision.is_admitted() || !decision.warnings.is_empty())
         .collect()
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use klamm_plan::View;
+use klamm_plan::policy::{Command, Evidence};
 
 use super::{Accepted, Incoming};
 use crate::{Admin, BrokerId, TopicPartition};
@@ -31,7 +32,7 @@ pub(crate) struct Terms {
 /// What a command does about a new leader that differs from the present one.
 #[derive(Clone, Debug)]
 pub(crate) struct Policy {
-    pub(crate) strictness: Strictness,
+    pub(crate) command: Command,
     pub(crate) accepted: Accepted,
     /// The wall clock, from which retention counts.
     pub(crate) clock: fn() -> SystemTime,
@@ -51,20 +52,6 @@ pub(crate) fn replicas_of(incoming: &Incoming) -> Replicas {
         .collect()
 }
 
-/// The findings of a comparison that refuse a broker. Each level also refuses what the previous
-/// ones do, and warns about the rest. No level overrides a failed trial.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Strictness {
-    /// Refuses nothing. This is for a run that is neither paced nor strict.
-    Override,
-    /// Refuses a broker with a recorded refusal, if it lacks records or its logs cannot be read.
-    Logs,
-    /// Refuses a broker that differs from the present leaders, or has a wide gap.
-    Differences,
-    /// Refuses a broker that could not be compared.
-    MissingEvidence,
-}
-
 impl Default for Terms {
     fn default() -> Self {
         Self {
@@ -80,27 +67,19 @@ impl Default for Terms {
 }
 
 impl Policy {
-    /// Returns the policy of an election or a plan.
-    pub(crate) fn new(pace: bool, strict: bool, clock: fn() -> SystemTime) -> Self {
-        let strictness = match (pace, strict) {
-            (false, false) => Strictness::Override,
-            (true, false) => Strictness::Logs,
-            // An unpaced command does not require DESCRIBE_CONFIGS.
-            (false, true) => Strictness::Differences,
-            (true, true) => Strictness::MissingEvidence,
-        };
-        Self::at(strictness, clock)
-    }
-
     /// Returns a policy that accepts no difference.
-    pub(crate) fn at(strictness: Strictness, clock: fn() -> SystemTime) -> Self {
+    pub(crate) fn new(command: Command, clock: fn() -> SystemTime) -> Self {
         Self {
-            strictness,
+            command,
             accepted: Accepted::default(),
             clock,
             zookeeper_topic_configs: false,
             compared: Replicas::new(),
         }
+    }
+
+    pub(crate) fn refuses(&self, evidence: Evidence) -> bool {
+        self.command.refuses(evidence)
     }
 
     pub(super) fn now_ms(&self) -> i64 {

@@ -1,11 +1,12 @@
 //! Applies the policy for records to the brokers that would take over after a stop.
 
+use klamm_plan::policy::Command;
 use klamm_plan::{Refusals, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
 use crate::Admin;
 use crate::leadership::admission::logs::has_healthy_leader;
-use crate::leadership::admission::{Incoming, Policy, Role, Strictness, compare, successors};
+use crate::leadership::admission::{Incoming, Policy, Role, compare, successors};
 use crate::leadership::moves::find;
 
 /// Adds the findings about the successors to `outcome`. They fail only a strict check.
@@ -25,47 +26,39 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
 
     // The stop of a faulty leader is a repair, which must not be blocked.
     for (incoming, is_repair) in [(planned, false), (repairs, true)] {
-        let strictness = if options.strict && !is_repair {
-            Strictness::Differences
-        } else {
-            Strictness::Override
+        let command = Command::CheckStop {
+            strict: options.strict && !is_repair,
         };
         let policy = Policy {
             zookeeper_topic_configs: options.topic_configs && options.zookeeper_topic_configs,
-            ..Policy::at(strictness, options.clock)
+            ..Policy::new(command, options.clock)
         };
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
         comparison
             .add_logs(admin, view, &incoming, &policy, &mut Refusals::default())
             .await;
 
+        // The verdict is "unverified" for whatever a strict check would refuse.
+        let strict_form = Command::CheckStop { strict: !is_repair };
+        let unverified = &mut outcome.assessment.unverified;
         for item in std::mem::take(&mut comparison.unverified) {
-            let known = &mut outcome.assessment.unverified;
-            let is_reported = known.iter().any(|other| other.broker == item.broker);
-
-            // A check does not require DESCRIBE_CONFIGS on the cluster.
-            let is_denied = item
-                .broker
-                .is_some_and(|id| comparison.denied.contains(&id));
-            if is_repair || is_reported || is_denied {
-                outcome.notes.push(item);
+            let is_reported = unverified.iter().any(|other| other.broker == item.broker);
+            if !is_reported && strict_form.refuses(comparison.evidence_of(&item)) {
+                unverified.push(item);
             } else {
-                known.push(item);
+                outcome.notes.push(item);
+            }
+        }
+        for logs in comparison.logs.values_mut() {
+            if strict_form.refuses(logs.unverified_evidence()) {
+                unverified.extend(logs.unverified.take());
+            } else {
+                outcome.notes.extend(logs.unverified.take());
             }
         }
 
-        let unread = comparison
-            .logs
-            .values_mut()
-            .filter_map(|logs| logs.unverified.take());
-        if is_repair {
-            outcome.notes.extend(unread);
-        } else {
-            outcome.assessment.unverified.extend(unread);
-        }
-
         for broker in incoming.into_keys() {
-            let admission = comparison.decide(broker, strictness);
+            let admission = comparison.decide(broker, command);
             if !admission.is_admitted() {
                 outcome
                     .assessment

@@ -5,11 +5,13 @@ use std::num::NonZeroUsize;
 use std::slice::Chunks;
 use std::time::{Duration, SystemTime};
 
+use klamm_plan::policy::Command;
 use klamm_plan::{Cluster, Obstacle, PartitionId};
 use tokio::time::sleep;
 
 use super::health::{Gate, Stage};
 use crate::Admin;
+use crate::leadership::admission::Policy;
 use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{Event, LeadershipError};
 
@@ -50,6 +52,13 @@ pub struct WaveOptions {
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]
     pub clock: fn() -> SystemTime,
+}
+
+impl WaveOptions {
+    pub(super) fn policy(&self) -> Policy {
+        let Self { pace, strict, .. } = *self;
+        Policy::new(Command::Move { pace, strict }, self.clock)
+    }
 }
 
 impl Default for WaveOptions {

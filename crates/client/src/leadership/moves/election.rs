@@ -20,7 +20,7 @@ use super::health::{
 };
 use super::paced::{PacedWork, Pacer, run_paced};
 use super::screening::{require_admitted, screen_unpaced};
-use crate::leadership::admission::{DrainRecord, Policy, Terms, incoming, screen};
+use crate::leadership::admission::{DrainRecord, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::request::{Outcome, elect};
@@ -127,7 +127,7 @@ impl<'a> Election<'a> {
             Some((id.clone(), winner.ok()?))
         });
         let incoming = incoming(view, elections);
-        let policy = Policy::new(options.pace, options.strict, options.clock);
+        let policy = options.policy();
 
         // Responses are ordered, so a cancelled comparison must not share the election's
         // connections.
@@ -239,6 +239,9 @@ impl<'a> Election<'a> {
             return self.apply(&[]).await.map(drop);
         }
 
+        let mut policy = options.policy();
+        policy.accepted.listeners = options.excluded_listeners;
+
         // A strict election has the health check even without a baseline.
         let empty_baseline = || options.strict.then(|| Cluster::new(""));
         let health = options
@@ -255,8 +258,6 @@ impl<'a> Election<'a> {
         let gate = Gate::new(health, wait);
 
         let waves = (options.batch_size, options.pause);
-        let mut policy = Policy::new(options.pace, options.strict, options.clock);
-        policy.accepted.listeners = options.excluded_listeners;
         if options.pace {
             let terms = Terms {
                 policy: Some(policy),

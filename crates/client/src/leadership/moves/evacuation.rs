@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::{Duration, SystemTime};
 
+use klamm_plan::policy::Command;
 use klamm_plan::{
     BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, View,
 };
 use tokio::time::{Instant, timeout};
 
 use crate::leadership::admission::{
-    DrainRecord, Incoming, Policy, Role, Strictness, Terms, compare, incoming, logs,
+    DrainRecord, Incoming, Policy, Role, Terms, compare, incoming, logs,
 };
 use crate::leadership::{
     BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, ViewOptions, read_view,
@@ -187,7 +188,7 @@ async fn find_deleting(
     incoming: &Incoming,
     clock: fn() -> SystemTime,
 ) -> BTreeSet<BrokerId> {
-    let policy = Policy::at(Strictness::Override, clock);
+    let policy = Policy::new(Command::OVERRIDE, clock);
     let comparison = Box::pin(compare(admin, view, incoming, &policy, Role::Leader)).await;
     let mut deleting: BTreeSet<_> = comparison.deleting.into_keys().collect();
 

@@ -7,6 +7,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use klamm_plan::policy::Command;
 use klamm_plan::{
     BrokerStatus, Cluster, Move, Obstacle, Operation, Partition, PartitionId, Plan, Refusals,
     State, Step, View,
@@ -22,7 +23,7 @@ use super::health::{
 use super::paced::{PacedWork, Pacer, run_paced};
 use super::screening::{is_screened, require_admitted, screen_unpaced};
 use crate::client::Route;
-use crate::leadership::admission::{Policy, Strictness, Terms, incoming_of, screen};
+use crate::leadership::admission::{Policy, Terms, incoming_of, screen};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
 use crate::leadership::reorder::{Rejections, reorder};
@@ -72,6 +73,13 @@ pub struct ExecuteOptions {
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]
     pub clock: fn() -> SystemTime,
+}
+
+impl ExecuteOptions {
+    fn policy(&self) -> Policy {
+        let Self { pace, strict, .. } = *self;
+        Policy::new(Command::Move { pace, strict }, self.clock)
+    }
 }
 
 impl Default for ExecuteOptions {
@@ -239,7 +247,7 @@ impl<'a> Executor<'a> {
     /// warnings of a run with `options` in its [`Execution::admissions`]. This changes nothing in
     /// the cluster.
     pub async fn compare_leaders(&mut self, options: ExecuteOptions) {
-        let policy = Policy::new(options.pace, options.strict, options.clock);
+        let policy = options.policy();
         let incoming = incoming_of(&self.plan, &self.view);
         let refusals = &mut self.refusals;
         self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
@@ -256,7 +264,7 @@ impl<'a> Executor<'a> {
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
         let terms = Terms {
-            policy: Some(Policy::new(options.pace, options.strict, options.clock)),
+            policy: Some(options.policy()),
             ..Default::default()
         };
         self.run_with(options, terms, notify).await
@@ -304,7 +312,7 @@ impl<'a> Executor<'a> {
         // A run without a screening overrides the refusals of the brokers that it elects.
         let mut overridden = Vec::new();
         match &terms.policy {
-            Some(policy) if policy.strictness > Strictness::Override => {
+            Some(policy) if policy.command != Command::OVERRIDE => {
                 screen_unpaced(self, policy, &mut open, &mut notify).await?;
             }
             _ => overridden.extend(open.iter().copied().filter(|change| self.must_wait(change))),

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::Command;
 use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule};
 
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
 use crate::leadership::admission::logs::{LogFindings, has_healthy_leader, read_gaps};
 use crate::leadership::admission::{
-    Accepted, Incoming, Policy, Role, Strictness, compare, incoming, is_retention, replicas_of,
+    Accepted, Incoming, Policy, Role, compare, incoming, is_retention, replicas_of,
 };
 use crate::leadership::moves::find;
 use crate::leadership::{AdmissionStep, LeadershipError, topic_partition};
@@ -118,13 +119,19 @@ impl Reassigner<'_> {
 
         let mut differences = Vec::new();
         for (broker, objections) in comparison.objections {
-            differences.extend(objections.into_iter().map(|objection| Incompatibility {
-                broker,
-                step: objection.step,
-                name: objection.name,
-                detail: objection.detail,
-                missing_records: None,
-            }));
+            for objection in objections {
+                if !policy.refuses(objection.evidence()) {
+                    self.warn(objection.detail);
+                    continue;
+                }
+                differences.push(Incompatibility {
+                    broker,
+                    step: objection.step,
+                    name: objection.name,
+                    detail: objection.detail,
+                    missing_records: None,
+                });
+            }
         }
         for (broker, found) in comparison.logs {
             differences.extend(self.judge_logs(broker, found, &policy)?);
@@ -141,23 +148,29 @@ impl Reassigner<'_> {
     fn judge_logs(
         &mut self,
         broker: BrokerId,
-        found: LogFindings,
+        mut found: LogFindings,
         policy: &Policy,
     ) -> Result<Option<Incompatibility>, LeadershipError> {
-        if let Some(item) = found.unverified {
-            if found.has_refusal || self.options.strict {
+        if let Some(item) = found.unverified.take() {
+            if policy.refuses(found.unverified_evidence()) {
                 let subject = format!("the logs of broker {broker}");
                 return Err(LeadershipError::unreadable(subject, item.reason));
             }
             self.add_unverified(vec![item]);
         }
 
-        let warning = found.warning.filter(|text| !self.warnings.contains(text));
-        self.warnings.extend(warning);
+        if let Some(warning) = found.warning.take() {
+            self.warn(warning);
+        }
 
-        let Some((missing, detail)) = found.objection else {
+        let Some((missing, detail)) = found.objection.take() else {
             return Ok(None);
         };
+        if !policy.refuses(found.objection_evidence()) {
+            self.warn(detail);
+            return Ok(None);
+        }
+
         let key = if missing.may_be_compacted {
             "log.cleanup.policy"
         } else {
@@ -176,10 +189,18 @@ impl Reassigner<'_> {
         }))
     }
 
+    fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
     fn policy(&self) -> Policy {
         let keys = self.options.expected_keys.iter().cloned();
         Policy {
-            strictness: Strictness::Differences,
+            command: Command::Reassignment {
+                strict: self.options.strict,
+            },
             accepted: Accepted {
                 keys: keys.map(Expectation::Key).collect(),
                 listeners: self.options.excluded_listeners.clone(),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_plan::policy::{Command, Evidence};
 use klamm_plan::{
     BrokerStatus, Change, Expectation, Expectations, Refusals, RollNode, RollState, View,
 };
@@ -14,8 +15,7 @@ use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, Waiver};
 use crate::leadership::admission::{
-    Accepted, Incoming, Policy, Strictness, incoming_of, is_retention, logs, replicas_of, screen,
-    successors,
+    Accepted, Incoming, Policy, incoming_of, is_retention, logs, replicas_of, screen, successors,
 };
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
 
@@ -151,7 +151,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 .await?;
         };
 
-        if let Some((missing, detail)) = objection {
+        let evidence = if has_refusal {
+            Evidence::RecordedRefusal
+        } else {
+            Evidence::GapAfterRestart
+        };
+        if let Some((missing, detail)) = objection
+            && policy.refuses(evidence)
+        {
             self.roll.plan.set_refusals(refusals);
             self.roll.missing_records = Some(missing);
             return Err(self.fail(id, StopCause::IncompleteReplicas, detail));
@@ -227,16 +234,6 @@ impl Roll<'_> {
 
     /// A roll accepts the keys that it expects, and those that it has changed itself.
     fn policy(&self) -> Policy {
-        let has_expectations = !self.options.expect.is_empty();
-        let strictness = if self.options.strict && has_expectations {
-            // Only a roll with expectations requires DESCRIBE_CONFIGS.
-            Strictness::MissingEvidence
-        } else if self.options.strict || has_expectations {
-            Strictness::Differences
-        } else {
-            Strictness::Logs
-        };
-
         let changed_keys = self
             .nodes()
             .iter()
@@ -246,7 +243,10 @@ impl Roll<'_> {
             .map(|change| change.key.as_str());
 
         Policy {
-            strictness,
+            command: Command::Roll {
+                expect: !self.options.expect.is_empty(),
+                strict: self.options.strict,
+            },
             accepted: Accepted {
                 keys: self.expecting(changed_keys),
                 ..Default::default()

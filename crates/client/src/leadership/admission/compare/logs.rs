@@ -9,11 +9,12 @@ mod describe;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::Evidence;
 use klamm_plan::{BrokerStatus, Cluster, Gap, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
 
 use super::{Comparison, Role, find_pairs, settings};
-use crate::leadership::admission::{Incoming, MissingRecords, Policy, Strictness, find};
+use crate::leadership::admission::{Incoming, MissingRecords, Policy, find};
 use crate::leadership::read::retention::{LogQuery, LogReport, References, compactable};
 use crate::leadership::{observe, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
@@ -28,7 +29,29 @@ pub(crate) struct LogFindings {
     pub(crate) warning: Option<String>,
     pub(crate) unverified: Option<Unverified>,
     /// Whether a wide gap is only unverified, because its topic's configs were not read.
-    pub(crate) has_unproven_gap: bool,
+    has_unproven_gap: bool,
+}
+
+impl LogFindings {
+    /// Classifies [`Self::objection`].
+    pub(crate) fn objection_evidence(&self) -> Evidence {
+        if self.has_refusal {
+            Evidence::RecordedRefusal
+        } else {
+            Evidence::WideGap
+        }
+    }
+
+    /// Classifies [`Self::unverified`].
+    pub(crate) fn unverified_evidence(&self) -> Evidence {
+        if self.has_refusal {
+            Evidence::RecordedRefusal
+        } else if self.has_unproven_gap {
+            Evidence::UnprovenGap
+        } else {
+            Evidence::Unreadable
+        }
+    }
 }
 
 /// Compares the `incoming` replicas of brokers without a recorded refusal.
@@ -67,7 +90,7 @@ pub(crate) async fn compare_incoming(
             found.warning = describe::tolerated(broker, &report);
         } else {
             // One restart should repair a refused broker, so the operator needs the whole list.
-            if policy.strictness >= Strictness::Differences {
+            if policy.refuses(Evidence::WideGap) {
                 add_other_gaps(admin, view, query(admin, view, broker, policy), &mut report).await;
             }
             let missing = MissingRecords {
