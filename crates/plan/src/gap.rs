@@ -6,7 +6,12 @@
 //!
 //! Raising a retention leaves gaps on healthy brokers too, but only inside the leader's oldest
 //! segment. Kafka does not report segment boundaries, so `segment.ms` and `segment.bytes` bound
-//! that segment. A gap that cannot end inside it is *wide*.
+//! that segment. A gap that cannot end inside it is *wide*. That is so in any of these cases:
+//!
+//! - The follower's log is empty.
+//! - The leader's log is larger by over one and a half times `segment.bytes`.
+//! - The follower's first record is newer than the leader's by over `segment.ms` plus ten minutes,
+//!   or by over twice `segment.ms`.
 //!
 //! The follower may have had one more retention check under the old limit than the leader, so both
 //! bounds have a margin. Neither margin hides a second full segment: in a busy partition, such a

@@ -140,7 +140,7 @@ pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
         if admission.deletes_as_follower() {
             out.warn(&format!(
                 "broker {broker} also deletes records as a follower, so correcting it is not enough; \
-                 see \"A broker that lacks records\" in docs/reference/admission.md"
+                 see \"A broker that lacks records\" in docs/guides/refused-broker.md"
             ));
         }
     }
