@@ -6,6 +6,7 @@ mod check;
 mod degraded;
 mod flags;
 mod json;
+mod maintenance;
 mod monitoring;
 mod pace;
 mod ready;
@@ -289,7 +290,7 @@ async fn restore_waits_for_a_drained_broker_to_rejoin_the_isr_before_moving_lead
              2             2            3      +1  ██+
              3             2            3      +1  ██+
 
-        drain: 4 partitions changed (2 new leaders)
+        drain: 4 partitions changed (2 new leaders); broker 1 leads no partition
     "#]]
     .assert_eq(&f.run("drain 1 --plan @p").await);
     f.run("elect --election-type preferred --all-topic-partitions")

@@ -141,6 +141,14 @@ fn demote(
 /// Changes made by the `previous` plan are ignored, so that a resumed drain gets the same result as
 /// its first run.
 pub fn drained_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
+    drained_among(cluster.brokers.keys().copied().collect(), cluster, previous)
+}
+
+fn drained_among(
+    brokers: BTreeSet<BrokerId>,
+    cluster: &Cluster,
+    previous: Option<&Plan>,
+) -> BTreeSet<BrokerId> {
     let originals: BTreeMap<_, _> = previous
         .into_iter()
         .filter(|plan| plan.state != State::Restored)
@@ -158,7 +166,7 @@ pub fn drained_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<B
         .filter(|list| list.len() > 1)
         .collect();
 
-    let mut never_first: BTreeSet<_> = cluster.brokers.keys().copied().collect();
+    let mut never_first = brokers.clone();
     for list in &lists {
         never_first.remove(&list[0]);
     }
@@ -170,7 +178,7 @@ pub fn drained_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<B
         demoted.append(&mut latest);
         latest = usually_last(&lists, &demoted);
     }
-    demoted.retain(|id| cluster.brokers.contains_key(id));
+    demoted.retain(|id| brokers.contains(id));
 
     &never_first | &demoted
 }
@@ -204,6 +212,33 @@ fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTree
 }
 
 impl Cluster {
+    /// Returns the brokers that [appear to be drained](drained_brokers), and that a balance would
+    /// give leadership once they are in sync. With few partitions, a broker can lead none without a
+    /// drain. This method is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub fn unrestored_brokers(&self) -> BTreeSet<BrokerId> {
+        // A broker under maintenance may still be down, or catching up.
+        let mut drained = drained_among(self.broker_ids(), self, None);
+        if drained.is_empty() {
+            return drained;
+        }
+
+        let problem = Problem::new(self, |_, partition, candidates| {
+            candidates.extend(&partition.replicas);
+        });
+        let balanced = problem.solve(Goal::Brokers, None).leaders;
+        let current = self.leader_counts();
+
+        drained.retain(|&id| {
+            let share = balanced
+                .iter()
+                .filter(|&&leader| leader == Some(id))
+                .count();
+            share > current.get(&id).copied().unwrap_or(0)
+        });
+        drained
+    }
+
     /// Whether `broker` is the preferred leader of a replicated partition, so that Kafka's
     /// automatic rebalancer can elect it. This method is only for `klamm-cli`.
     #[doc(hidden)]

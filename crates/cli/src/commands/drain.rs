@@ -7,9 +7,12 @@ use clap::Args;
 use klamm_client::BrokerId;
 use klamm_plan::{Cluster, Plan, drain_selected, drained_brokers};
 
+use crate::connect::Target;
 use crate::engines::leadership::{
     CommonArgs, Planned, Scope, Session, Source, brokers_in_rack, epilogue,
 };
+use crate::ui::command::flag;
+use crate::ui::duration::Shown;
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
@@ -50,7 +53,7 @@ pub(crate) struct DrainArgs {
     exclude_broker: Vec<BrokerId>,
 
     /// Save the plan here, for 'klamm restore'; required unless this is a dry run.
-    #[arg(long, value_name = "FILE", required_unless_present = "dry_run")]
+    #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
 
     #[command(flatten)]
@@ -62,6 +65,10 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
         return Err(Problem::misuse("--log-dir requires exactly one broker")
             .next("drain each broker's directories with a separate command"));
     }
+    if args.plan.is_none() && !args.common.execution.dry_run {
+        return Err(missing_plan(args, out));
+    }
+
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
     session.run(async |admin, view, stored| {
         let mut brokers = BTreeSet::from_iter(args.brokers.iter().copied());
@@ -80,6 +87,37 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
         let scope = Some(scope);
         Ok(Planned { plan, scope })
     })
+}
+
+/// Shows the recommended form of the command, with the same selection.
+fn missing_plan(args: &DrainArgs, out: &Output) -> Problem {
+    // This records the connection flags for the printed command, which reports any error in them.
+    let _ = Target::new(&args.common.connection, out);
+
+    let ids = args.brokers.iter().map(ToString::to_string);
+    let mut words: Vec<_> = ["drain".to_owned()].into_iter().chain(ids).collect();
+    let file = format!("{}.json", words.join("-"));
+
+    words.extend(flags("rack", &args.rack));
+    words.extend(flags("topic", &args.topic));
+    words.extend(flags("exclude-topic", &args.exclude_topic));
+    words.extend(flags(
+        "log-dir",
+        args.log_dir.iter().map(|dir| dir.display()),
+    ));
+    words.extend(flags("exclude-broker", &args.exclude_broker));
+    words.extend(flags("timeout", args.common.connection.timeout.map(Shown)));
+    words.push(flag("plan", &file));
+
+    Problem::misuse("a drain requires --plan FILE, which records how to undo it")
+        .next("for planned maintenance, run:")
+        .commands(vec![args.common.execution.planned_command(words.join(" "))])
+}
+
+fn flags(name: &str, values: impl IntoIterator<Item: ToString>) -> impl Iterator<Item = String> {
+    values
+        .into_iter()
+        .map(move |value| flag(name, &value.to_string()))
 }
 
 /// Warns if `plan` has to give leadership back to a broker that appears to be drained.

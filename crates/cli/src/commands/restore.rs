@@ -12,6 +12,9 @@ use crate::ui::output::Output;
 /// Waits for the brokers to be in sync (up to 5m, unless --wait is given), then restores the replica
 /// order and elects the preferred leaders. Partitions whose assignment has changed since are
 /// reported and left alone.
+///
+/// Warns if a broker of a drain still appears drained afterwards. With --strict, that is a failure
+/// if the plan is empty.
 #[derive(Debug, Args)]
 #[command(after_long_help = epilogue("restore drain-1.json"))]
 pub(crate) struct RestoreArgs {

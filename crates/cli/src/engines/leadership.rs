@@ -4,6 +4,7 @@
 mod admission;
 mod args;
 mod journal;
+mod maintenance;
 mod pace;
 mod records;
 mod render;

@@ -4,7 +4,8 @@
 //! Every printed command therefore has the flags of this run, even if they came from variables: the
 //! operator who reads the log of a scheduled run has other ones. Credentials stay in their file.
 //!
-//! Planned work is printed only in its safe form, by [`planned`], [`apply`] and [`restore`].
+//! Planned work is printed only in its safe form, by [`planned`], [`planned_within`] and
+//! [`restore`].
 //!
 //! [`klamm`] and [`kafka`] build a command for a line of its own. Prose puts a klamm command in
 //! single quotes, and the functions that print prose pass it through [`complete`].
@@ -86,14 +87,13 @@ pub(crate) fn restore(path: &Path) -> String {
     planned(&format!("restore {}", operand(path)))
 }
 
-/// Builds the command that executes the plan at `path` within the limits of its dry run.
-pub(crate) fn apply(
-    path: &Path,
+/// Like [`planned`], but keeps the limits that the operator has chosen.
+pub(crate) fn planned_within(
+    mut args: String,
     batch_size: Option<NonZeroUsize>,
     pause: Option<Duration>,
     wait: Option<Duration>,
 ) -> String {
-    let mut args = format!("apply {}", operand(path));
     args.extend(batch_size.map(|it| format!(" --batch-size {it}")));
     args.extend(wait.map(|it| format!(" --wait {}", Shown(it))));
     match pause {
@@ -101,6 +101,15 @@ pub(crate) fn apply(
         Some(pause) => klamm(&format!("{args} --pause {} --strict", Shown(pause))),
         None => planned(&args),
     }
+}
+
+/// Formats a flag for a shell, on one line.
+pub(crate) fn flag(name: &str, value: &str) -> String {
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    let value = quoted(value)
+        .replace('\n', r"'$'\n''")
+        .replace('\t', r"'$'\t''");
+    format!("--{name}{separator}{value}")
 }
 
 /// Quotes a path so that neither the shell nor klamm reads it as anything else.

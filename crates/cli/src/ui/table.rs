@@ -1,5 +1,8 @@
 //! Tables and text wrapping for terminal output.
 
+use std::collections::BTreeSet;
+
+use klamm_client::BrokerId;
 pub(crate) use klamm_explain::text::Look;
 use klamm_explain::text::table::display_width;
 pub(crate) use klamm_explain::text::table::{Align, Cell, Style, Table};
@@ -14,6 +17,18 @@ pub(crate) fn plural(count: usize, noun: &str) -> String {
     } else {
         format!("{count} {noun}s")
     }
+}
+
+/// Formats ids as a flag accepts them: `1,3`.
+pub(crate) fn id_list(ids: &BTreeSet<BrokerId>) -> String {
+    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    ids.join(",")
+}
+
+/// Formats ids with their noun: `broker 1`, `brokers 1,3`.
+pub(crate) fn named_brokers(ids: &BTreeSet<BrokerId>) -> String {
+    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+    format!("{noun} {}", id_list(ids))
 }
 
 /// Wraps a paragraph to the terminal width, at most 100 columns, and indents every line. Quoted

@@ -363,6 +363,28 @@ fn drain_avoids_previously_drained_brokers_even_if_they_lead_newly_created_parti
 }
 
 #[test]
+fn drained_broker_is_unrestored_even_while_it_is_down() {
+    let before = evenly_placed(3);
+    assert_eq!(before.unrestored_brokers(), ids(&[]));
+
+    let mut now = apply(&mut drain(&before, &[1]), &before);
+    assert_eq!(now.unrestored_brokers(), ids(&[1]));
+
+    now.brokers.retain(|id, _| id.0 != 1);
+    for partition in &mut now.topics.get_mut("t").unwrap().partitions {
+        partition.isr.retain(|id| id.0 != 1);
+    }
+    assert_eq!(now.unrestored_brokers(), ids(&[1]));
+}
+
+#[test]
+fn broker_without_a_share_of_the_leaders_is_not_unrestored() {
+    let small = cluster(4, &[&[1, 2, 3], &[2, 3, 1]]);
+    assert_eq!(drained_brokers(&small, None), ids(&[3, 4]));
+    assert_eq!(small.unrestored_brokers(), ids(&[]));
+}
+
+#[test]
 fn drain_of_selected_partitions_still_avoids_previously_drained_brokers() {
     let before = evenly_placed(3);
     let mut now = apply(&mut drain(&before, &[1]), &before);

@@ -8,13 +8,13 @@ use klamm_client::leadership::{
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
 
-use super::args::{RollArgs, expect_flags, id_list};
+use super::args::{RollArgs, expect_flags};
 use crate::connect::Target;
 use crate::engines::leadership::{Drain, Fault, Procedure};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::table::abridged;
+use crate::ui::table::{abridged, id_list};
 
 /// The number of topics that a comment names.
 const MAX_TOPICS: usize = 5;

@@ -1,6 +1,5 @@
 //! The arguments of `klamm roll`, and the command lines that continue a roll.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,13 +12,13 @@ use klamm_plan::{Expectation, Expectations};
 
 use crate::connect::ConnectionArgs;
 use crate::engines::leadership::brokers_in_rack;
-use crate::ui::command;
+use crate::ui::command::{self, flag};
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
 use crate::ui::number::{between, node_id};
 use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
+use crate::ui::table::id_list;
 use crate::ui::unverified::StrictArgs;
 
 /// The arguments that select and restart the nodes of a whole roll.
@@ -371,24 +370,11 @@ impl RollArgs {
     }
 }
 
-pub(super) fn id_list(ids: &BTreeSet<BrokerId>) -> String {
-    Vec::from_iter(ids.iter().map(ToString::to_string)).join(",")
-}
-
 pub(super) fn expect_flags(expect: &Expectations) -> Vec<String> {
     expect
         .iter()
         .map(|it| flag("expect", &it.to_string()))
         .collect()
-}
-
-/// Formats a flag for a shell, on one line.
-pub(super) fn flag(name: &str, value: &str) -> String {
-    let separator = if value.starts_with('-') { '=' } else { ' ' };
-    let value = quoted(value)
-        .replace('\n', r"'$'\n''")
-        .replace('\t', r"'$'\t''");
-    format!("--{name}{separator}{value}")
 }
 
 #[cfg(all(test, unix))]

@@ -8,10 +8,10 @@ use klamm_client::leadership::{Admission, RollEvent, RollWait, WaitReason, Waive
 use klamm_plan::{BrokerId, RollPhase, RollProgress};
 
 use super::advice::named;
-use super::args::{RollArgs, flag};
+use super::args::RollArgs;
 use super::changes::Printed;
 use crate::engines::leadership::Trials;
-use crate::ui::command;
+use crate::ui::command::{self, flag};
 use crate::ui::output::Output;
 use crate::ui::progress::left_suffix;
 use crate::ui::table::{plural, printable};

@@ -6,9 +6,9 @@ use clap::{Arg, Args};
 
 use super::PaceArgs;
 use crate::connect::ConnectionArgs;
-use crate::ui::duration;
 use crate::ui::output::Format;
 use crate::ui::unverified::StrictArgs;
+use crate::ui::{command, duration};
 
 /// The end of a plan command's long help.
 pub(crate) fn epilogue(example: &str) -> String {
@@ -45,7 +45,7 @@ fn describe_strict(arg: Arg) -> Arg {
 #[command(mut_arg("strict", describe_strict))]
 pub(crate) struct CommonArgs {
     #[command(flatten)]
-    pub(super) execution: ExecutionArgs,
+    pub(crate) execution: ExecutionArgs,
 
     #[command(flatten)]
     pub(super) pace: PaceArgs,
@@ -54,7 +54,7 @@ pub(crate) struct CommonArgs {
     pub(super) strict: StrictArgs,
 
     #[command(flatten)]
-    pub(super) connection: ConnectionArgs,
+    pub(crate) connection: ConnectionArgs,
 }
 
 #[derive(Debug, Args)]
@@ -103,6 +103,13 @@ pub(crate) struct ExecutionArgs {
     /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Format,
+}
+
+impl ExecutionArgs {
+    /// Builds a command for planned work, with the limits of this run.
+    pub(crate) fn planned_command(&self, args: String) -> String {
+        command::planned_within(args, self.batch_size, self.pause, self.wait)
+    }
 }
 
 fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {

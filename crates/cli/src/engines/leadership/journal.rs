@@ -73,7 +73,7 @@ impl<'a> Journal<'a> {
         let path = self.path.display();
         if plan.state() == State::Planned {
             self.save(plan)?;
-            let apply = command::apply(self.path, args.batch_size, args.pause, args.wait);
+            let apply = args.planned_command(format!("apply {}", command::operand(self.path)));
             out.talk("saved the plan; execute it with:");
             out.draw(&command_lines(&[apply]));
         } else {

@@ -14,7 +14,8 @@ use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
 use crate::ui::output::Format;
 use crate::ui::table::{
-    Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, word, wrapped,
+    Align, Cell, Look, Style, Table, closing, first_rows, named_brokers, plural, printable, word,
+    wrapped,
 };
 
 /// The maximum number of partitions listed under each reason for a skip or failure.
@@ -38,6 +39,9 @@ pub(super) struct Report<'a> {
     pub(super) is_complete: bool,
     #[serde(skip)]
     caveats: String,
+    /// The brokers of a drain that has left them no partition to lead.
+    #[serde(skip)]
+    vacated: BTreeSet<BrokerId>,
 }
 
 /// A selected partition that a drained broker leads in the end, or may lead if it is hidden.
@@ -135,6 +139,12 @@ impl<'a> Report<'a> {
         report.unverified = unverified.map(ToString::to_string).collect();
         report.admissions = execution.admissions.iter().map(Into::into).collect();
         report.is_complete = execution.is_complete(is_selected);
+
+        let drained = plan.drained();
+        let has_drained = !dry_run && !plan.is_restore() && report.is_complete;
+        if has_drained && execution.view.leaderships(&drained).is_empty() {
+            report.vacated = drained;
+        }
         report
     }
 
@@ -331,6 +341,14 @@ impl<'a> Report<'a> {
         ];
         for (count, label) in others.into_iter().filter(|&(count, _)| count > 0) {
             text += &format!(", {count} {label}");
+        }
+        if !self.vacated.is_empty() {
+            let verb = if self.vacated.len() == 1 {
+                "leads"
+            } else {
+                "lead"
+            };
+            text += &format!("; {} {verb} no partition", named_brokers(&self.vacated));
         }
         text + &self.caveats
     }

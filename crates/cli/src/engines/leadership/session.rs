@@ -8,10 +8,11 @@ use klamm_client::Admin;
 use klamm_client::leadership::{
     ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, read_view,
 };
-use klamm_plan::{Operation, Plan, State, Unverified, View};
+use klamm_plan::{Cluster, Operation, Plan, State, Unverified, View};
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
+use super::maintenance::{advise_on_lost_plan, show_next_commands, verify_restore};
 use super::render::Report;
 use super::{
     PaceArgs, Procedure, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
@@ -95,10 +96,12 @@ impl<'a> Session<'a> {
             .as_ref()
             .expect("apply and restore require a plan file");
         let Some(plan) = journal.stored().cloned() else {
-            return Err(
-                Problem::misuse(format!("plan {} does not exist", journal.path.display()))
-                    .next("pass a file that was saved with --plan"),
-            );
+            let path = journal.path.display();
+            let problem = Problem::misuse(format!("plan {path} does not exist, or is empty"));
+            return Err(match self.source {
+                Source::Reversed => advise_on_lost_plan(problem),
+                _ => problem.next("pass a file that was saved with --plan"),
+            });
         };
         self.run(async |_, _, _| Ok(plan))
     }
@@ -177,6 +180,7 @@ impl<'a> Session<'a> {
             (Source::Reversed, State::Restored) => {
                 self.out.talk("the plan has already been restored");
                 self.show(&Report::empty("restore", self.args.dry_run))?;
+                self.verify_restore(&plan, cluster)?;
                 return Ok(None);
             }
             (Source::Reversed, State::Planned) => {
@@ -201,6 +205,9 @@ impl<'a> Session<'a> {
             let forecast = executor.forecast_with(self.options());
             self.show(&Report::new(&forecast, self.scope.as_ref(), true))?;
             self.advise(&forecast);
+            if plan.is_restore() && forecast.is_complete(|_, _| true) {
+                self.verify_restore(&plan, &forecast.after)?;
+            }
             if self.pace.pace {
                 let (before, after) = (&forecast.before, &forecast.after);
                 show_paced_time(admin, &forecast.view, before, after, self.out).await;
@@ -239,6 +246,12 @@ impl<'a> Session<'a> {
         };
         self.out.talk(&preview);
         self.advise(forecast);
+        if !self.strict.strict {
+            self.out.note(
+                "without --strict, even a broker that would delete records is elected. For \
+                 planned work, use --pace --strict",
+            );
+        }
         if self.out.confirm("Continue?").await {
             return Ok(());
         }
@@ -299,12 +312,29 @@ impl<'a> Session<'a> {
         };
         let repeat = "run 'klamm check', then repeat this command to finish";
         let result = match result {
-            Ok(Ok(())) if report.is_complete => Ok(Exit::Done),
+            Ok(Ok(())) if report.is_complete => self.finish(&execution).map(|()| Exit::Done),
             Ok(Ok(()) | Err(LeadershipError::NotAdmitted(_))) => Ok(Exit::Failed),
             Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
             Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
         };
         conclude(result, written, self.out)
+    }
+
+    /// Ends a run that has made all of its changes.
+    fn finish(&self, execution: &Execution) -> Result<(), Problem> {
+        if execution.plan.is_restore() {
+            return self.verify_restore(&execution.plan, &execution.after);
+        }
+
+        if let Some(journal) = &self.journal {
+            show_next_commands(execution, journal.path, self.out);
+        }
+        Ok(())
+    }
+
+    fn verify_restore(&self, plan: &Plan, cluster: &Cluster) -> Result<(), Problem> {
+        let is_strict = self.strict.strict && !self.args.dry_run;
+        verify_restore(plan, cluster, is_strict, self.out)
     }
 
     fn explain_refusals(&self, execution: &Execution) {

@@ -1,0 +1,89 @@
+//! Leads the operator from a drain to its restore, and checks that the restore has ended the drain.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use klamm_client::leadership::Execution;
+use klamm_plan::{BrokerId, Cluster, Operation, Plan};
+
+use crate::ui::command;
+use crate::ui::errors::Problem;
+use crate::ui::output::Output;
+use crate::ui::table::{command_lines, id_list, named_brokers};
+
+const LOST_PLAN_ADVICE: &str = "restore the plan file of the drain that is in effect. If that file is \
+    lost, preview a balance, with --exclude-broker for each broker that must stay drained:";
+
+/// Prints the commands that follow a complete drain, whose plan is saved at `path`.
+pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Output) {
+    let drained = execution.plan.drained();
+    if drained.is_empty() {
+        return;
+    }
+
+    let mut running = drained.clone();
+    running.retain(|id| execution.view.brokers.contains_key(id));
+    if !running.is_empty() {
+        let check = command::klamm(&format!("check --stop {} --strict", id_list(&running)));
+        out.talk(&format!("before you stop {}:", named_brokers(&running)));
+        out.draw(&command_lines(&[check]));
+    }
+
+    if !execution.plan.moves().is_empty() {
+        let restore = format!("restore {} --wait 10m", command::operand(path));
+        out.talk("after the maintenance, or to undo the drain:");
+        out.draw(&command_lines(&[command::planned(&restore)]));
+    } else if !unrestored_brokers(&execution.plan, &execution.after).is_empty() {
+        out.warn(&format!(
+            "{} records no change, so it cannot undo an earlier drain; keep the plan file of that \
+             drain for the restore",
+            path.display()
+        ));
+    }
+}
+
+/// Warns if a broker of the restored `plan` still appears drained. A strict run fails instead if
+/// the plan is empty. Any other plan has been undone, and the rest may be an intended placement.
+pub(super) fn verify_restore(
+    plan: &Plan,
+    cluster: &Cluster,
+    is_strict: bool,
+    out: &Output,
+) -> Result<(), Problem> {
+    let brokers = unrestored_brokers(plan, cluster);
+    let finding = match brokers.len() {
+        0 => return Ok(()),
+        1 => format!("{} still appears drained", named_brokers(&brokers)),
+        _ => format!("{} still appear drained", named_brokers(&brokers)),
+    };
+
+    if is_strict && plan.moves().is_empty() {
+        let cause = "this plan records no change, as when a drain is repeated with a new file";
+        return Err(advise_on_lost_plan(
+            Problem::failure(finding).because(cause),
+        ));
+    }
+
+    out.warn(&format!(
+        "{finding}. Unless that is intended, {LOST_PLAN_ADVICE}"
+    ));
+    out.draw(&command_lines(&[preview_balance()]));
+    Ok(())
+}
+
+pub(super) fn advise_on_lost_plan(problem: Problem) -> Problem {
+    problem
+        .next(LOST_PLAN_ADVICE)
+        .commands(vec![preview_balance()])
+}
+
+fn unrestored_brokers(plan: &Plan, cluster: &Cluster) -> BTreeSet<BrokerId> {
+    match plan.operation() {
+        Operation::Drain(brokers) => brokers & &cluster.unrestored_brokers(),
+        _ => BTreeSet::new(),
+    }
+}
+
+fn preview_balance() -> String {
+    command::planned("balance --plan balance.json --dry-run")
+}

@@ -1,0 +1,60 @@
+//! The way from a drain to its restore, also if the plan file is the wrong one.
+
+use super::*;
+
+const STILL_DRAINED: &str = "broker 1 still appears drained";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_of_a_repeated_drain_reports_the_drained_broker() {
+    let mut f = Fixture::new(EVEN).await;
+    f.run("drain 1 --plan @first").await;
+    for file in ["@second", "@third", "@fourth"] {
+        let drain = format!("drain 1 --plan {file}");
+        f.expect(&drain, 0, "cannot undo an earlier drain").await;
+    }
+
+    for (command, status, text) in [
+        ("restore @second --strict --dry-run", 0, STILL_DRAINED),
+        ("restore @second --strict --json", 1, r#"{"ok":false"#),
+        // The plan now counts as restored, but a retry must not succeed.
+        ("restore @second --strict", 1, STILL_DRAINED),
+        ("restore @third", 0, STILL_DRAINED),
+        ("restore @lost", 2, "klamm balance --plan"),
+    ] {
+        f.expect(command, status, text).await;
+    }
+
+    // An empty plan does not wait for its broker.
+    f.kill(1).await;
+    f.expect("restore @fourth --strict", 1, STILL_DRAINED).await;
+    f.revive(1).await;
+
+    f.run("balance").await;
+    assert_eq!(f.counts().await, [2, 2, 2]);
+    f.run("restore @second --strict").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strict_restore_of_a_real_change_only_warns() {
+    let f = Fixture::new(SKEWED).await;
+    f.run("drain 2 --plan @p").await;
+    let warning = "warning: broker 2 still appears drained";
+    f.expect("restore @p --strict", 0, warning).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_without_a_share_of_the_leaders_is_not_reported() {
+    let f = Fixture::new(&[&[1, 2, 3]]).await;
+    for command in ["drain 3 --plan @p", "restore @p --strict", "leaders"] {
+        let finished = klamm(&f.line(command)).await;
+        assert_eq!(finished.code, Some(0), "{finished}");
+        assert!(!finished.to_string().contains("drained"), "{finished}");
+    }
+}
+
+#[tokio::test]
+async fn recommended_drain_keeps_the_selection() {
+    let flags = "1,2 --rack a --topic t* --exclude-topic u --exclude-broker 3 --wait 1m";
+    let finished = klamm(&format!("drain {flags} -b 127.0.0.1:1")).await;
+    expect![[r#""#]].assert_eq(&finished.to_string());
+}
