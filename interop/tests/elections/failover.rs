@@ -33,10 +33,10 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
     let leaders = klamm_on(cluster, "leaders");
     expect![[r#"
         --- output
-        BROKER  ADDRESS          LEADS  PREFERRED  DIFFERENCE  OUT OF SYNC
-             1  127.0.0.1:PORT      3          2          +1            0
-             2  down                 0          2          -2            6
-             3  127.0.0.1:PORT      3          2          +1            0
+        BROKER  ADDRESS          LEADS  PREFERRED  DIFF  REPLICAS  OUT OF SYNC
+             1  127.0.0.1:PORT      3          2    +1         6            0
+             2  down                 0          2    -2         6            6
+             3  127.0.0.1:PORT      3          2    +1         6            0
 
         6 partitions of 1 topic: 2 off their preferred leader, 0 leaderless, 6 under-replicated
         --- exit status 0

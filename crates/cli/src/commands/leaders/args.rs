@@ -10,8 +10,9 @@ use crate::ui::patterns::TopicArg;
 
 /// Show partition leadership by broker.
 ///
-/// For each broker, shows the current and preferred leader counts, their difference, and the number
-/// of out-of-sync replicas. Offline brokers are included if they have assigned replicas.
+/// For each broker, shows the current and preferred leader counts, their difference, its replicas,
+/// and how many of those are out of sync. A broker that appears drained is marked. Offline brokers
+/// are included if they have assigned replicas.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
 Examples:

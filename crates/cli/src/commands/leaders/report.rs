@@ -32,37 +32,53 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
     columns.extend([
         ("LEADS", Align::Right),
         ("PREFERRED", Align::Right),
-        ("DIFFERENCE", Align::Right),
+        ("DIFF", Align::Right),
+        ("REPLICAS", Align::Right),
         ("OUT OF SYNC", Align::Right),
     ]);
     let mut table = Table::new(&columns);
     for row in &snapshot.brokers {
-        let address = match &row.address {
-            Some(address) => Cell::from(address),
-            None => Cell::new("down", Style::Bad),
-        };
-        let mut cells = vec![row.broker.into(), address];
-        if racks {
-            cells.push(row.rack.clone().unwrap_or_default().into());
-        }
-        let difference = match row.difference {
-            0 => Cell::new(0, Style::Dim),
-            difference => Cell::new(format!("{difference:+}"), Style::Warn),
-        };
-        let out_of_sync = if row.out_of_sync == 0 {
-            Style::Dim
-        } else {
-            Style::Bad
-        };
-        cells.extend([
-            row.leads.into(),
-            row.preferred.into(),
-            difference,
-            Cell::new(row.out_of_sync, out_of_sync),
-        ]);
-        table.row(cells);
+        table.row(broker_cells(row, racks));
     }
-    format!("{}\n{}", table.render(look), totals(&snapshot.totals, look))
+
+    let mut text = table.render(look);
+    if snapshot.brokers.iter().any(|row| row.drained == Some(true)) {
+        let legend = "* appears drained; if it is ready, restore the plan file of its drain";
+        text += &closing(legend, Style::Warn, look);
+    }
+    format!("{text}\n{}", totals(&snapshot.totals, look))
+}
+
+fn broker_cells(row: &BrokerRow, shows_rack: bool) -> Vec<Cell> {
+    let broker = match row.drained {
+        Some(true) => Cell::new(format!("*{}", row.broker), Style::Warn),
+        _ => row.broker.into(),
+    };
+    let address = match &row.address {
+        Some(address) => Cell::from(address),
+        None => Cell::new("down", Style::Bad),
+    };
+    let difference = match row.difference {
+        0 => Cell::new(0, Style::Dim),
+        difference => Cell::new(format!("{difference:+}"), Style::Warn),
+    };
+    let out_of_sync = match row.out_of_sync {
+        0 => Cell::new(0, Style::Dim),
+        count => Cell::new(count, Style::Bad),
+    };
+
+    let mut cells = vec![broker, address];
+    if shows_rack {
+        cells.push(row.rack.clone().unwrap_or_default().into());
+    }
+    cells.extend([
+        row.leads.into(),
+        row.preferred.into(),
+        difference,
+        row.replicas.into(),
+        out_of_sync,
+    ]);
+    cells
 }
 
 fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
@@ -121,7 +137,8 @@ fn totals(totals: &Totals, look: Look) -> String {
 
 fn plain_broker(row: &BrokerRow) -> String {
     let line = format!(
-        "broker={} state={} address={} rack={} leads={} preferred={} difference={} out_of_sync={}",
+        "broker={} state={} address={} rack={} leads={} preferred={} difference={} out_of_sync={} \
+         replicas={} drained={}",
         row.broker,
         if row.up { "up" } else { "down" },
         word(row.address.as_deref().unwrap_or("-")),
@@ -130,6 +147,9 @@ fn plain_broker(row: &BrokerRow) -> String {
         row.preferred,
         row.difference,
         row.out_of_sync,
+        row.replicas,
+        row.drained
+            .map_or("-".to_owned(), |drained| drained.to_string()),
     );
     format!("{}\n", printable(&line))
 }

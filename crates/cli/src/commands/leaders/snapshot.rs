@@ -32,6 +32,9 @@ pub(crate) struct BrokerRow {
     pub(crate) difference: i64,
     /// The number of the broker's replicas that are not in the ISR.
     pub(crate) out_of_sync: usize,
+    pub(crate) replicas: usize,
+    /// Whether the broker appears drained. With `--topic`, that is unknown.
+    pub(crate) drained: Option<bool>,
 }
 
 /// Totals over the matching partitions.
@@ -72,6 +75,11 @@ impl Filter {
 
 impl Snapshot {
     pub(crate) fn new(cluster: Cluster, filter: &Filter) -> Self {
+        // In a few topics, a broker can be the preferred leader of no partition by chance.
+        let drained = filter
+            .topics
+            .is_empty()
+            .then(|| cluster.unrestored_brokers());
         let row = |id: BrokerId| BrokerRow {
             broker: id.0,
             address: cluster.addresses.get(&id).cloned(),
@@ -80,6 +88,7 @@ impl Snapshot {
                 .get(&id)
                 .and_then(|rack| rack.as_deref().map(str::to_owned)),
             up: cluster.brokers.contains_key(&id),
+            drained: drained.as_ref().map(|ids| ids.contains(&id)),
             ..BrokerRow::default()
         };
         let ids = cluster.broker_ids().into_iter();
@@ -103,6 +112,9 @@ impl Snapshot {
             }
             if let Some(preferred) = partition.preferred_leader() {
                 count(preferred, |row| &mut row.preferred);
+            }
+            for &replica in &partition.replicas {
+                count(replica, |row| &mut row.replicas);
             }
             for replica in out_of_sync(partition) {
                 count(replica, |row| &mut row.out_of_sync);
