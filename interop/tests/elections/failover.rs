@@ -73,8 +73,6 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
              3             3            2      -1  ██-
 
         dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 0 would fail
-        --- errors
-        Waves and dry runs cover only the topics that this user may describe.
         --- exit status 0
     "#]].assert_eq(&planned.shown());
     let elected = klamm_on(cluster, all);

@@ -16,8 +16,8 @@ use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
 pub(crate) use admission::{
-    AdmissionRow, Trials, caveats, note_untested, refusal_problem, repair, untested,
-    warn_about_preview,
+    AdmissionRow, Trials, caveats, note_untested, proven_leaders, refusal_problem, repair,
+    untested, warn_about_preview,
 };
 pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};

@@ -9,7 +9,7 @@ use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
 use crate::connect::Target;
 use crate::engines::leadership::{
-    Trials, note_backoff, note_untested, refusal_problem, warn_about_lag,
+    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -23,7 +23,9 @@ impl PlannedElection<'_> {
         target: &Target,
         interrupt: &mut Interrupt,
     ) -> Result<Exit, Problem> {
-        let Self { args, out, .. } = self;
+        let Self {
+            args, admin, out, ..
+        } = self;
         let trials = Trials::new(out);
         let result = trials.race(interrupt, self.elect(&trials)).await;
 
@@ -44,7 +46,14 @@ impl PlannedElection<'_> {
             problems.extend(self.explain_refusals(latest));
         }
 
-        let report = self.into_report(after.as_ref(), is_interrupted);
+        let mut report = self.into_report(after.as_ref(), is_interrupted);
+        if report.visible_only
+            && let Some(after) = &after
+        {
+            let may_hide = interrupt.race(observe::may_hide_topics(admin, after)).await;
+            report.visible_only = may_hide.unwrap_or(true);
+        }
+
         let shown = render::show(&report, args.execution.output, out);
         for problem in &problems {
             out.problem(problem);
@@ -154,13 +163,15 @@ impl PlannedElection<'_> {
 
     fn into_report(self, after: Option<&Cluster>, is_interrupted: bool) -> Report {
         let admissions = self.election.admissions().to_vec();
+        let mut proven = self.election.other_leaders();
         let outcomes = self.election.finish();
         let before = self.before.as_ref();
 
         let mut report = report(self.request, outcomes, before, after, is_interrupted);
         report.admissions = admissions.iter().map(Into::into).collect();
         if self.request.pace {
-            report.add_caveats(&admissions);
+            proven.extend(before.into_iter().flat_map(proven_leaders));
+            report.add_caveats(&proven, &admissions);
         }
         report
     }

@@ -6,7 +6,7 @@ use klamm_plan::{Cluster, View};
 use super::args::ElectionType;
 use super::report::dry_run;
 use super::run::PlannedElection;
-use super::{UNCHANGED, better_replicas, deletions, render};
+use super::{UNCHANGED, better_replicas, deletions, observe, render};
 use crate::connect::read_problem;
 use crate::engines::leadership::{note_backoff, show_paced_time, warn_about_preview};
 use crate::ui::errors::Problem;
@@ -32,13 +32,16 @@ impl PlannedElection<'_> {
             None
         };
         let admissions = self.compare_leaders(before, view.as_ref()).await;
-        let forecast = dry_run(
+        let mut forecast = dry_run(
             request,
             &self.partitions,
             before,
             view.as_ref(),
             &admissions,
         );
+        if forecast.visible_only {
+            forecast.visible_only = observe::may_hide_topics(admin, before).await;
+        }
 
         render::show(&forecast, self.args.execution.output, out)?;
         warn_about_preview(&admissions, out);

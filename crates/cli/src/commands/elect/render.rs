@@ -24,6 +24,8 @@ const MAX_NAMED: usize = 10;
 
 /// Prints the report. For machine-readable formats, advice and the summary go to standard error.
 pub(super) fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
+    show_limits(report, format, out);
+
     let shown = output::show(&results(report, format, out.look()), out);
     // If standard output fails, the summary must still reach the user.
     if format != Format::Table || shown.is_err() {
@@ -31,6 +33,11 @@ pub(super) fn show(report: &Report, format: Format, out: &Output) -> Result<(), 
         let advice = failures(report, look);
         out.talk(format!("{advice}{}", summary(report, look)).trim_end());
     }
+    shown
+}
+
+/// Says what the report does not cover.
+fn show_limits(report: &Report, format: Format, out: &Output) {
     if report.visible_only && report.checks_leaders {
         out.talk("A paced or strict election covers only the topics that this user may describe.");
     } else if report.visible_only && report.has_exclusions {
@@ -38,10 +45,10 @@ pub(super) fn show(report: &Report, format: Format, out: &Output) -> Result<(), 
     } else if report.visible_only {
         out.talk("Waves and dry runs cover only the topics that this user may describe.");
     }
+
     if report.brokers.is_none() && format == Format::Table {
         out.talk("Controllers serve no metadata: leaders before and after are not known.");
     }
-    shown
 }
 
 /// Renders the report in `format`, for standard output.

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::leadership::{Admission, Outcome};
 use klamm_client::{BrokerId, ErrorCode, PartitionError, TopicPartition};
@@ -110,7 +110,7 @@ impl Row {
 
 impl Report {
     /// Adds the caveats of a paced run to the last line.
-    pub(crate) fn add_caveats(&mut self, admissions: &[Admission]) {
+    pub(crate) fn add_caveats(&mut self, proven: &BTreeSet<BrokerId>, admissions: &[Admission]) {
         let elected = self
             .rows
             .iter()
@@ -118,7 +118,7 @@ impl Report {
                 (Outcome::Changed, Leader::Broker(id)) => Some(BrokerId(id)),
                 _ => None,
             });
-        self.caveats = caveats(admissions, &untested(&elected.collect(), admissions));
+        self.caveats = caveats(admissions, &untested(elected, proven, admissions));
     }
 
     /// Counts the elected partitions that had a leader before.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event};
-use klamm_plan::Cluster;
+use klamm_plan::{Cluster, View};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -14,6 +14,7 @@ use crate::ui::errors::Problem;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::Output;
 use crate::ui::progress::Progress;
+use crate::ui::table::named_brokers;
 
 /// An element of the JSON key `admissions`.
 #[derive(Clone, Debug, Serialize)]
@@ -146,13 +147,32 @@ pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
     }
 }
 
-/// Returns the `elected` brokers that no trial has seen accept the producers' records.
+/// Returns the `elected` brokers that no trial has seen accept the producers' records, except those
+/// that need no remark in the last line.
 pub(crate) fn untested(
-    elected: &BTreeSet<BrokerId>,
+    elected: impl Iterator<Item = BrokerId>,
+    proven: &BTreeSet<BrokerId>,
     admissions: &[Admission],
 ) -> BTreeSet<BrokerId> {
-    let tested = admissions.iter().filter(|it| it.has_accepted_records);
-    elected - &tested.map(|it| it.broker).collect()
+    let mut untested: BTreeSet<_> = elected.collect();
+    untested.retain(|id| {
+        let Some(admission) = admissions.iter().find(|admission| admission.broker == *id) else {
+            return !proven.contains(id);
+        };
+
+        match admission.result {
+            AdmissionResult::Compared => !proven.contains(id),
+            // `note_untested` has named it, with the reason.
+            AdmissionResult::Untested => false,
+            _ => !admission.has_accepted_records,
+        }
+    });
+    untested
+}
+
+/// Returns the brokers that are known to work as leaders in `cluster`.
+pub(crate) fn proven_leaders(cluster: &Cluster) -> BTreeSet<BrokerId> {
+    View::new(cluster.clone()).proven_leaders(|_, _| true)
 }
 
 /// Returns the end of a command's last line: the brokers that were admitted despite their settings
@@ -167,12 +187,10 @@ pub(crate) fn caveats(admissions: &[Admission], untested: &BTreeSet<BrokerId>) -
             text += &format!("; warning: electing broker {} deletes records", it.broker);
         }
     }
-    let ids = Vec::from_iter(untested.iter().map(ToString::to_string));
-    match ids.len() {
-        0 => text,
-        1 => format!("{text}; no producer trial on broker {}", ids[0]),
-        _ => format!("{text}; no producer trial on brokers {}", ids.join(",")),
+    if !untested.is_empty() {
+        text += &format!("; no producer trial on {}", named_brokers(untested));
     }
+    text
 }
 
 /// Explains why a broker was not admitted. `cluster` is the state after the run.

@@ -9,7 +9,7 @@ use klamm_client::{BrokerId, ErrorCode};
 use klamm_plan::{Cluster, Move, Obstacle};
 use serde::Serialize;
 
-use super::{AdmissionRow, Scope, caveats, untested};
+use super::{AdmissionRow, Scope, caveats, proven_leaders, untested};
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
 use crate::ui::output::Format;
@@ -151,7 +151,8 @@ impl<'a> Report<'a> {
     /// Adds the caveats of a paced run to the last line.
     pub(super) fn add_caveats(&mut self, execution: &Execution) {
         let elected = self.moved().filter_map(|it| it.leader_after.map(BrokerId));
-        let untested = untested(&elected.collect(), &execution.admissions);
+        let proven = proven_leaders(&execution.before);
+        let untested = untested(elected, &proven, &execution.admissions);
         self.caveats = caveats(&execution.admissions, &untested);
     }
 

@@ -339,6 +339,20 @@ impl<'a> Election<'a> {
         &self.admissions
     }
 
+    /// Returns the brokers that work as leaders of partitions that this run has not selected. This
+    /// method is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub fn other_leaders(&self) -> BTreeSet<BrokerId> {
+        let Some(view) = &self.view else {
+            return BTreeSet::new();
+        };
+
+        view.proven_leaders(|topic, partition| {
+            let id = TopicPartition::new(topic.clone(), partition.index);
+            !self.outcomes.contains_key(&id)
+        })
+    }
+
     /// Returns the content of the [plan file](Self::with_plan_file).
     pub fn plan(&self) -> Option<&Plan> {
         self.plan_file.as_ref().and_then(PlanFile::plan)

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::unrecorded;
 use crate::commands::reassignments::journal::restored;
 use crate::commands::reassignments::report::list;
-use crate::engines::leadership::{AdmissionRow, caveats, untested};
+use crate::engines::leadership::{AdmissionRow, caveats, proven_leaders, untested};
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::output::{Format, Output, show};
@@ -131,7 +131,8 @@ impl Summary {
             leader(&reassigner.view().cluster).filter(|&id| leader(before) != Some(id))
         });
         let admissions = reassigner.admissions();
-        self.last_line += &caveats(admissions, &untested(&elected.collect(), admissions));
+        let untested = untested(elected, &proven_leaders(before), admissions);
+        self.last_line += &caveats(admissions, &untested);
     }
 
     pub(super) fn show(&self, format: Format, out: &Output) -> Result<(), Problem> {
