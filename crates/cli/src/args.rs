@@ -1,5 +1,6 @@
 //! The command table.
 
+mod examples;
 mod help;
 
 use clap::{CommandFactory, Parser, Subcommand};
@@ -32,7 +33,8 @@ const HELP_WIDTH: usize = 100;
 
 /// Returns the definition of the command line, with its complete help.
 pub(crate) fn command() -> clap::Command {
-    help::annotate(with_output_spellings(Cli::command()))
+    let root = with_output_spellings(Cli::command());
+    help::annotate(root.mut_subcommands(examples::with_example))
 }
 
 /// Gives every `--output` its short form, and mentions `--json`, which [`crate::argv`] rewrites.
@@ -56,10 +58,12 @@ fn with_output_spellings(command: clap::Command) -> clap::Command {
     max_term_width = HELP_WIDTH,
     arg_required_else_help = true,
     after_help = "\
-Examples:
-  klamm check -b kafka-1:9092
-  klamm elect -b kafka-1:9092 --all-topic-partitions --pace --strict \\
-      --plan elect.json
+Everyday jobs ('klamm COMMAND -h' has the recommended flags):
+  Look at a cluster          klamm check, klamm leaders
+  Elect preferred leaders    klamm elect
+  Maintain a broker          klamm drain, and later klamm restore
+  Restart all brokers        klamm roll
+  Add or remove a broker     klamm reassignments
 
 'klamm help COMMAND' describes a command. Paths that begin with docs/ refer to
 the manual, which the archive installs in share/doc/klamm.

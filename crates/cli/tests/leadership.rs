@@ -493,7 +493,7 @@ async fn invalid_plan_files_and_arguments_leave_leaders_and_replica_order_unchan
     foreign["cluster_id"] = "other".into();
     foreign["checksum"].take();
     for (content, status, text) in [
-        (String::new(), 2, "damaged"),
+        ("\0".to_owned(), 2, "damaged"),
         (intact[..intact.len() / 2].to_owned(), 2, "damaged"),
         (intact.replace("[1,2,3]", "[2,1,3]"), 2, "checksum mismatch"),
         (

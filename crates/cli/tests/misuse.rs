@@ -16,7 +16,7 @@ async fn usage_errors_exit_with_code_2_and_print_nothing_to_stdout() {
         format!("elect {server}"),
         format!("elect {server} --election-type unclean"),
         format!("elect {server} --election-type unclean --all-topic-partitions --skip-unavailable"),
-        format!("elect {server} --election-type preferred --topic a"),
+        format!("elect {server} --election-type unclean --topic a"),
         format!("elect {server} {all} --partition 1"),
         format!("elect {server} {all} --topic a"),
         format!("elect {server} {all} --bootstrap-controller 127.0.0.1:1"),
@@ -83,8 +83,8 @@ async fn usage_errors_exit_with_code_2_and_print_nothing_to_stdout() {
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type unclean --all-topic-partitions --skip-unavailable
         error: --skip-unavailable requires --election-type preferred
 
-        $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --topic a
-        error: --topic a needs --partition
+        $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type unclean --topic a
+        error: --topic a needs --partition for an unclean election
           next step: specify a partition, such as --partition 0, or --partition all
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --all-topic-partitions --partition 1

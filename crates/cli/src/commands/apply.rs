@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::engines::leadership::{CommonArgs, Session, Source, StoredPlanArgs, epilogue};
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source, StoredPlanArgs};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::output::Output;
@@ -12,7 +12,7 @@ use crate::ui::output::Output;
 /// Makes the changes that a command saved with --plan, typically during a dry run. Partitions whose
 /// assignment has changed since are reported and left alone.
 #[derive(Debug, Args)]
-#[command(after_long_help = epilogue("apply balance.json"))]
+#[command(after_long_help = EPILOGUE)]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     plan: StoredPlanArgs,

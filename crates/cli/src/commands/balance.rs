@@ -10,7 +10,7 @@ use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State};
 
 use crate::connect::read_problem;
 use crate::engines::leadership::{
-    CommonArgs, Session, Source, epilogue, select, warn_if_unmatched,
+    CommonArgs, EPILOGUE, Session, Source, select, warn_if_unmatched,
 };
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
@@ -26,10 +26,10 @@ const DEFAULT_RATE_INTERVAL: Duration = Duration::from_secs(10);
 /// Evens out the leaders per broker, and then per topic, by reordering replica lists. No data is
 /// copied. A drained broker receives leadership again unless it is excluded.
 #[derive(Debug, Args)]
-#[command(after_long_help = epilogue("balance --plan balance.json"))]
+#[command(after_long_help = EPILOGUE)]
 pub(crate) struct BalanceArgs {
     /// Consider only topics that match this name or pattern (* and ?); may be repeated.
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, short, value_name = "PATTERN")]
     topic: Vec<TopicArg>,
 
     /// Leave out topics that match this name or pattern; may be repeated.
@@ -60,7 +60,7 @@ pub(crate) struct BalanceArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     sample: Option<Duration>,
 
-    /// Save the plan here, for 'klamm apply' or 'klamm restore'.
+    /// Save the plan here, for 'klamm restore'; with --dry-run, for 'klamm apply'.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
 

@@ -42,9 +42,6 @@ use crate::ui::unverified::{self, StrictArgs};
 /// a slow follower or a topic that would block a roll, are listed too, but do not fail the check.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
-Example:
-  klamm check --stop 1 --wait 10m --bootstrap-server kafka-1:9092
-
 Exit status:
   0         the check passed
   1         the check failed, or the cluster's state could not be read
@@ -74,7 +71,7 @@ pub(crate) struct CheckArgs {
     ///
     /// The topics must exist, even with --wait. A dead broker without a replica of them does not
     /// fail the check. Not with --stop, because a stop affects all topics.
-    #[arg(long, value_name = "PATTERN", conflicts_with = "stop")]
+    #[arg(long, short, value_name = "PATTERN", conflicts_with = "stop")]
     topic: Vec<TopicArg>,
 
     /// Ignore topics that match this name or pattern (* and ?); may be repeated.

@@ -9,7 +9,7 @@ use klamm_plan::{Cluster, Plan, drain_selected, drained_brokers};
 
 use crate::connect::Target;
 use crate::engines::leadership::{
-    CommonArgs, Planned, Scope, Session, Source, brokers_in_rack, epilogue,
+    CommonArgs, EPILOGUE, Planned, Scope, Session, Source, brokers_in_rack,
 };
 use crate::ui::command::flag;
 use crate::ui::duration::Shown;
@@ -25,7 +25,7 @@ use crate::ui::table::plural;
 /// Moves the brokers to the end of every replica list and spreads their leadership evenly over the
 /// other in-sync replicas. No data is copied. 'klamm restore' undoes the drain.
 #[derive(Debug, Args)]
-#[command(after_long_help = epilogue("drain 1 --plan drain-1.json"))]
+#[command(after_long_help = EPILOGUE)]
 pub(crate) struct DrainArgs {
     /// Ids of the brokers to drain.
     #[arg(value_name = "BROKER", value_delimiter = ',', value_parser = node_id)]
@@ -37,7 +37,7 @@ pub(crate) struct DrainArgs {
     rack: Vec<String>,
 
     /// Drain only topics that match this name or pattern (* and ?); may be repeated.
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, short, value_name = "PATTERN")]
     topic: Vec<TopicArg>,
 
     /// Leave out topics that match this name or pattern; may be repeated.

@@ -58,13 +58,11 @@ const MAX_NAMED: usize = 50;
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
 #[command(after_long_help = "\
-Examples:
+More examples:
   klamm reassignments --bootstrap-server kafka-1:9092
   klamm reassignments --cancel --stuck --bootstrap-server kafka-1:9092
   klamm reassignments --generate --replication-factor 3 --topic audit > a.json
-  klamm reassignments --generate --add-broker 4 > add-4.json
   klamm reassignments --generate --remove-broker 3 > remove-3.json
-  klamm reassignments --execute remove-3.json
 
 Exit status:
   0         listed, generated, executed, configured, or no selected
@@ -77,8 +75,13 @@ Exit status:
 
 Reference: docs/reference/klamm-reassignments.md")]
 pub(crate) struct ReassignmentsArgs {
+    /// List the running reassignments. This is the default.
+    #[arg(long, conflicts_with_all = ["change", "generating", "ExecuteArgs", "ConfigArgs"])]
+    #[arg(conflicts_with_all = ["throttle", "dry_run", "yes"])]
+    list: bool,
+
     /// Select topics that match this name or pattern (* and ?); may be repeated.
-    #[arg(long, value_name = "PATTERN", group = "selection")]
+    #[arg(long, short, value_name = "PATTERN", group = "selection")]
     topic: Vec<TopicArg>,
 
     /// Select these partitions of the topics: 0, or a list such as 0,2,5-7.

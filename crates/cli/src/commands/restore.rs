@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::engines::leadership::{CommonArgs, Session, Source, StoredPlanArgs, epilogue};
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source, StoredPlanArgs};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::output::Output;
@@ -16,7 +16,7 @@ use crate::ui::output::Output;
 /// Warns if a broker of a drain still appears drained afterwards. With --strict, that is a failure
 /// if the plan is empty.
 #[derive(Debug, Args)]
-#[command(after_long_help = epilogue("restore drain-1.json"))]
+#[command(after_long_help = EPILOGUE)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     plan: StoredPlanArgs,

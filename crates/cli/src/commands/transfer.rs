@@ -6,7 +6,7 @@ use clap::Args;
 use klamm_client::BrokerId;
 use klamm_plan::{Cluster, Plan, PlanError, transfer_partitions};
 
-use crate::engines::leadership::{CommonArgs, Session, Source, epilogue, no_topic_matches};
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source, no_topic_matches};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
@@ -18,10 +18,10 @@ use crate::ui::patterns::TopicArg;
 ///
 /// Moves the replica to the front of the replica list and elects it. No data is copied.
 #[derive(Debug, Args)]
-#[command(after_long_help = epilogue("transfer --topic orders --partition 0 --to 2"))]
+#[command(after_long_help = EPILOGUE)]
 pub(crate) struct TransferArgs {
     /// The topic name.
-    #[arg(long)]
+    #[arg(long, short)]
     topic: String,
 
     /// The partitions: 3, 0,2,5-7 or all.
@@ -32,7 +32,7 @@ pub(crate) struct TransferArgs {
     #[arg(long, value_name = "BROKER", value_parser = node_id)]
     to: BrokerId,
 
-    /// Save the plan here, for 'klamm apply' or 'klamm restore'.
+    /// Save the plan here, for 'klamm restore'; with --dry-run, for 'klamm apply'.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
 

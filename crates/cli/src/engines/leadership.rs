@@ -19,7 +19,7 @@ pub(crate) use admission::{
     AdmissionRow, Trials, caveats, note_untested, proven_leaders, refusal_problem, repair,
     untested, warn_about_preview,
 };
-pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
+pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,

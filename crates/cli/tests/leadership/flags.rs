@@ -121,3 +121,28 @@ async fn help_shows_only_safe_forms() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_flag_only_lists() {
+    let f = Fixture::new(EVEN).await;
+    assert_eq!(
+        f.run("reassignments --list -t t").await,
+        f.run("reassignments").await
+    );
+
+    for flags in [
+        "--cancel --all --yes",
+        "--execute f",
+        "--generate --add-broker 3",
+        "--set-throttle f",
+        "--throttle 5",
+        "--dry-run",
+    ] {
+        f.expect(
+            &format!("reassignments --list {flags}"),
+            2,
+            "cannot be used with",
+        )
+        .await;
+    }
+}

@@ -58,3 +58,22 @@ async fn recommended_drain_keeps_the_selection() {
     let finished = klamm(&format!("drain {flags} -b 127.0.0.1:1")).await;
     expect![[r#""#]].assert_eq(&finished.to_string());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_file_is_accepted_only_for_a_new_plan() {
+    let f = Fixture::new(EVEN).await;
+    for (command, status, text) in [
+        ("restore @p", 2, "is empty"),
+        ("apply @p", 2, "is empty"),
+        ("recover --yes --journal @p", 2, "damaged"),
+        ("roll --plan @p --dry-run", 0, "3 nodes would be restarted"),
+        ("elect -t t --plan @p", 0, "6 not needed"),
+        ("drain 1 --plan @p", 0, "broker 1 leads no partition"),
+    ] {
+        fs::write(f.expand("@p"), "").unwrap();
+        f.expect(command, status, text).await;
+    }
+
+    f.run("restore @p").await;
+    assert_eq!(f.counts().await, [2, 2, 2]);
+}

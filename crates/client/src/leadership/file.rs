@@ -110,7 +110,7 @@ impl PlanFile {
         Ok(Self { file, plan, roll })
     }
 
-    /// Returns the stored plan, or `None` if the file does not exist.
+    /// Returns the stored plan, or `None` if the file is missing or empty.
     pub fn plan(&self) -> Option<&Plan> {
         self.plan.as_ref()
     }
@@ -172,7 +172,7 @@ impl RollFile {
         Ok(Self { file, plan })
     }
 
-    /// Returns the stored plan, or `None` if the file does not exist.
+    /// Returns the stored plan, or `None` if the file is missing or empty.
     pub fn plan(&self) -> Option<&RollPlan> {
         self.plan.as_ref()
     }
@@ -232,9 +232,16 @@ impl LockedFile {
             return Err(PlanFileError::Locked);
         }
 
-        let content = read(&file, expected, parse)?;
+        // A script may reserve the name of a plan with `mktemp`. An empty journal is damaged.
+        let is_plan = matches!(expected, [Kind::Plan | Kind::Roll, ..]);
+        let content = if is_plan && file.metadata()?.len() == 0 {
+            None
+        } else {
+            Some(read(&file, expected, parse)?)
+        };
+
         let file = Some(file);
-        Ok((Self { path, file }, Some(content)))
+        Ok((Self { path, file }, content))
     }
 
     fn directory(&self) -> &Path {

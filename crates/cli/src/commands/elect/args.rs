@@ -14,15 +14,7 @@ use crate::ui::patterns::TopicArg;
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("gradual").args(["batch_size", "pace"]).multiple(true))]
 #[command(after_long_help = "\
-Examples:
-  Give every partition back to its preferred leader, while applications run:
-    klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions \\
-        --pace --strict --plan elect.json
-
-  See what that would do:
-    klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions \\
-        --pace --strict --dry-run
-
+More examples:
   All partitions of some topics (quote patterns, or the shell expands them):
     klamm elect --bootstrap-server kafka-1:9092 --pace --strict \\
         --plan elect.json --topic 'orders.*' --topic payments
@@ -47,14 +39,13 @@ pub(crate) struct ElectArgs {
 
     /// Topic name or glob pattern. May be repeated.
     ///
-    /// In a pattern, * matches any characters and ? matches one; dots are literal. A single topic
-    /// name requires --partition.
-    #[arg(long, value_name = "TOPIC", help_heading = "Partitions")]
+    /// In a pattern, * matches any characters and ? matches one; dots are literal.
+    #[arg(long, short, value_name = "TOPIC", help_heading = "Partitions")]
     pub(crate) topic: Vec<TopicArg>,
 
     /// Partitions of each --topic: 3, 0,2,5-7 or all.
     ///
-    /// Required with a single topic name; otherwise the default is all.
+    /// The default is all, but an unclean election of a single topic requires this flag.
     #[arg(long, value_name = "PARTITION", help_heading = "Partitions")]
     pub(crate) partition: Option<PartitionSet>,
 
@@ -79,7 +70,9 @@ pub(crate) struct ElectArgs {
     #[arg(long, help_heading = "Partitions")]
     pub(crate) skip_unavailable: bool,
 
-    /// Save the plan of a preferred election here, for 'klamm apply'.
+    /// Record here any broker that fails as a leader; the election still runs at once.
+    ///
+    /// With --dry-run, this saves the election for 'klamm apply' instead.
     ///
     /// With --pace, a broker that fails its test as a leader is drained, and the file then has that
     /// drain. The command exits with 1 until 'klamm restore' has undone it. The file also records

@@ -228,7 +228,7 @@ fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
     if let Some(path) = &args.path_to_json_file {
         return Ok(Scope::File((path.as_os_str() != "-").then(|| path.clone())));
     }
-    topics(&args.topic, args.partition.as_ref())
+    topics(args)
 }
 
 /// Shows the recommended command, unless the other arguments rule out a paced election.
@@ -251,11 +251,18 @@ fn missing_selection(args: &ElectArgs) -> Problem {
         .commands(vec![command::planned(&recommended)])
 }
 
-fn topics(topics: &[TopicArg], partition: Option<&PartitionSet>) -> Result<Scope, Problem> {
+fn topics(args: &ElectArgs) -> Result<Scope, Problem> {
+    let topics = &args.topic;
+    let partition = args.partition.as_ref();
+    let is_unclean = args.election_type == ElectionType::Unclean;
+
     let names: Option<Vec<&str>> = topics.iter().map(TopicArg::name).collect();
     match (names.as_deref(), partition) {
-        (Some([name]), None) => Err(Problem::misuse(format!("--topic {name} needs --partition"))
-            .next("specify a partition, such as --partition 0, or --partition all")),
+        // A forgotten flag must not widen an election that can lose records.
+        (Some([name]), None) if is_unclean => Err(Problem::misuse(format!(
+            "--topic {name} needs --partition for an unclean election"
+        ))
+        .next("specify a partition, such as --partition 0, or --partition all")),
         (Some(names), Some(set @ PartitionSet::Numbers(_))) => {
             let mut listed: Vec<_> = set.of(names).collect();
             listed.sort();

@@ -18,10 +18,7 @@ use crate::ui::output::Format;
         arg.help("Controllers to fetch the metadata log from").long_help(None)
     }),
     after_long_help = "\
-Examples:
-  Leadership that broker 3 gained or lost in the last two hours:
-    klamm history --bootstrap-controller kafka-1:9093 --broker 3 --since 2h
-
+More examples:
   Followers that fell behind since yesterday:
     klamm history --bootstrap-controller kafka-1:9093 --cause isr_shrink --since 1d
 

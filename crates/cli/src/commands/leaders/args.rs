@@ -15,7 +15,7 @@ use crate::ui::patterns::TopicArg;
 /// are included if they have assigned replicas.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
-Examples:
+More examples:
   How leadership is spread over the brokers, every 5 seconds:
     klamm leaders --bootstrap-server kafka-1:9092 --watch 5
 
@@ -39,7 +39,7 @@ pub(crate) struct LeadersArgs {
     /// Only topics that match this name or glob pattern. May be repeated.
     ///
     /// In a pattern, * matches any characters and ? matches one; dots are literal.
-    #[arg(long, value_name = "TOPIC", help_heading = "Filters")]
+    #[arg(long, short, value_name = "TOPIC", help_heading = "Filters")]
     pub(crate) topic: Vec<TopicArg>,
 
     /// Only these brokers, and the partitions with a replica on them.

@@ -13,7 +13,7 @@ use crate::ui::output::Format;
 /// Works with klamm and Apache Kafka controllers, through brokers or controllers.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
-Examples:
+More examples:
   klamm quorum status --bootstrap-controller ctl-1:9093
   klamm quorum add --config controller.properties --wait 5m \\
       --bootstrap-server kafka-1:9092

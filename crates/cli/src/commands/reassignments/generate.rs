@@ -170,7 +170,14 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
 }
 
 fn next_step(args: &ReassignmentsArgs) -> String {
-    let (throttle, flags) = (args.throttle_or_default(), args.kept_flags());
+    let throttle = args.throttle_or_default();
+    let mut flags = args.kept_flags();
+    // The other goals are also steps of an incident, in which evidence may be missing.
+    let is_planned = !args.placement.add_broker.is_empty();
+    if is_planned && !args.strict.strict {
+        flags += " --strict";
+    }
+
     let file = output_file();
     let advice = match file {
         Some(_) => "Next step:".to_owned(),

@@ -17,9 +17,8 @@ const FILE: &str = "--reassignment-json-file";
 const SAME_FACTOR: &str = "--disallow-replication-factor-change";
 const NO_THROTTLE: &str = "-1";
 /// The tool's flags that klamm expresses in another way.
-const REPLACED: [&str; 6] = [
+const REPLACED: [&str; 5] = [
     "--verify",
-    "--list",
     FILE,
     "--topics-to-move-json-file",
     "--broker-list",
@@ -186,9 +185,8 @@ mod tests {
     #[test]
     fn translation_keeps_the_other_flags() {
         for (flags, expected) in [
-            ("--list", ""),
             (
-                "--list --bootstrap-controller c:1",
+                "--verify --bootstrap-controller c:1",
                 " --bootstrap-server HOST:PORT",
             ),
             (

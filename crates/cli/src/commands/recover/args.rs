@@ -14,9 +14,6 @@ use crate::ui::patterns::{TopicArg, any_matches};
 use crate::ui::unverified::StrictArgs;
 
 const EPILOGUE: &str = "\
-Example:
-  klamm recover --bootstrap-server kafka-1:9092 --topic orders --dry-run
-
 Exit status:
   0         every selected partition has a verified leader, or this was a dry run
   1         a partition is still offline, another replica won, or nothing was confirmed
@@ -44,7 +41,7 @@ Reference: docs/reference/klamm-recover.md";
 )]
 pub(crate) struct RecoverArgs {
     /// Recover only this topic. May be repeated, and may be a pattern such as 'orders-*'.
-    #[arg(long)]
+    #[arg(long, short)]
     pub(super) topic: Vec<TopicArg>,
 
     /// Recover only these partitions of each topic: 3, or 0,2,5-7.

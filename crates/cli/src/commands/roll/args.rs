@@ -44,14 +44,12 @@ const WHOLE_ROLL: [&str; 8] = [
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
     mut_arg("strict", describe_strict),
     after_long_help = "\
-Examples:
+More examples:
   klamm roll --expect none --dry-run --bootstrap-server kafka-1:9092
   klamm roll --plan roll.json --expect message.max.bytes=4000000 \\
       --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka' \\
       --bootstrap-server kafka-1:9092,kafka-2:9092
   klamm roll --plan roll.json --status
-
-For a restart without a change, use --expect none.
 
 Exit status:
   0         every node passed, or this was a dry run; with --before, restart now

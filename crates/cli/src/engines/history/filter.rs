@@ -17,7 +17,7 @@ use crate::ui::patterns::{TopicArg, any_matches};
 #[command(next_help_heading = "Filters")]
 pub(crate) struct Filter {
     /// Only topics that match this name or glob pattern. May be repeated.
-    #[arg(long = "topic", value_name = "TOPIC")]
+    #[arg(long = "topic", short, value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicArg>,
 
     /// Only these partition numbers or ranges, such as 0,2,5-7.

@@ -11,22 +11,14 @@ use crate::ui::unverified::StrictArgs;
 use crate::ui::{command, duration};
 
 /// The end of a plan command's long help.
-pub(crate) fn epilogue(example: &str) -> String {
-    format!(
-        "\
-Example:
-  klamm {example} --pace --strict \\
-      --bootstrap-server kafka-1:9092
-
+pub(crate) const EPILOGUE: &str = "\
 Exit status:
   0         a final read shows the command's goal, or this was a dry run
   1         the goal was not reached, or the cluster got worse
   2         invalid arguments or an unreadable plan file
   128+N     interrupted by signal N; run the command again to finish
 
-Reference: docs/reference/plan-commands.md"
-    )
-}
+Reference: docs/reference/plan-commands.md";
 
 /// Gives `--strict` the help of a command that moves leaders.
 fn describe_strict(arg: Arg) -> Arg {
