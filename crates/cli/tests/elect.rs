@@ -262,6 +262,7 @@ async fn batched_election_prints_a_progress_line_per_batch_if_stderr_is_not_a_te
         --- stderr
         wave 1 of 2: 2 partitions, 1 failed
         wave 2 of 2: 1 partition, 0 failed
+        Waves and dry runs cover only the topics that this user may describe.
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
@@ -269,7 +270,6 @@ async fn batched_election_prints_a_progress_line_per_batch_if_stderr_is_not_a_te
           ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT'), then run the
           election again.
         preferred election: 2 elected, 0 not needed, 1 failed
-        Waves and dry runs cover only the topics that this user may describe.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
     assert_eq!(cluster.elections(), [Some(2), Some(1)]);

@@ -40,12 +40,12 @@ async fn broker_failure_stops_waves_only_on_request() {
         --- stderr
         wave 1 of 2: 1 partition, 0 failed
         waiting for the cluster to recover: broker_down
+        Waves and dry runs cover only the topics that this user may describe.
         NOT_ASKED: 1 partition
           a-1
           What to do: The command stopped before requesting these elections. Run it again; completed
           elections are not repeated.
         preferred election: 1 elected, 0 not needed, 1 failed (of these 1 not requested)
-        Waves and dry runs cover only the topics that this user may describe.
         error: the election ended early
           cause: the cluster got worse: broker 3 is down
           next step: run 'klamm check FLAG', then repeat this command to finish

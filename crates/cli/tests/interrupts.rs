@@ -52,13 +52,13 @@ async fn ctrl_c_between_election_batches_reports_partial_results() {
         topic=a partition=1 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
         topic=a partition=2 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
         --- stderr
+        Waves and dry runs cover only the topics that this user may describe.
         NOT_ASKED: 2 partitions
           a-1
           a-2
           What to do: The command stopped before requesting these elections. Run it again; completed
           elections are not repeated.
         preferred election: 1 elected, 0 not needed, 2 failed (of these 2 not requested); interrupted before the end
-        Waves and dry runs cover only the topics that this user may describe.
         --- exit 130
     "#]].assert_eq(&finished.shown(cluster.port()));
 }

@@ -26,10 +26,10 @@ async fn leaders_command_lists_and_filters_brokers_and_partitions() {
     let cluster = cluster().await;
     let line = format!("leaders {}", cluster.flag());
     expect![[r#"
-        BROKER  ADDRESS          LEADS  PREFERRED  DIFFERENCE  OUT OF SYNC
-             1  127.0.0.1:PORT      1          2          -1            0
-             2  127.0.0.1:PORT      2          1          +1            0
-             3  down                 0          1          -1            3
+        BROKER  ADDRESS          LEADS  PREFERRED  DIFF  REPLICAS  OUT OF SYNC
+             1  127.0.0.1:PORT      1          2    -1         3            0
+             2  127.0.0.1:PORT      2          1    +1         3            0
+             3  down                 0          1    -1         3            3
 
         4 partitions of 3 topics: 2 off their preferred leader, 1 leaderless, 3 under-replicated
         --- stderr

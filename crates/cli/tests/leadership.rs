@@ -4,6 +4,8 @@
 
 mod check;
 mod degraded;
+#[cfg(target_os = "linux")]
+mod everyday;
 mod flags;
 mod json;
 mod maintenance;

@@ -227,14 +227,18 @@ impl Cluster {
             candidates.extend(&partition.replicas);
         });
         let balanced = problem.solve(Goal::Brokers, None).leaders;
-        let current = self.leader_counts();
 
         drained.retain(|&id| {
             let share = balanced
                 .iter()
                 .filter(|&&leader| leader == Some(id))
                 .count();
-            share > current.get(&id).copied().unwrap_or(0)
+
+            // A broker that is down regains its preferred partitions without a balance.
+            let held = self.partitions().filter(|(.., partition)| {
+                partition.leader == Some(id) || partition.preferred_leader() == Some(id)
+            });
+            share > held.count()
         });
         drained
     }

@@ -56,7 +56,13 @@ async fn broker_without_a_share_of_the_leaders_is_not_reported() {
 async fn recommended_drain_keeps_the_selection() {
     let flags = "1,2 --rack a --topic t* --exclude-topic u --exclude-broker 3 --wait 1m";
     let finished = klamm(&format!("drain {flags} -b 127.0.0.1:1")).await;
-    expect![[r#""#]].assert_eq(&finished.to_string());
+    expect![[r#"
+        --- stderr
+        error: a drain requires --plan FILE, which records how to undo it
+          next step: for planned maintenance, run:
+            klamm drain 1 2 --rack a --topic 't*' --exclude-topic u --exclude-broker 3 --plan drain-1-2.json --wait 1m --pace --strict --bootstrap-server 127.0.0.1:1
+        --- exit 2
+    "#]].assert_eq(&finished.to_string());
 }
 
 #[tokio::test(flavor = "multi_thread")]

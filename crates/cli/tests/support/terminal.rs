@@ -2,7 +2,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use pty_process::{OwnedReadPty, OwnedWritePty, Size};
+use pty_process::{Command, OwnedReadPty, OwnedWritePty, Size};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::time::timeout;
@@ -32,15 +32,24 @@ impl Terminal {
     }
 
     /// Like [`Self::start`], with `TERM` set to `term`.
-    pub(crate) fn start_as(words: &str, (columns, rows): (u16, u16), term: &str) -> Self {
-        let (pty, pts) = pty_process::open().expect("pseudo-terminal should open");
-        pty.resize(Size::new(rows, columns))
-            .expect("pseudo-terminal should resize");
-        let child = pty_process::Command::new(env!("CARGO_BIN_EXE_klamm"))
-            .args(words.split_whitespace())
+    pub(crate) fn start_as(words: &str, size: (u16, u16), term: &str) -> Self {
+        let klamm = Self::command(env!("CARGO_BIN_EXE_klamm"), term);
+        Self::spawn(klamm.args(words.split_whitespace()), size)
+    }
+
+    /// Prepares a program for [`Self::spawn`], without the variables that could affect klamm.
+    pub(crate) fn command(program: &str, term: &str) -> Command {
+        Command::new(program)
             .env_clear()
             .envs(super::process::inherited_variables())
             .env("TERM", term)
+    }
+
+    pub(crate) fn spawn(command: Command, (columns, rows): (u16, u16)) -> Self {
+        let (pty, pts) = pty_process::open().expect("pseudo-terminal should open");
+        pty.resize(Size::new(rows, columns))
+            .expect("pseudo-terminal should resize");
+        let child = command
             .kill_on_drop(true)
             .spawn(pts)
             .expect("failed to start klamm");

@@ -43,7 +43,7 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
 
     let mut text = table.render(look);
     if snapshot.brokers.iter().any(|row| row.drained == Some(true)) {
-        let legend = "* appears drained; if it is ready, restore the plan file of its drain";
+        let legend = "* appears drained: the replica order keeps leadership off this broker";
         text += &closing(legend, Style::Warn, look);
     }
     format!("{text}\n{}", totals(&snapshot.totals, look))
@@ -127,11 +127,21 @@ fn totals(totals: &Totals, look: Look) -> String {
         leaderless,
         under_replicated,
     } = *totals;
-    let (partitions, topics) = (plural(partitions, "partition"), plural(topics, "topic"));
-    let text = format!(
-        "{partitions} of {topics}: {not_preferred} off their preferred leader, {leaderless} leaderless, \
+    let scope = format!(
+        "{} of {}:",
+        plural(partitions, "partition"),
+        plural(topics, "topic")
+    );
+    let counts = format!(
+        "{not_preferred} off their preferred leader, {leaderless} leaderless, \
          {under_replicated} under-replicated"
     );
+
+    // Wrapping at any space could separate a count from its label.
+    let mut text = format!("{scope} {counts}");
+    if look.width.is_some_and(|width| text.len() > width) {
+        text = format!("{scope}\n  {counts}");
+    }
     closing(&text, Style::Bold, look)
 }
 

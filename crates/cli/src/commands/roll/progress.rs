@@ -14,7 +14,7 @@ use crate::engines::leadership::Trials;
 use crate::ui::command::{self, flag};
 use crate::ui::output::Output;
 use crate::ui::progress::left_suffix;
-use crate::ui::table::{plural, printable};
+use crate::ui::table::{plural, printable, reflowed};
 use crate::ui::unverified;
 
 /// How long a wait lasts before it is reported, and again.
@@ -100,13 +100,16 @@ impl<'a> Progress<'a> {
                 return;
             }
             RollEvent::Finished(id) => (format!("  node {id} has passed its checks"), FIRST_REPORT),
-            RollEvent::Electing { done: 0, total } => (
-                format!(
-                    "  returning the leadership of {}",
-                    plural(total, "partition")
-                ),
-                FIRST_REPORT,
-            ),
+            RollEvent::Electing { done: 0, total } => {
+                let partitions = plural(total, "partition");
+                let purpose = if self.trials.is_running() {
+                    ", as a test"
+                } else {
+                    ""
+                };
+                let line = format!("  returning the leadership of {partitions}{purpose}");
+                (line, FIRST_REPORT)
+            }
             RollEvent::Electing { done, total } if is_due => {
                 let left = left_suffix(self.election_time_left);
                 (
@@ -145,7 +148,7 @@ impl<'a> Progress<'a> {
                 return unverified::warn(&[item], self.out);
             }
             RollEvent::Inconclusive(item) if self.warned.insert(item.subject.clone()) => {
-                return self.print(&printable(&format!("  note: not verified: {item}")));
+                return self.print_wrapped(&printable(&format!("  note: not verified: {item}")));
             }
             _ => return,
         };
@@ -198,6 +201,17 @@ impl<'a> Progress<'a> {
             }
             self.remedy = remedy;
         }
+    }
+
+    /// Prints prose, whose further lines on a terminal stay clear of the column of times.
+    fn print_wrapped(&self, text: &str) {
+        let Some(width) = self.out.talk_look().width else {
+            return self.print(text);
+        };
+
+        let margin = " ".repeat("HH:MM:SSZ ".len());
+        let lines = reflowed(text, width.saturating_sub(margin.len()));
+        self.print(&lines.replace('\n', &format!("\n{margin}")));
     }
 
     fn print(&self, line: &str) {

@@ -90,6 +90,10 @@ impl<'a> Trials<'a> {
         progress.update(event);
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        *self.is_running.borrow()
+    }
+
     /// Records that a trial has begun or ended.
     pub(crate) fn set_running(&self, is_running: bool) {
         self.is_running.send_replace(is_running);
@@ -103,7 +107,7 @@ impl<'a> Trials<'a> {
     ) -> Result<T, Interrupted> {
         let mut run = std::pin::pin!(run);
         let result = interrupt.race(&mut run).await;
-        if result.is_err() && *self.is_running.borrow() {
+        if result.is_err() && self.is_running() {
             self.out.warn(
                 "stopping after the broker's trial, because its partition may have to be taken \
                  back; a second signal stops at once",

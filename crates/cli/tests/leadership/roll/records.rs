@@ -217,11 +217,17 @@ async fn safe_form_keeps_the_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paced_form_warns() {
-    for_each_case(async |mut case, (paced, _), _| {
+    for_each_case(async |mut case, (paced, _), is_proven| {
         let finished = case.run(paced, 0, SHORTER).await;
         let last = finished.stdout.lines().last().unwrap();
-        let caveats = "broker 2 deletes or rejects records (log.retention.ms); no producer trial";
+        let caveats = "broker 2 deletes or rejects records (log.retention.ms)";
         assert!(last.contains(caveats), "{finished}");
+        let remarks = [
+            last.contains("no producer trial"),
+            finished.stderr.contains("was not tested as a leader"),
+        ];
+        let is_roll = case.command == PLAIN_ROLL;
+        assert_eq!(remarks, [is_roll, !is_roll && !is_proven], "{finished}");
         assert!(case.records().await < RECORDS, "{finished}");
         let is_undeclared = finished.stderr.contains("will not stop a bad change");
         assert_eq!(is_undeclared, case.command == PLAIN_ROLL);
@@ -319,7 +325,9 @@ async fn reassignment_keeps_the_records() {
             case.recopy().await;
             let finished = case.keep("", 0, "").await;
             assert!(
-                finished.stdout.contains("no producer trial on broker 2"),
+                finished
+                    .stderr
+                    .contains("broker 2 was not tested as a leader"),
                 "{finished}"
             );
             assert!(!Path::new(&case.f.expand("@p")).exists());

@@ -100,8 +100,7 @@ fn elect_validates_partition_selection_flags_like_kafka_leader_election_sh() {
             --path-to-json-file -
               File(None)
             --topic a
-              error: --topic a needs --partition
-              next step: specify a partition, such as --partition 0, or --partition all
+              Selected(Selection { topics: [Name("a")], partitions: All })
             --partition 0
               error: --partition without --topic
               next step: specify the topic with --topic

@@ -41,10 +41,10 @@ fn leader_counts_per_broker_render_as_table_plain_text_and_json() {
         Format::Table,
         Look::default(),
         &expect![[r#"
-            BROKER  ADDRESS               LEADS  PREFERRED  DIFFERENCE  OUT OF SYNC
-                 1  kafka-1.example:9092      3          1          +2            0
-                 2  kafka-2.example:9092      1          2          -1            0
-                 3  down                      0          2          -2            4
+            BROKER  ADDRESS               LEADS  PREFERRED  DIFF  REPLICAS  OUT OF SYNC
+                 1  kafka-1.example:9092      3          1    +2         4            0
+                 2  kafka-2.example:9092      1          2    -1         4            0
+                 3  down                      0          2    -2         4            4
 
             5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated
         "#]],
@@ -55,9 +55,9 @@ fn leader_counts_per_broker_render_as_table_plain_text_and_json() {
         Format::Plain,
         Look::default(),
         &expect![[r#"
-            broker=1 state=up address=kafka-1.example:9092 rack=- leads=3 preferred=1 difference=2 out_of_sync=0
-            broker=2 state=up address=kafka-2.example:9092 rack=- leads=1 preferred=2 difference=-1 out_of_sync=0
-            broker=3 state=down address=- rack=- leads=0 preferred=2 difference=-2 out_of_sync=4
+            broker=1 state=up address=kafka-1.example:9092 rack=- leads=3 preferred=1 difference=2 out_of_sync=0 replicas=4 drained=false
+            broker=2 state=up address=kafka-2.example:9092 rack=- leads=1 preferred=2 difference=-1 out_of_sync=0 replicas=4 drained=false
+            broker=3 state=down address=- rack=- leads=0 preferred=2 difference=-2 out_of_sync=4 replicas=4 drained=false
         "#]],
     );
     check(
@@ -66,7 +66,7 @@ fn leader_counts_per_broker_render_as_table_plain_text_and_json() {
         Format::Json,
         Look::default(),
         &expect![[r#"
-            {"ok":true,"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4}]}
+            {"ok":true,"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0,"replicas":4,"drained":false},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0,"replicas":4,"drained":false},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4,"replicas":4,"drained":false}]}
         "#]],
     );
 }
@@ -78,10 +78,10 @@ fn rack_column_is_shown_if_any_broker_has_a_rack() {
     let snapshot = Snapshot::new(cluster, &Filter::default());
     let text = render(&snapshot, false, Format::Table, Look::default());
     expect![[r#"
-        BROKER  ADDRESS               RACK    LEADS  PREFERRED  DIFFERENCE  OUT OF SYNC
-             1  kafka-1.example:9092  zone-a      3          1          +2            0
-             2  kafka-2.example:9092              1          2          -1            0
-             3  down                              0          2          -2            4
+        BROKER  ADDRESS               RACK    LEADS  PREFERRED  DIFF  REPLICAS  OUT OF SYNC
+             1  kafka-1.example:9092  zone-a      3          1    +2         4            0
+             2  kafka-2.example:9092              1          2    -1         4            0
+             3  down                              0          2    -2         4            4
 
         5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated
     "#]]
@@ -144,7 +144,7 @@ fn partition_leader_list_renders_as_table_plain_text_and_json() {
         Format::Json,
         Look::default(),
         &expect![[r#"
-            {"ok":true,"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4}],"partitions":[{"topic":"orders.eu","partition":0,"leader":1,"preferred":1,"replicas":[1,2,3],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[]},{"topic":"orders.us","partition":0,"leader":-1,"preferred":3,"replicas":[3],"isr":[],"elr":[3]},{"topic":"payments","partition":0,"leader":2,"preferred":2,"replicas":[2,1],"isr":[2,1],"elr":[]}]}
+            {"ok":true,"counts":{"topics":3,"partitions":5,"not_preferred":3,"leaderless":1,"under_replicated":4},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0,"replicas":4,"drained":false},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0,"replicas":4,"drained":false},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":2,"difference":-2,"out_of_sync":4,"replicas":4,"drained":false}],"partitions":[{"topic":"orders.eu","partition":0,"leader":1,"preferred":1,"replicas":[1,2,3],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[]},{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[]},{"topic":"orders.us","partition":0,"leader":-1,"preferred":3,"replicas":[3],"isr":[],"elr":[3]},{"topic":"payments","partition":0,"leader":2,"preferred":2,"replicas":[2,1],"isr":[2,1],"elr":[]}]}
         "#]],
     );
 }
@@ -161,10 +161,10 @@ fn leaders_table_highlights_down_brokers_leader_imbalance_and_shrunk_isrs() {
         Format::Table,
         look,
         &expect![[r#"
-            ^[1mBROKER^[0m  ^[1mADDRESS^[0m               ^[1mLEADS^[0m  ^[1mPREFERRED^[0m  ^[1mDIFFERENCE^[0m  ^[1mOUT OF SYNC^[0m
-                 1  kafka-1.example:9092      3          1          ^[33m+2^[0m            ^[2m0^[0m
-                 2  kafka-2.example:9092      1          2          ^[33m-1^[0m            ^[2m0^[0m
-                 3  ^[31mdown^[0m                      0          2          ^[33m-2^[0m            ^[31m4^[0m
+            ^[1mBROKER^[0m  ^[1mADDRESS^[0m               ^[1mLEADS^[0m  ^[1mPREFERRED^[0m  ^[1mDIFF^[0m  ^[1mREPLICAS^[0m  ^[1mOUT OF SYNC^[0m
+                 1  kafka-1.example:9092      3          1    ^[33m+2^[0m         4            ^[2m0^[0m
+                 2  kafka-2.example:9092      1          2    ^[33m-1^[0m         4            ^[2m0^[0m
+                 3  ^[31mdown^[0m                      0          2    ^[33m-2^[0m         4            ^[31m4^[0m
 
             ^[1m5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated^[0m
         "#]],
