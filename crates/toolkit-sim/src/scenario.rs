@@ -116,6 +116,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) has_second_listener: bool,
     /// How long the producers take to find a new leader.
     pub(crate) discovery_time: Duration,
+    /// A period in which no producer writes. The checker still treats steady producers as steady.
+    pub(crate) producer_pause: Range<Duration>,
     pub(crate) round_trip: Duration,
     /// How long a broker takes to list all topics. It stands for the size of a large cluster.
     pub(crate) listing_time: Duration,
@@ -315,6 +317,7 @@ impl Default for ClusterSpec {
             catch_up_rate: None,
             has_second_listener: false,
             discovery_time: Duration::ZERO,
+            producer_pause: Range::default(),
             round_trip: Duration::from_millis(30),
             listing_time: Duration::ZERO,
             access: Access::Direct,
@@ -338,6 +341,11 @@ impl ClusterSpec {
         self.empty_brokers += 1;
         (self.record_bytes, self.catch_up_rate) = (500_000, Some(30));
         BrokerId(self.brokers)
+    }
+
+    /// Whether producers with this schedule write at the time `now`.
+    pub(crate) fn writes_at(&self, traffic: Traffic, now: Duration) -> bool {
+        traffic.writes_at(now) && !self.producer_pause.contains(&now)
     }
 
     pub(crate) fn is_cordoned(&self, id: BrokerId) -> bool {

@@ -1,6 +1,7 @@
 mod admissions;
 mod drains;
 mod incidents;
+mod pauses;
 mod postcondition;
 mod records;
 mod removals;
@@ -39,9 +40,15 @@ impl Report {
 
     /// Returns the time of the first event that contains `text`.
     fn time_of(&self, text: &str) -> Option<Duration> {
-        let line = self.trace.iter().find(|it| it.contains(text))?;
-        let seconds = line.split_whitespace().next()?.parse().ok()?;
-        Some(Duration::from_secs_f64(seconds))
+        self.times_of(text).next()
+    }
+
+    fn times_of(&self, text: &str) -> impl Iterator<Item = Duration> {
+        self.trace
+            .iter()
+            .filter(move |line| line.contains(text))
+            .filter_map(|line| line.split_whitespace().next()?.parse().ok())
+            .map(Duration::from_secs_f64)
     }
 }
 

@@ -74,6 +74,8 @@ pub(super) struct Candidate {
     pub(super) policy: Option<Policy>,
     /// Finds the steady partitions. Without it, silence is no evidence.
     pub(super) traffic: Option<TrafficWatch>,
+    /// Whether the command has seen a write to one of those partitions before the admission.
+    pub(super) expects_traffic: bool,
     /// The time after which its partitions count as idle.
     pub(super) search_time: Duration,
     /// The longest time for which an idle partition is tested, if one is.

@@ -79,6 +79,11 @@ impl Meter {
         self.write_rate(id) != Some(0) || is_internal(id)
     }
 
+    /// Whether any two samples have shown a write to a partition.
+    pub(super) fn has_grown(&self, id: &PartitionId) -> bool {
+        self.write_rate(id).is_some_and(|rate| rate > 0)
+    }
+
     /// Returns the demands of a running copy, or of one that would start now.
     pub(super) fn demand(&self, view: &View, relocation: &Relocation) -> Demand {
         let id = &relocation.id;

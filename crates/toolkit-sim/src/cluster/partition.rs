@@ -247,7 +247,11 @@ impl Partition {
         let is_blocked = self.traffic == Traffic::Acknowledged
             && (leader.state.isr().len() < self.min_isr
                 || leader.high_watermark.max(leader.epoch_start) < leader.log.end());
-        if has_producers && self.traffic.writes_at(now) && !is_blocked && !node.rejects_writes() {
+        if has_producers
+            && spec.writes_at(self.traffic, now)
+            && !is_blocked
+            && !node.rejects_writes()
+        {
             leader.log.append(epoch);
         }
         for follower in before.iter_mut().chain(after) {

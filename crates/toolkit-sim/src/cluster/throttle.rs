@@ -103,7 +103,7 @@ impl Cluster {
                     let quota = quota.or_insert(Quota { records, copies: 0 });
                     if !partition.state.isr().contains(&follower.broker) {
                         quota.copies += 1;
-                    } else if partition.traffic.writes_at(self.now) {
+                    } else if self.spec.writes_at(partition.traffic, self.now) {
                         quota.records -= 1.0;
                     }
                 }

@@ -5,7 +5,7 @@
 //! written. If it has led only new partitions, it gets one if those have committed nothing, while
 //! one that it is to lead has records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_plan::View;
@@ -20,13 +20,20 @@ use crate::{Admin, BrokerId, TopicPartition};
 /// How long a broker's partitions may receive no record before it needs a trial.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
+/// What the partitions of a doubtful leader lack, unlike one that it is to lead.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MissingProof {
+    Records,
+    Writes,
+}
+
 /// Returns those brokers whose ISRs prove nothing after all, because of the partitions' offsets.
 /// Each broker is to receive its `incoming` partitions.
 pub(crate) async fn doubtful_leaders(
     admin: &Admin,
     view: &View,
     incoming: BTreeMap<BrokerId, Vec<TopicPartition>>,
-) -> BTreeSet<BrokerId> {
+) -> BTreeMap<BrokerId, MissingProof> {
     let mut tests = JoinSet::new();
     for (id, incoming) in incoming {
         let Some(broker) = Replica::new(admin, view, id) else {
@@ -43,12 +50,13 @@ pub(crate) async fn doubtful_leaders(
         }
 
         tests.spawn(async move {
-            let is_doubtful = if leads_only_new {
-                has_committed_nothing(&broker, &led, &incoming).await
+            if leads_only_new {
+                let is_doubtful = has_committed_nothing(&broker, &led, &incoming).await;
+                is_doubtful.then_some((id, MissingProof::Records))
             } else {
-                is_silent(&broker, &led, &incoming).await
-            };
-            is_doubtful.then_some(id)
+                let is_doubtful = is_silent(&broker, &led, &incoming).await;
+                is_doubtful.then_some((id, MissingProof::Writes))
+            }
         });
     }
     tests.join_all().await.into_iter().flatten().collect()

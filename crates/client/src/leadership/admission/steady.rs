@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_plan::View;
 use tokio::sync::watch::{self, Receiver, Sender};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::sample::Replica;
 use super::traffic::growth;
@@ -16,11 +16,8 @@ use crate::{Admin, BrokerId, TopicPartition};
 const PERIODS: u32 = 5;
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// The partitions that were steady in the latest periods, once that is known.
-type Steady = Option<BTreeSet<TopicPartition>>;
-
 /// Samples log end offsets on one broker, until it is dropped or a read fails.
-pub(crate) struct TrafficWatch(Receiver<Steady>);
+pub(crate) struct TrafficWatch(Receiver<Streaks>);
 
 impl TrafficWatch {
     pub(crate) fn start(
@@ -29,7 +26,7 @@ impl TrafficWatch {
         id: BrokerId,
         names: Vec<TopicPartition>,
     ) -> Self {
-        let (sender, receiver) = watch::channel(None);
+        let (sender, receiver) = watch::channel(Streaks::default());
         if !names.is_empty()
             && let Some(broker) = Replica::new(admin, view, id)
         {
@@ -49,25 +46,40 @@ impl TrafficWatch {
         self.0.has_changed().is_err()
     }
 
+    /// Returns the partitions that have grown since the watch began.
+    pub(super) fn grown(&self) -> Vec<TopicPartition> {
+        self.0.borrow().lengths.keys().cloned().collect()
+    }
+
     /// Waits until the steady partitions are known. There are none if a read has failed.
-    pub(super) async fn finish(mut self) -> BTreeSet<TopicPartition> {
-        let steady = self.0.wait_for(Option::is_some).await;
-        steady
+    pub(super) async fn steady(&mut self) -> BTreeSet<TopicPartition> {
+        let known = self.0.wait_for(|streaks| streaks.steady().is_some()).await;
+        known
             .ok()
-            .and_then(|names| names.clone())
+            .and_then(|streaks| streaks.steady())
             .unwrap_or_default()
+    }
+
+    /// Waits for a new sample with steady partitions. There are none if the `deadline` passes
+    /// first, or if a read has failed.
+    pub(super) async fn next_steady(&mut self, deadline: Instant) -> BTreeSet<TopicPartition> {
+        while let Ok(Ok(())) = timeout_at(deadline, self.0.changed()).await {
+            let steady = self.0.borrow().steady().unwrap_or_default();
+            if !steady.is_empty() {
+                return steady;
+            }
+        }
+        BTreeSet::new()
     }
 }
 
 /// A failed read is not repeated, because requests could pile up on a broker with a hung disk.
-async fn sample(broker: &Replica, names: &[TopicPartition], steady: &Sender<Steady>) {
+async fn sample(broker: &Replica, names: &[TopicPartition], sender: &Sender<Streaks>) {
     let mut ends = broker.log_ends(names).await;
-    let mut streaks = Streaks::default();
     while !ends.is_empty() {
         sleep(PERIOD).await;
         let previous = std::mem::replace(&mut ends, broker.log_ends(names).await);
-        streaks.record(growth(&previous, &ends).into_keys());
-        steady.send_replace(streaks.steady());
+        sender.send_modify(|streaks| streaks.record(growth(&previous, &ends).into_keys()));
     }
 }
 
@@ -75,20 +87,30 @@ async fn sample(broker: &Replica, names: &[TopicPartition], steady: &Sender<Stea
 #[derive(Default)]
 struct Streaks {
     periods: u32,
+    /// A partition that has never grown has no entry.
     lengths: BTreeMap<TopicPartition, u32>,
 }
 
 impl Streaks {
     fn record(&mut self, grown: impl IntoIterator<Item = TopicPartition>) {
         self.periods += 1;
-        let previous = std::mem::take(&mut self.lengths);
+        let grown: BTreeSet<_> = grown.into_iter().collect();
+        for (name, length) in &mut self.lengths {
+            if !grown.contains(name) {
+                *length = 0;
+            }
+        }
         for name in grown {
-            let length = previous.get(&name).unwrap_or(&0) + 1;
-            self.lengths.insert(name, length);
+            *self.lengths.entry(name).or_default() += 1;
         }
     }
 
-    fn steady(&self) -> Steady {
+    /// Returns the partitions that were steady in the latest periods, once that is known.
+    fn steady(&self) -> Option<BTreeSet<TopicPartition>> {
+        if self.periods == 0 {
+            return None;
+        }
+
         let required = self.periods.min(PERIODS);
         let unbroken: BTreeSet<_> = self
             .lengths
@@ -110,6 +132,7 @@ mod tests {
     #[test]
     fn only_the_latest_periods_count() {
         for (periods, is_steady) in [
+            ("", None),
             ("++++", None),
             ("+-", Some(false)),
             ("+++++", Some(true)),

@@ -1,5 +1,9 @@
 //! Chooses the partitions of a trial. klamm writes no records, so it needs the applications'
 //! traffic.
+//!
+//! Only a steady partition can show that a leader rejects producers, and any producer can pause,
+//! for example after a leader change. So once a write has been seen, the choice is repeated for up
+//! to [`STEADY_SEARCH`], until it falls on a steady partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +28,10 @@ pub(super) enum Traffic {
 
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
+
+/// How much longer the search lasts if it has found no steady partition. This covers the rest of a
+/// pause, and the ten seconds after which a partition is steady again.
+const STEADY_SEARCH: Duration = Duration::from_secs(20);
 
 /// The number of written topics in which the search looks for transactions.
 const MAX_INSPECTED_TOPICS: usize = 50;
@@ -59,6 +67,8 @@ pub(super) struct Search {
     /// The time after which they count as idle.
     timeout: Duration,
     written: Growth,
+    /// See [`Candidate::expects_traffic`].
+    expects_traffic: bool,
     /// The inspected topics that only the records of applications make grow.
     plain_topics: BTreeSet<SmallString>,
     /// The log ends at the last call of [`Self::written_sibling`].
@@ -88,6 +98,7 @@ impl Search {
             suitable,
             timeout: candidate.search_time,
             written: Growth::new(),
+            expects_traffic: candidate.expects_traffic,
             plain_topics: BTreeSet::new(),
             sibling_ends: LogEnds::new(),
         };
@@ -99,22 +110,77 @@ impl Search {
         !self.written.is_empty()
     }
 
-    /// Chooses the first partition. Idle ones do not wait for the `watch`.
+    /// Chooses the first partition. It waits for the `watch` only if a write has been seen.
     pub(super) async fn choose(
         &mut self,
         admin: &Admin,
         view: &View,
         watch: Option<TrafficWatch>,
     ) -> Result<(TopicPartition, Traffic), &'static str> {
-        let steady = match watch {
-            Some(watch) if self.has_traffic() => watch.finish().await,
-            _ => BTreeSet::new(),
+        let mut steady = BTreeSet::new();
+        let Some(mut watch) = watch else {
+            return Ok(self.best(admin, view, &steady).await);
         };
+
+        if self.has_traffic() {
+            steady = watch.steady().await;
+        }
         if !steady.is_empty() {
             // The watch may have taken ten seconds.
             self.written = self.find_written().await?;
         }
-        self.plain_topics = self.find_plain_topics(admin, view, &steady).await;
+        let mut choice = self.best(admin, view, &steady).await;
+        if !self.may_become_steady(&watch) {
+            return Ok(choice);
+        }
+
+        let deadline = Instant::now() + STEADY_SEARCH;
+        while !self.tests_producers(&choice) && Instant::now() < deadline {
+            let steady = watch.next_steady(deadline).await;
+            if watch.has_failed() {
+                break;
+            }
+            let Ok(written) = self.find_written().await else {
+                break;
+            };
+
+            // Between two records of a light producer, the earlier choice still tests replication.
+            if !written.is_empty() {
+                self.written = written;
+                choice = self.best(admin, view, &steady).await;
+            }
+        }
+        Ok(choice)
+    }
+
+    /// Whether a write has been seen on a partition that the broker does not lead yet.
+    fn may_become_steady(&self, watch: &TrafficWatch) -> bool {
+        let grown = watch.grown();
+        let needs_election = |name| self.suitable.contains_key(name) && !self.is_leader(name);
+        self.expects_traffic || grown.iter().chain(self.written.keys()).any(needs_election)
+    }
+
+    /// Whether the trial of a partition would show if the broker accepts its records.
+    fn tests_producers(&self, (name, traffic): &(TopicPartition, Traffic)) -> bool {
+        match traffic {
+            Traffic::Idle => false,
+            Traffic::Written => self.is_leader(name),
+            Traffic::Steady => true,
+        }
+    }
+
+    fn is_leader(&self, name: &TopicPartition) -> bool {
+        self.suitable[name].leader == Some(self.broker.id)
+    }
+
+    /// Returns the partition with the greatest [`Rank`], and its traffic.
+    async fn best(
+        &mut self,
+        admin: &Admin,
+        view: &View,
+        steady: &BTreeSet<TopicPartition>,
+    ) -> (TopicPartition, Traffic) {
+        self.plain_topics = self.find_plain_topics(admin, view, steady).await;
 
         let traffic = |name| {
             if self.has_traffic() && steady.contains(name) {
@@ -125,20 +191,19 @@ impl Search {
                 Traffic::Idle
             }
         };
-        let (name, partition) = self
+        let (name, _) = self
             .suitable
             .iter()
             .max_by_key(|&(name, partition)| self.rank(view, name, partition, traffic(name)))
             .expect("a partition is suitable");
 
         // A broker that already leads the partition has just accepted those writes.
-        let is_leader = partition.leader == Some(self.broker.id);
-        let limit = if is_leader {
+        let limit = if self.is_leader(name) {
             Traffic::Written
         } else {
             Traffic::Steady
         };
-        Ok((name.clone(), traffic(name).min(limit)))
+        (name.clone(), traffic(name).min(limit))
     }
 
     fn rank(

@@ -65,6 +65,7 @@ impl Reassigner<'_> {
         let HandOver {
             mut plan,
             returning,
+            with_traffic,
             ..
         } = hand_over;
         let is_take_back = !returning.is_empty();
@@ -96,6 +97,7 @@ impl Reassigner<'_> {
         // The brokers have just been compared, also with the topics' configs in ZooKeeper mode.
         let terms = Terms {
             admitted: returning,
+            with_traffic,
             is_take_back,
             ..Default::default()
         };

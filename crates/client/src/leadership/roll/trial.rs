@@ -152,6 +152,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             partitions,
             policy: None,
             traffic,
+            expects_traffic: false,
             search_time: options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
             idle_test,
             doubt: must_pass.then_some(Doubt::FailedTrial),

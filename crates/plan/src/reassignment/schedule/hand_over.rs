@@ -28,6 +28,9 @@ pub struct HandOver {
     pub plan: Plan,
     /// The new leaders that need no trial, because they only get their own partitions back.
     pub returning: BTreeSet<BrokerId>,
+    /// The new leaders of the partitions that have grown during the run. Their trials wait for a
+    /// producer that has paused.
+    pub with_traffic: BTreeSet<BrokerId>,
 }
 
 /// A request that removes a partition's old replicas, and thereby starts a new leader epoch.
@@ -75,6 +78,11 @@ impl ReassignmentSchedule {
             back
         };
 
+        let with_traffic = leaders
+            .iter()
+            .filter(|(id, _)| self.meter.has_grown(id))
+            .map(|(_, &leader)| leader)
+            .collect();
         let moves: Vec<_> = leaders
             .into_iter()
             .filter_map(|((name, index), leader)| {
@@ -88,6 +96,7 @@ impl ReassignmentSchedule {
         Some(HandOver {
             plan: Plan::new(&view.cluster, Operation::Transfer, moves),
             returning,
+            with_traffic,
         })
     }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::refusal::{drain_refused, is_refused, refusal_of};
 use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
-use crate::leadership::admission::standing::doubtful_leaders;
+use crate::leadership::admission::standing::{MissingProof, doubtful_leaders};
 use crate::leadership::admission::{Candidate, Doubt, Terms, TrafficWatch, admit};
 use crate::leadership::moves::screening::{is_screened, screen_changes};
 use crate::leadership::{Admission, Event, LeadershipError};
@@ -56,8 +56,13 @@ pub(super) async fn admit_proven<W: PacedWork>(
         }
     }
 
-    let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
-    terms.admitted.extend(&proven - &doubtful);
+    for (broker, missing) in doubtful_leaders(work.admin(), work.view(), incoming).await {
+        proven.remove(&broker);
+        if missing == MissingProof::Writes {
+            terms.with_traffic.insert(broker);
+        }
+    }
+    terms.admitted.extend(proven);
 }
 
 impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
@@ -163,6 +168,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         let candidate = Candidate {
             broker,
             traffic: self.traffic.remove(&broker),
+            expects_traffic: self.terms.with_traffic.contains(&broker),
             partitions: elections.keys().cloned().collect(),
             policy: self.terms.policy.clone(),
             search_time: SEARCH_TIME,

@@ -1,0 +1,211 @@
+//! One pause of a steady producer must not change the result of a trial.
+
+use std::time::Duration;
+
+use klamm_client::leadership::RollOptions;
+use klamm_protocol::BrokerId;
+
+use crate::fault::{BadChange, Fault};
+use crate::report::Milestone;
+use crate::scenario::{Command, ElectSpec, Placement, RollSpec, START, Scenario};
+use crate::steps::StepKind;
+use crate::traffic::Traffic;
+use crate::{Report, simulate};
+
+const SECOND: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(5);
+/// How long klamm watches the traffic before the election of a trial.
+const WATCH: Duration = Duration::from_secs(10);
+const VERDICT: &str = "producers do not write to broker";
+
+#[test]
+fn pause_before_the_election_admits_no_rejecting_broker() {
+    // The pause begins at the end of the watch, at its start, or in between.
+    let offsets = [SECOND, WATCH, WATCH / 2].into_iter().cycle();
+    for (scenario, before) in rejecting_brokers(1).iter().zip(offsets) {
+        assert_refusal(scenario, Timeline::of(scenario).election - before);
+    }
+}
+
+#[test]
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn pause_at_any_second_admits_no_rejecting_leader_of_one_partition() {
+    // From its election on, the partition receives no record with or without a pause.
+    pause_at_each_second(1, SECOND);
+}
+
+#[test]
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn pause_at_any_second_admits_no_rejecting_leader_of_two_partitions() {
+    // The same holds for the broker's second partition, which is elected 10 s after the first.
+    pause_at_each_second(4, 13 * SECOND);
+}
+
+#[test]
+fn write_seen_during_a_copy_counts() {
+    let scenario = reassignment(Placement::Replace(BrokerId(1)));
+    assert_refusal(
+        &scenario,
+        Timeline::of(&scenario).election - WATCH - 2 * SECOND,
+    );
+}
+
+#[test]
+fn write_seen_beside_an_idle_leader_counts() {
+    // The first run finds only the idle partitions in sync, so broker 1 is proven in the second.
+    let spec = ElectSpec {
+        runs: 2,
+        has_plan: true,
+    };
+    let mut scenario = Scenario::new(Command::Elect(spec), &[1], &[3, 3]);
+    scenario.inject(Fault::Stall, 1, Duration::ZERO, 27);
+
+    let cluster = &mut scenario.cluster;
+    cluster.returned = Some(BrokerId(1));
+    cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+    cluster.topics[0].traffic = Traffic::Idle;
+    cluster.max_lag = Duration::from_secs(12);
+    cluster.catch_up_rate = Some(2);
+
+    assert_refusal(
+        &scenario,
+        Timeline::of(&scenario).election - WATCH - 2 * SECOND,
+    );
+}
+
+#[test]
+fn only_unsteady_traffic_delays_a_healthy_broker() {
+    let light = Traffic::Bursty {
+        burst: 2 * SECOND,
+        pause: 4 * SECOND,
+        phase: Duration::ZERO,
+    };
+    for (traffic, result, max_seconds) in [
+        (Traffic::Idle, "untested", 4),
+        (Traffic::Steady, "passed", 12),
+        (light, "passed", 28),
+    ] {
+        let mut scenario = election(true);
+        scenario.cluster.defect = None;
+        scenario.cluster.topics[0].traffic = traffic;
+
+        let report = scenario.pass(0);
+        let delay = election_after(&report, START, &scenario) - START;
+        assert!(delay < max_seconds * SECOND, "{traffic:?}: {delay:?}");
+        assert_eq!(report.count(Milestone::Admission(result)), 1, "{traffic:?}");
+    }
+}
+
+/// The times of a failed trial, in a run without a pause.
+struct Timeline {
+    /// By this time, klamm has seen a partition grow.
+    first_write: Duration,
+    election: Duration,
+}
+
+impl Timeline {
+    fn of(scenario: &Scenario) -> Self {
+        let report = simulate(0, |_| scenario.clone());
+        let verdict = report.time_of(VERDICT).expect("the trial fails");
+        let command = report
+            .steps
+            .iter()
+            .rfind(|step| step.kind == StepKind::Start && step.at + WATCH < verdict)
+            .expect("a command has started");
+
+        let election = election_after(&report, command.at, scenario);
+        let first_write = match scenario.command {
+            // A reassignment compares the log sizes from its first round on.
+            Command::Reassign(_) => command.at + SECOND,
+            _ => election - WATCH,
+        };
+        Self {
+            first_write,
+            election,
+        }
+    }
+}
+
+/// Returns the time at which klamm first elects the scenario's broker after `start`.
+fn election_after(report: &Report, start: Duration, scenario: &Scenario) -> Duration {
+    let broker = scenario.nodes.first().copied();
+    report
+        .steps
+        .iter()
+        .find(|step| step.kind == StepKind::Election && step.node == broker && step.at >= start)
+        .expect("the broker is elected")
+        .at
+}
+
+/// Tries each second from the first write that klamm sees, until some time `after_election`.
+fn pause_at_each_second(partitions: i32, after_election: Duration) {
+    for scenario in rejecting_brokers(partitions) {
+        let times = Timeline::of(&scenario);
+        let mut start = times.first_write;
+        while start < times.election + after_election {
+            assert_refusal(&scenario, start);
+            start += SECOND;
+        }
+    }
+}
+
+/// Pauses the producers at `start`. The command that is running then must fail the broker.
+fn assert_refusal(scenario: &Scenario, start: Duration) {
+    let mut paused = scenario.clone();
+    paused.cluster.producer_pause = start..start + PAUSE;
+    let report = simulate(0, |_| paused);
+
+    let is_refused = report.time_of(VERDICT).is_some_and(|verdict| {
+        report
+            .times_of("klamm succeeds")
+            .all(|success| !(start..=verdict).contains(&success))
+    });
+    let trace = report.trace.join("\n");
+    assert!(is_refused && report.has_passed(), "{trace}\n{report}");
+}
+
+/// Returns each kind of command, with a new leader that rejects the producers of the only topic.
+fn rejecting_brokers(partitions: i32) -> [Scenario; 6] {
+    let mut restore = Scenario::new(Command::DrainAndRestore, &[1], &[3]);
+    restore.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+
+    let spec = RollSpec {
+        change: Some(BadChange::RejectsWrites),
+        settle: RollOptions::default().settle,
+        ..RollSpec::GOOD
+    };
+    let roll = Scenario::new(Command::Roll(spec), &[1], &[3]);
+
+    let replace = reassignment(Placement::Replace(BrokerId(1)));
+    let mut retire = reassignment(Placement::Retire(BrokerId(1)));
+    retire.cluster.cordoned = Some(BrokerId(1));
+
+    let mut scenarios = [
+        election(true),
+        election(false),
+        restore,
+        roll,
+        replace,
+        retire,
+    ];
+    for scenario in &mut scenarios {
+        scenario.cluster.topics[0].partitions = partitions;
+    }
+    scenarios
+}
+
+fn election(has_plan: bool) -> Scenario {
+    let spec = ElectSpec { runs: 1, has_plan };
+    let mut scenario = Scenario::new(Command::Elect(spec), &[1], &[3]);
+    scenario.strict = true;
+    scenario.cluster.returned = Some(BrokerId(1));
+    scenario.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+    scenario
+}
+
+fn reassignment(placement: Placement) -> Scenario {
+    let mut scenario = Scenario::new(Command::Reassign(placement), &[4], &[3]);
+    let new = scenario.cluster.add_empty_broker();
+    scenario.cluster.defect = Some((new, BadChange::RejectsWrites));
+    scenario
+}
