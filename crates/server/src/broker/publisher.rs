@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, watch};
 use super::BrokerService;
 use super::feed::Feed;
 use super::lifecycle::{Signals, Stage};
+use super::replicas::Replicas;
 use super::{MetadataDelta, Published};
 use crate::rpc::{BoundListener, ListenerRegistry, listen};
 use crate::settings::{DynamicConfigError, DynamicConfigs, max_request_memory};
@@ -64,7 +65,16 @@ impl Publisher {
             listener_registry,
             closing,
         );
-        self.signals.ready.send_replace(true);
+
+        let signals = Arc::clone(&self.signals);
+        tokio::join!(
+            request_unfencing(&broker.replicas, &signals),
+            self.apply_updates()
+        );
+    }
+
+    async fn apply_updates(&mut self) {
+        let broker = Arc::clone(&self.service.0);
         loop {
             while broker.replicas.has_backlog() {
                 broker.replicas.create_from_backlog().await;
@@ -94,5 +104,15 @@ impl Publisher {
                 _ = stage.wait_for(|stage| *stage >= Stage::Starting) => return,
             }
         }
+    }
+}
+
+/// Marks the broker ready once the controller has the directories of its replicas.
+///
+/// Unfencing elects the broker for its leaderless partitions, but skips a replica that is still
+/// assigned to a replaced disk. A later assignment causes no election.
+async fn request_unfencing(replicas: &Replicas, signals: &Signals) {
+    if replicas.flush_dir_assignments().await {
+        signals.ready.send_replace(true);
     }
 }

@@ -97,9 +97,8 @@ struct Shared {
     broker_epoch: AtomicI64,
     offline: watch::Sender<Vec<FailedDir>>,
     proposals: mpsc::UnboundedSender<isr::Proposal>,
-    /// The queue of log directory assignments to report to the controller. A replica is queued if
-    /// its actual directory differs from the one in the metadata.
-    assignments: mpsc::UnboundedSender<(Place, Uuid)>,
+    /// The queue of log directory assignments to report to the controller.
+    assignments: mpsc::UnboundedSender<dir_assignments::Queued>,
     controller_requests: mpsc::Sender<ControllerRequest>,
     fetchers: Fetchers,
     flushes: Arc<flush::FlushQueue>,

@@ -150,6 +150,21 @@ async fn log_directory_that_cannot_be_opened_is_marked_offline() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_with_a_replaced_disk_leads_all_its_unreplicated_partitions() {
+    let mut cluster = Cluster::start_dedicated(1).await;
+    create_topic(&cluster.admin(1).await, NewTopic::new("t", 20, 1)).await;
+    wait_for_leaders(&cluster, "t", 20).await;
+
+    // Each start is a race between the last directory assignments and the unfencing.
+    for _ in 0..5 {
+        cluster.stop(1).await;
+        std::fs::remove_dir_all(cluster.path(1)).unwrap();
+        cluster.add(1).await;
+        wait_for_leaders(&cluster, "t", 20).await;
+    }
+}
+
 /// Removes a broker's directory, so that creating a log fails.
 async fn fail_directory(cluster: &Cluster, id: i32) {
     let dir = cluster.path(id);

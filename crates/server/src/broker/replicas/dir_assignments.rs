@@ -11,34 +11,55 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
 use klamm_protocol::{ErrorCode, Uuid};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{ControllerRequest, Shared};
+use super::{ControllerRequest, Replicas, Shared};
 
 /// Backoff before a failed AssignReplicasToDirs request is resent.
 const BACKOFF: Duration = Duration::from_millis(500);
 
+/// An entry in the queue of directory assignments.
+#[derive(Debug)]
+pub(super) enum Queued {
+    /// A replica whose actual directory differs from the one in the metadata.
+    Assignment(Place, Uuid),
+    /// A flush barrier, which is notified once the controller has all earlier assignments.
+    Barrier(oneshot::Sender<()>),
+}
+
+impl Replicas {
+    /// Waits until the controller has the directories of the present replicas. Returns false if the
+    /// broker shuts down first.
+    pub(crate) async fn flush_dir_assignments(&self) -> bool {
+        let (barrier, flushed) = oneshot::channel();
+        self.0.assignments.send(Queued::Barrier(barrier)).is_ok() && flushed.await.is_ok()
+    }
+}
+
 /// Reports the log directories of replicas to the controller in batches. Retries after a failed
 /// request or a top-level error; per-partition errors are ignored.
-pub(super) async fn send(
-    shared: Weak<Shared>,
-    mut assignments: mpsc::UnboundedReceiver<(Place, Uuid)>,
-) {
+pub(super) async fn send(shared: Weak<Shared>, mut assignments: mpsc::UnboundedReceiver<Queued>) {
     let mut closing = match shared.upgrade() {
         Some(shared) => shared.closing.subscribe(),
         None => return,
     };
     let mut batch: BTreeMap<Place, Uuid> = BTreeMap::new();
+    let mut barriers = Vec::new();
     loop {
-        tokio::select! {
+        let first = tokio::select! {
             _ = closing.wait_for(|closing| *closing) => return,
             next = assignments.recv(), if batch.is_empty() => match next {
-                Some((place, dir)) => batch.extend([(place, dir)]),
+                Some(queued) => Some(queued),
                 None => return,
             },
-            () = tokio::time::sleep(BACKOFF), if !batch.is_empty() => {}
+            () = tokio::time::sleep(BACKOFF), if !batch.is_empty() => None,
+        };
+        let others = std::iter::from_fn(|| assignments.try_recv().ok());
+        for queued in first.into_iter().chain(others) {
+            match queued {
+                Queued::Assignment(place, dir) => batch.extend([(place, dir)]),
+                Queued::Barrier(barrier) => barriers.push(barrier),
+            }
         }
-        while let Ok((place, dir)) = assignments.try_recv() {
-            batch.insert(place, dir);
-        }
+
         let Some(shared) = shared.upgrade() else {
             return;
         };
@@ -48,8 +69,13 @@ pub(super) async fn send(
         if !version.is_some_and(MetadataVersion::allows_directory_assignment) {
             batch.clear();
         }
-        if !batch.is_empty() && try_assign(&shared, &batch).await {
+
+        if batch.is_empty() || try_assign(&shared, &batch).await {
             batch.clear();
+            for barrier in barriers.drain(..) {
+                // The caller may have stopped waiting.
+                let _ = barrier.send(());
+            }
         }
     }
 }

@@ -11,6 +11,7 @@ use klamm_replica::{LogState, Replica, RoleKind};
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
+use super::dir_assignments::Queued;
 use super::fetch::newly_led;
 use super::hosted::{HostedReplica, ReplicaContext};
 use super::log_dir::{CheckpointedOffsets, LogDir};
@@ -287,7 +288,7 @@ impl Shared {
         // Queue this after inserting the replica: assignments of unknown replicas are dropped.
         if partition.directory(self.broker) != Some(directory) {
             // The receiver is closed during shutdown.
-            let _ = self.assignments.send((place, directory));
+            let _ = self.assignments.send(Queued::Assignment(place, directory));
         }
         Some(hosted)
     }
