@@ -50,6 +50,17 @@ impl Report {
             .filter_map(|line| line.split_whitespace().next()?.parse().ok())
             .map(Duration::from_secs_f64)
     }
+
+    /// Asserts that both events occur, and that the first `later` follows the first `earlier`.
+    #[track_caller]
+    fn assert_order(&self, earlier: &str, later: &str) {
+        let times = self.time_of(earlier).zip(self.time_of(later));
+        assert!(
+            times.is_some_and(|(first, second)| first < second),
+            "{earlier:?} must precede {later:?}:\n{}",
+            self.trace.join("\n")
+        );
+    }
 }
 
 /// Each of these seeds has found a fault in the toolkit that the default seeds do not reach.

@@ -45,10 +45,7 @@ fn fails_until_repaired(scenario: Scenario, cause: &str) {
         .iter()
         .find(|it| it.contains("klamm fails") || it.contains("Retrying"));
     assert!(failure.is_some_and(|it| it.contains(cause)), "{trace}");
-    assert!(
-        report.time_of("klamm succeeds") > report.time_of("ends on node"),
-        "{trace}"
-    );
+    report.assert_order("ends on node", "klamm succeeds");
 }
 
 #[test]
@@ -111,10 +108,9 @@ fn continued_balance_fails_for_an_election_of_the_killed_run() {
         });
         let report = reports.find(is_killed_in_trial).unwrap().since("is killed");
 
-        let [failure, success, repair] =
-            ["klamm fails", "klamm succeeds", "ends on node"].map(|text| report.time_of(text));
+        let failure = report.time_of("klamm fails");
         let has_repeated = report.count(Milestone::Repetition) > 0;
         assert!(failure.is_some() && has_repeated, "{:#?}", report.trace);
-        assert!(repair.is_some() && success > repair, "{:#?}", report.trace);
+        report.assert_order("ends on node", "klamm succeeds");
     }
 }

@@ -268,7 +268,7 @@ fn rerun_neither_finishes_nor_elects_an_isolated_leader() {
         topic.traffic = Traffic::Idle;
         let report = roll.pass(0).since("klamm fails");
         for event in ["reason: Trial", "klamm succeeds"] {
-            assert!(report.time_of(event) > report.time_of("--again"), "{event}");
+            report.assert_order("--again", event);
         }
     }
 }
@@ -348,7 +348,7 @@ fn trial_does_not_pass_on_another_broker() {
     roll.cluster.denied = Some(DeniedApi::DescribeBrokerConfigs);
     let report = roll.pass(0);
     assert!(report.time_of("as the leader of t0-0").is_some());
-    assert!(report.time_of("klamm succeeds") > report.time_of("--again"));
+    report.assert_order("--again", "klamm succeeds");
 }
 
 #[test]
@@ -358,7 +358,7 @@ fn closed_controller_port_stops_the_roll() {
         let mut roll = scenario(RollSpec { change, ..GOOD }, &voters, &[3]);
         roll.cluster.is_combined = is_combined;
         let report = roll.pass(0);
-        assert!(report.time_of("Finished") > report.time_of("--again"));
+        report.assert_order("--again", "Finished");
     }
 }
 
@@ -418,7 +418,7 @@ fn rerun_does_not_finish_a_leader_that_has_lost_one_follower() {
     roll.cluster.max_lag = SHORT_LAG;
     roll.cluster.topics[0].traffic = Traffic::Idle;
     let report = roll.pass(0);
-    assert!(report.time_of("klamm succeeds") > report.time_of("--again"));
+    report.assert_order("--again", "klamm succeeds");
 }
 
 #[test]

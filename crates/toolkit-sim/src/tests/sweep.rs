@@ -91,7 +91,7 @@ fn strict_election_defers_a_broker_that_differs() {
             2 + u64::from(defect == "Compacts"),
             "{defect}"
         );
-        assert!(report.time_of("(leader 1,") > report.time_of("node 1 exits"));
+        report.assert_order("node 1 exits", "(leader 1,");
     }
 }
 
