@@ -59,6 +59,8 @@ pub(crate) struct Cluster {
     pub(crate) is_rival_recalled: bool,
     /// Whether a reassignment's journal has been lost.
     pub(crate) has_lost_journal: bool,
+    /// Whether another tool has reset the topics' configs.
+    pub(crate) has_reset_configs: bool,
     /// The period in which a second command may have affected the scenario's.
     overlap: Option<Range<Duration>>,
     /// The past, present and future faults.
@@ -81,6 +83,7 @@ impl Cluster {
             pending_restarts: Vec::new(),
             overlap: None,
             has_lost_journal: false,
+            has_reset_configs: false,
             is_rival_recalled: false,
             spec,
             schedule,

@@ -164,7 +164,8 @@ impl ReassignmentJournal {
         }
         let topic = config.topic()?;
         if let Some(min_isr) = entry.min_isr {
-            return min_isr_obstacle(view, topic, min_isr);
+            return min_isr_obstacle(view, topic, min_isr)
+                .or_else(|| self.removal_obstacle(view, topic));
         }
 
         // A list that also has items of finished copies can be restored in part.
@@ -308,6 +309,16 @@ impl ReassignmentJournal {
             partitions: PartitionEntry::index(document.partitions)?,
             pending_topics: document.pending_topics,
         })
+    }
+
+    /// Keeps a topic's min ISR lowered while replicas may still be removed.
+    ///
+    /// If a removal shrinks the ISR below the min ISR, Kafka adds the removed replica to the ELR.
+    /// After the leader's next crash, the partition would wait for that replica, and stay offline.
+    fn removal_obstacle(&self, view: &View, topic: &str) -> Option<String> {
+        let mut relocations = self.relocations_of(view, topic);
+        let (_, index) = relocations.find(Relocation::may_remove_replicas)?.id;
+        Some(format!("{topic}-{index} is still being reassigned"))
     }
 
     /// Returns a config's entry, unless its topic has been recreated, or its value has nothing

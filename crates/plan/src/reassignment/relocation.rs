@@ -192,6 +192,11 @@ impl Relocation {
         self.stage == Stage::Copied && self.awaits_hand_over
     }
 
+    /// Whether the partition's last step, or its cancellation, can still remove replicas.
+    pub(super) fn may_remove_replicas(&self) -> bool {
+        self.is_underway() && !self.lacks_only_hand_over()
+    }
+
     /// Returns the replicas that the running copy adds, or that a new one would add.
     pub(super) fn adding(&self, view: &View) -> Vec<BrokerId> {
         if let Some(running) = view.reassignments.get(&self.id) {

@@ -267,6 +267,26 @@ impl RelocationRules {
     }
 }
 
+/// If a removal leaves fewer replicas than the min ISR, Apache Kafka keeps the removed ones in the
+/// ELR, and the partition stays offline after its leader's next crash.
+pub(super) fn removal_into_elr(
+    cluster: &Cluster,
+    partition: &Partition,
+    reorder: &Reorder,
+) -> Option<Finding> {
+    let Reorder { from, to, .. } = reorder;
+    let is_removal = !to.is_empty() && to.iter().all(|id| from.contains(id));
+    // klamm does not lower the min ISR again after the copy.
+    if !is_removal || to.len() >= partition.min_isr || cluster.has_reset_configs {
+        return None;
+    }
+
+    let finding = Finding::new(format!(
+        "{partition} would keep a removed replica in its ELR"
+    ));
+    Some(finding.within(cluster.has_lost_journal.then_some(Limit::LostJournal)))
+}
+
 fn target_of<'a>(targets: &'a Targets, partition: &Partition) -> Option<&'a [BrokerId]> {
     let id = (partition.topic.as_str().into(), partition.index);
     targets.get(&id).map(Vec::as_slice)

@@ -8,6 +8,7 @@ use klamm_protocol::messages::alter_partition_reassignments::{
 };
 use klamm_protocol::{BrokerId, ErrorCode};
 
+use super::relocations::removal_into_elr;
 use super::{Check, Checker, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Partition, Reorder};
 
@@ -54,6 +55,7 @@ impl Checker {
             if let Some(rules) = &self.relocation {
                 findings.extend(rules.stray_replica(cluster, partition, &reorder));
                 findings.extend(rules.early_removal(cluster, partition, &reorder, sent_at));
+                findings.extend(removal_into_elr(cluster, partition, &reorder));
             } else {
                 findings.extend(replaced_replicas(partition, &reorder, sent_at));
                 findings.extend(overwritten_order(partition, &reorder, sent_at));

@@ -128,6 +128,7 @@ impl Cluster {
 
     /// Another tool, such as a topic operator, resets the topics' configs.
     pub(crate) fn reset_configs(&mut self) {
+        self.has_reset_configs = true;
         for record in self.changed_configs() {
             if record.resource_type == ConfigResourceKind::TOPIC.0 {
                 self.controller.append(record);

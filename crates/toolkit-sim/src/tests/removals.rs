@@ -31,3 +31,14 @@ fn only_fast_rounds_grow() {
     let largest = rounds.iter().max().unwrap();
     assert!(rounds[0] == 1 && *largest == 2, "{rounds:?}");
 }
+
+#[test]
+fn min_isr_stays_lowered_until_the_old_replica_is_removed() {
+    for factor in [1, 2] {
+        let command = Command::Reassign(Placement::Replace(BrokerId(1)));
+        let mut replace = Scenario::new(command, &[4], &[factor]);
+        replace.cluster.add_empty_broker();
+        replace.cluster.topics[0].min_isr = factor + 1;
+        replace.pass(0);
+    }
+}

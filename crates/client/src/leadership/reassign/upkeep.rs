@@ -20,17 +20,19 @@ impl Reassigner<'_> {
         result
     }
 
-    /// Whether a min ISR is still lowered, although no reassignment of its topic is running.
+    /// Whether a min ISR is still lowered, although no reassignment of its topic is underway.
     pub fn has_leftover_min_isr(&self) -> bool {
+        let journal = self.file.journal();
+        let copied = journal.copied(&self.view);
         let running_topics: BTreeSet<_> = self
             .view
             .reassignments
             .keys()
+            .chain(copied.keys())
             .map(|(name, _)| name.as_str())
             .collect();
 
-        self.file
-            .journal()
+        journal
             .configs()
             .filter(|config| config.is_min_isr())
             .filter_map(TemporaryConfig::topic)

@@ -39,6 +39,22 @@ impl PartitionEntry {
         });
         indexed.collect()
     }
+
+    /// Returns the partition's stage in `view`, unless its topic has been deleted or recreated.
+    fn relocation(&self, view: &View, id: &PartitionId) -> Option<Relocation> {
+        let topic = view.cluster.topics.get(&id.0)?;
+        let topic_ids = self.topic_id.as_ref().zip(topic.id);
+        let is_recreated = topic_ids.is_some_and(|(old, new)| *old != new.to_string());
+        if is_recreated {
+            return None;
+        }
+
+        let ids = |list: &[i32]| -> Vec<_> { list.iter().copied().map(BrokerId).collect() };
+        let mut relocation = Relocation::new(view, id, &ids(&self.original), &ids(&self.target));
+        relocation.awaits_hand_over = self.awaits_hand_over;
+        relocation.update(view);
+        Some(relocation)
+    }
 }
 
 impl ReassignmentJournal {
@@ -113,22 +129,20 @@ impl ReassignmentJournal {
         &self,
         view: &View,
     ) -> impl Iterator<Item = Relocation> {
-        let ids = |list: &[i32]| -> Vec<_> { list.iter().copied().map(BrokerId).collect() };
+        self.partitions
+            .iter()
+            .filter_map(|(id, entry)| entry.relocation(view, id))
+    }
 
-        self.partitions.iter().filter_map(move |(id, entry)| {
-            let topic = view.cluster.topics.get(&id.0)?;
-            let topic_ids = entry.topic_id.as_ref().zip(topic.id);
-            let is_recreated = topic_ids.is_some_and(|(old, new)| *old != new.to_string());
-            if is_recreated {
-                return None;
-            }
-
-            let mut relocation =
-                Relocation::new(view, id, &ids(&entry.original), &ids(&entry.target));
-            relocation.awaits_hand_over = entry.awaits_hand_over;
-            relocation.update(view);
-            Some(relocation)
-        })
+    /// Like [`Self::relocations`], for one topic.
+    pub(super) fn relocations_of(
+        &self,
+        view: &View,
+        topic: &str,
+    ) -> impl Iterator<Item = Relocation> {
+        self.partitions
+            .range((topic.into(), i32::MIN)..=(topic.into(), i32::MAX))
+            .filter_map(|(id, entry)| entry.relocation(view, id))
     }
 
     pub(in crate::reassignment) fn add_relocation(
