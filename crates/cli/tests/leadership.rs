@@ -599,12 +599,10 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
     let report = f.expect("check --stop 1 2", 1, "").await;
     expect![[r#"
         partitions have too few replicas
-          PARTITION  PROBLEM AFTER STOPPING
-          single-0   offline: replicas [2], ISR []
-
         these nodes share too many replicas
-          PARTITION  PROBLEM AFTER STOPPING
-          t-0        under min ISR 2: replicas [1,2,3], ISR [3]
+          TOPIC   PARTITIONS  EFFECT AFTER STOPPING
+          single      1 of 1  offline: reads and writes fail
+          t           1 of 1  acks=all writes fail
 
         next steps
           1. Add replicas as shown below; --exclude-topic accepts an outage during the restart instead.
@@ -624,7 +622,7 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
     .await;
 
     f.kill(3).await;
-    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["Start broker 3, unless you stopped it for a repair that is unfinished. If a start fails, read the log, and check free disk space and memory.","If broker 3 has been running all along, and klamm guard has not paused it, kill it with SIGKILL. It is fenced, so the acks=1 writes that it accepts are lost.","Under the same condition, repair its host, disks or controller connection.","If broker 3 is lost for good, start a new broker with the same id and empty, formatted log directories. It copies the replicas from their leaders."],"commands":[]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
+    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["Start broker 3, unless its repair is unfinished. If a start fails, read the log, and check free disk space and memory.","If broker 3 was already running, it can lose acks=1 writes: read the guide now.","If broker 3 was already running, and klamm guard has not paused it, kill it with SIGKILL. It is fenced, so the acks=1 writes that it accepts are lost.","If broker 3 was already running, and klamm guard has not paused it, repair its host, disks or controller connection.","If broker 3 is lost for good, start a new broker with the same id and empty, formatted log directories. It copies the replicas from their leaders."],"commands":[]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0,"release":"4.4"},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
     f.expect(
         "check --stop 1 --output plain",
         1,

@@ -1,4 +1,4 @@
-//! Turns the problems of a check into one ordered list of steps.
+//! Turns the problems of a check into their effects on applications, and one ordered list of steps.
 //!
 //! An operator takes the steps in order, skips those whose condition did not hold at the time of the
 //! check, and then checks again. `klamm-cli` only words the steps, and the toolkit's simulator
@@ -9,19 +9,25 @@
 //! rest. Without a controller, the list has only the steps that restore the quorum.
 
 mod brokers;
+mod effects;
 mod leaders;
+mod min_isr;
 mod offline;
 mod quorum;
 mod replacement;
+mod risks;
 mod step;
 mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
+pub use self::effects::{Effect, TopicEffect, effects, is_internal_topic};
+pub use self::min_isr::MinIsrChange;
 pub use self::replacement::{IdReuse, Replacement};
-pub use self::step::{Action, Condition, Link, Loss, Section, Shutdown, Step, Suspect};
+pub use self::risks::{MAX_RISKS_PER_KIND, Mitigation, risk_steps};
+pub use self::step::{Action, Condition, Link, Loss, Place, Section, Shutdown, Step, Suspect};
 use crate::{BrokerStatus, Cause, Finding, FindingKind, NodeProfile, Partition, View};
 
 /// The evidence from which the steps are chosen.
@@ -71,7 +77,7 @@ pub fn steps(situation: Situation<'_>) -> Vec<Step> {
 
     let mut procedures = Vec::new();
     procedures.extend(brokers::unreachable_leaders(situation.view));
-    procedures.extend(brokers::down(situation.unfiltered, &mut open));
+    procedures.extend(brokers::down(situation, &mut open));
     procedures.extend(transfers::stalled_links(situation.view, &mut open));
     procedures.extend(transfers::dead_coordinators(situation.view, &mut open));
     for cause in open {
@@ -101,8 +107,28 @@ pub fn offline_steps(view: &View) -> Vec<Step> {
     offline::procedure(view, false).into_steps()
 }
 
+/// Returns the step after a stop of `nodes` has passed with warnings, in a check that is not strict.
+pub fn confirm_stop(view: &View, nodes: &[BrokerId]) -> Option<Step> {
+    // The stop of a faulty broker is a repair, for which evidence is usually missing.
+    let is_repair = view.faulty_brokers().any(|(id, _)| nodes.contains(&id));
+    (!is_repair).then(|| Step::new(Action::ConfirmStop, nodes.iter().copied()))
+}
+
 #[doc(hidden)]
 impl View {
+    /// Returns the rack that consists of exactly these `fenced` brokers.
+    pub fn whole_rack(&self, fenced: &BTreeSet<BrokerId>) -> Option<&SmallString> {
+        let rack = self.fenced_racks.get(fenced.first()?)?;
+        let rack_of = |id: &BrokerId| match self.cluster.brokers.get(id) {
+            Some(rack) => rack.as_ref(),
+            None => self.fenced_racks.get(id),
+        };
+
+        let mut members = self.cluster.broker_ids();
+        members.retain(|id| rack_of(id) == Some(rack));
+        (members == *fenced).then_some(rack)
+    }
+
     /// Whether the steps depend on a partition's ELR, or on its last known leader.
     pub fn needs_elr(&self, partition: &Partition) -> bool {
         offline::has_rival_logs(partition) || leaders::is_stranded(self, partition)
@@ -242,6 +268,10 @@ impl Procedure {
     }
 
     fn into_steps(mut self) -> Vec<Step> {
+        for index in 1..self.steps.len() {
+            self.steps[index].place = self.steps[index].place_after(&self.steps[index - 1]);
+        }
+
         for step in &mut self.steps {
             step.causes.clone_from(&self.causes);
             step.section = self.section;

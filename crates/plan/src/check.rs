@@ -142,6 +142,8 @@ pub enum FindingKind {
     OffsetsTopicUncreatable,
     /// A broker that would take over after a stop would delete or reject records.
     RecordLoss,
+    /// `__transaction_state` does not exist, and needs more replicas than the cluster has brokers.
+    TransactionTopicUncreatable,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -338,6 +340,7 @@ impl FindingKind {
         Self::UnevenReplication,
         Self::CertificateExpiring,
         Self::OffsetsTopicUncreatable,
+        Self::TransactionTopicUncreatable,
     ];
 
     /// Returns a stable identifier for use in reports, such as `under_min_isr`.
@@ -384,6 +387,7 @@ impl FindingKind {
             Self::UnevenReplication => "uneven_replication",
             Self::CertificateExpiring => "certificate_expiring",
             Self::OffsetsTopicUncreatable => "offsets_topic_uncreatable",
+            Self::TransactionTopicUncreatable => "transaction_topic_uncreatable",
         }
     }
 

@@ -10,12 +10,41 @@ use crate::cluster::id_list;
 use crate::{BrokerState, Finding, FindingKind, LogDir, Partition, Topic, View};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+const TRANSACTION_TOPIC: &str = "__transaction_state";
 
 /// The topics in which the coordinators store their state.
-const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, "__share_group_state", "__transaction_state"];
+pub(crate) const INTERNAL_TOPICS: [&str; 3] =
+    [OFFSETS_TOPIC, "__share_group_state", TRANSACTION_TOPIC];
 
 /// The share of a volume from which it counts as nearly full.
 pub(crate) const NEARLY_FULL_PERCENT: u128 = 90;
+
+/// An internal topic that a broker creates for the first client that needs it.
+struct OnDemandTopic {
+    name: &'static str,
+    /// What cannot start without it.
+    user: &'static str,
+    factor_key: &'static str,
+    factor: fn(&BrokerState) -> Option<usize>,
+    risk: FindingKind,
+}
+
+const ON_DEMAND_TOPICS: [OnDemandTopic; 2] = [
+    OnDemandTopic {
+        name: OFFSETS_TOPIC,
+        user: "consumer group",
+        factor_key: "offsets.topic.replication.factor",
+        factor: |broker| broker.offsets_replication_factor,
+        risk: FindingKind::OffsetsTopicUncreatable,
+    },
+    OnDemandTopic {
+        name: TRANSACTION_TOPIC,
+        user: "transaction",
+        factor_key: "transaction.state.log.replication.factor",
+        factor: |broker| broker.transaction_replication_factor,
+        risk: FindingKind::TransactionTopicUncreatable,
+    },
+];
 
 impl View {
     /// Lists the standing risks by kind, with at most one of each kind for a topic. They do not
@@ -23,7 +52,9 @@ impl View {
     pub fn risks(&self) -> Vec<Finding> {
         let mut risks = self.topic_risks();
         risks.extend(self.broker_risks());
-        risks.extend(self.uncreatable_offsets_topic());
+        for topic in &ON_DEMAND_TOPICS {
+            risks.extend(self.uncreatable(topic));
+        }
 
         risks.sort_by_key(|risk| risk.kind);
         risks
@@ -104,27 +135,21 @@ impl View {
         })
     }
 
-    fn uncreatable_offsets_topic(&self) -> Option<Finding> {
+    fn uncreatable(&self, topic: &OnDemandTopic) -> Option<Finding> {
         // Any broker creates the topic with its own factor, so one that is unknown may suffice.
-        let factors: Option<BTreeSet<_>> = self
-            .brokers
-            .values()
-            .map(|broker| broker.offsets_replication_factor)
-            .collect();
+        let factors: Option<BTreeSet<_>> = self.brokers.values().map(topic.factor).collect();
         let factor = factors?.pop_first()?;
         let brokers = self.cluster.broker_ids().union(&self.starting).count();
-        if factor <= brokers || !self.lacks_topic(OFFSETS_TOPIC) {
+        if factor <= brokers || !self.lacks_topic(topic.name) {
             return None;
         }
 
         let detail = format!(
-            "no consumer group can start, because {OFFSETS_TOPIC} cannot be created: \
-             offsets.topic.replication.factor is {factor}, but the number of brokers is {brokers}"
+            "no {} can start, because {} cannot be created: {} is {factor}, but the number of \
+             brokers is {brokers}",
+            topic.user, topic.name, topic.factor_key
         );
-        Some(Finding::general(
-            FindingKind::OffsetsTopicUncreatable,
-            detail,
-        ))
+        Some(Finding::general(topic.risk, detail))
     }
 
     /// Whether a topic is known not to exist. Only the log directories show a hidden or excluded

@@ -46,6 +46,9 @@ pub struct View {
     /// The partitions of `__consumer_offsets` whose leaders serve none of their groups. Only the
     /// view of a health check has them.
     pub dead_coordinators: BTreeSet<i32>,
+    /// The racks of the fenced brokers, which Kafka 4.0 and later report. Only the final view of a
+    /// health check has them.
+    pub fenced_racks: BTreeMap<BrokerId, SmallString>,
     /// The links that make no progress, for a reason that may be harmless. Moves avoid them too.
     pub(crate) unverified_links: Vec<StalledLink>,
     /// By leader and follower, a partition whose replica keeps up but stays outside the ISR.
@@ -106,6 +109,8 @@ pub struct BrokerState {
     pub unserved: BTreeSet<PartitionId>,
     /// The broker's `offsets.topic.replication.factor`, if it was read.
     pub offsets_replication_factor: Option<usize>,
+    /// The broker's `transaction.state.log.replication.factor`, if it was read.
+    pub transaction_replication_factor: Option<usize>,
     /// The certificate chain on the listener that this client uses. Only the view for a health
     /// check has it.
     pub certificates: Vec<Certificate>,
@@ -209,6 +214,7 @@ impl View {
             unverified: Vec::new(),
             stalled_links: Vec::new(),
             dead_coordinators: BTreeSet::new(),
+            fenced_racks: BTreeMap::new(),
             unverified_links: Vec::new(),
             left_out: BTreeMap::new(),
             settled_lags: Vec::new(),

@@ -7,7 +7,7 @@ use klamm_harness::{Cluster, Process};
 use crate::{check, klamm, start_producer, stop_producer};
 
 const CONFIGS: &str = "ConfigCommand";
-/// The indentation of a command below a risk or a result, and below a numbered step.
+/// The indentation of a command below a result, and below a step.
 const COMMAND_INDENTS: [usize; 2] = [4, 7];
 
 pub(crate) fn single_replica(cluster: &mut Cluster) {

@@ -66,10 +66,16 @@ fn kill_fenced_broker(site: &Site, id: u32) {
 
     // A start does nothing, because the process is running.
     steps.take(&format!("Start broker {id}"));
-    steps.take("klamm guard has not paused it, kill it with SIGKILL");
+    steps.take("was already running, it can lose acks=1 writes: read the guide now");
+
+    // JSON has the guide's steps.
+    let advice = site.check("")["causes"].to_string();
+    for step in ["kill it with SIGKILL", "repair its host"] {
+        let step = format!("klamm guard has not paused it, {step}");
+        assert!(advice.contains(&step), "{advice}");
+    }
     site.kill(id);
     site.assert_serving();
-    steps.take("repair its host, disks or controller connection");
 }
 
 pub(crate) fn log_directory_fails(site: &Site) {

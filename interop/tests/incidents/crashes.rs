@@ -46,10 +46,8 @@ pub(crate) fn disk_fills_up(site: &Site) {
     site.wait_for_state(3, "down");
     site.assert_serving();
     let mut steps = site.diagnose(&["broker_down 3", "voter_lagging 3"]);
-    steps.take(
-        "Start broker 3, unless you stopped it for a repair that is unfinished. If a start \
-         fails, read the log, and check free disk space",
-    );
+    steps.take("Start broker 3, unless its repair is unfinished");
+    steps.take("If a start fails, read the log, and check free disk space");
     site.restart(3);
     fill_until_exit(site);
 

@@ -12,7 +12,11 @@ pub(crate) fn min_isr_needs_every_replica(site: &Site) {
     assert_eq!(site.clients.unwritable(), PARTITIONS);
 
     let mut steps = site.diagnose(&["broker_down 3"]);
-    steps.assert_reported("under min ISR 3");
+    steps.assert_reported("orders 6 of 6 acks=all writes fail");
+    for value in [2, 3] {
+        let change = format!("--topic orders --add-config min.insync.replicas={value}");
+        steps.assert_reported(&change);
+    }
     steps.take("Start broker 3");
     site.restart(3);
     site.assert_healthy();
@@ -42,7 +46,7 @@ pub(crate) fn only_offsets_replica_dies(site: &Site) {
     });
 
     let mut steps = site.diagnose(&["broker_down 3"]);
-    steps.assert_reported("__consumer_offsets-0 offline");
+    steps.assert_reported("__consumer_offsets 1 of 3 groups cannot join or commit");
     steps.take("Start broker 3.");
     site.restart(3);
     site.assert_healthy();
@@ -63,9 +67,8 @@ pub(crate) fn reassignment_target_is_dead(site: &Site) {
     site.wait_for_state(3, "down");
 
     let mut steps = site.diagnose(&["broker_down 3", "reassignment"]);
-    steps.skip("Start broker 3, unless you stopped it for a repair that is unfinished");
-    steps.skip("If broker 3 has been running all along");
-    steps.skip("Under the same condition");
+    steps.skip("Start broker 3, unless its repair is unfinished");
+    steps.skip("If broker 3 was already running");
     steps.skip("If broker 3 is lost for good");
     steps.run("See what the reassignments wait for", "reassignments");
     steps.confirm(

@@ -1,5 +1,5 @@
-//! The numbered steps of a report. A test must take or skip them in their printed order, and may stop
-//! once the incident is over.
+//! The steps of a report. A test must take or skip the numbered ones in their printed order, and may
+//! stop once the incident is over. It may leave out an alternative.
 
 use std::collections::VecDeque;
 
@@ -16,6 +16,7 @@ pub(crate) struct Steps<'a> {
 
 #[derive(Debug)]
 struct Step {
+    is_alternative: bool,
     text: String,
     commands: Vec<String>,
 }
@@ -32,11 +33,17 @@ impl<'a> Steps<'a> {
         for line in list {
             if let Some(command) = line.strip_prefix(COMMAND_INDENT) {
                 remaining.back_mut().unwrap().commands.push(command.into());
-            } else if let Some(text) = line.strip_prefix(TEXT_INDENT) {
+                continue;
+            }
+
+            let (label, text) = line.split_at(TEXT_INDENT.len());
+            let is_numbered = label != TEXT_INDENT;
+            if !is_numbered && !text.starts_with("If ") && !text.starts_with("Then ") {
                 remaining.back_mut().unwrap().text.extend([" ", text]);
             } else {
                 remaining.push_back(Step {
-                    text: line[TEXT_INDENT.len()..].into(),
+                    is_alternative: !is_numbered && text.starts_with("If "),
+                    text: text.into(),
                     commands: Vec::new(),
                 });
             }
@@ -72,7 +79,7 @@ impl<'a> Steps<'a> {
     pub(crate) fn skip(&mut self, text: &str) {
         let step = self.advance(text);
         let has_condition = step.text.starts_with("If ")
-            || step.text.starts_with("Under the same condition")
+            || step.text.starts_with("Then ")
             || step.text.contains(", unless ");
         assert!(has_condition, "{step:?}");
     }
@@ -122,6 +129,11 @@ impl<'a> Steps<'a> {
     /// Returns the next step, which must contain `text`.
     #[track_caller]
     fn advance(&mut self, text: &str) -> Step {
+        let is_left_out = |step: &Step| step.is_alternative && !step.text.contains(text);
+        while self.remaining.front().is_some_and(is_left_out) {
+            self.remaining.pop_front();
+        }
+
         match self.remaining.pop_front() {
             Some(step) if step.text.contains(text) => step,
             other => panic!("expected {text:?}, but found {other:?}\n{}", self.report),

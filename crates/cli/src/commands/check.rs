@@ -2,7 +2,7 @@
 //! whether a broker is ready.
 
 mod causes;
-mod corrections;
+mod effects;
 #[cfg(test)]
 mod incidents;
 mod metrics;
@@ -18,14 +18,16 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Check, CheckEvent, CheckOptions, CheckOutcome, LeadershipError};
+use klamm_plan::advice::confirm_stop;
 
 use report::Report;
 
 use crate::connect::{ConnectionArgs, Target, broker_target, connect_problem, read_problem};
 use crate::engines::leadership::require_matches;
+use crate::ui::command;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
-use crate::ui::escape::json_line;
+use crate::ui::escape::{json_line, quoted};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
@@ -218,6 +220,16 @@ impl CheckArgs {
         options.zookeeper_topic_configs = self.output != Format::Prometheus;
         options
     }
+
+    /// Returns this check of a stop with `--strict`.
+    fn strict_command(&self) -> String {
+        let nodes: Vec<_> = self.stop.iter().map(ToString::to_string).collect();
+        let mut args = format!("check --stop {} --strict", nodes.join(","));
+        for pattern in &self.exclude_topic {
+            args += &format!(" --exclude-topic={}", quoted(&pattern.to_string()));
+        }
+        command::klamm(&args)
+    }
 }
 
 fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
@@ -226,6 +238,14 @@ fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
     report.risks.caveat += &successors::caveat(outcome);
 
     let view = outcome.unfiltered();
+    let is_lenient_approval = outcome.passed && !args.stop.is_empty() && !args.evidence.strict;
+    if is_lenient_approval
+        && report.has_caveats()
+        && let Some(step) = confirm_stop(view, &args.stop)
+    {
+        report.steps.push(view, step, args.strict_command());
+    }
+
     for pattern in &args.exclude_topic {
         if !view.topic_names().any(|name| pattern.matches(name)) {
             (report.warnings).push(format!("--exclude-topic {pattern} matches no topic"));

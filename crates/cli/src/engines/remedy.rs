@@ -3,13 +3,15 @@
 
 pub(crate) mod goals;
 mod list;
+mod min_isr;
+mod risks;
 mod subject;
 mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::advice::{IdReuse, Replacement};
-use klamm_plan::{BrokerId, PlacementOptions, View, fill_brokers, place_replicas};
+use klamm_plan::advice::{IdReuse, Replacement, is_internal_topic};
+use klamm_plan::{BrokerId, PlacementOptions, View, place_replicas};
 
 pub(crate) use self::list::StepList;
 pub(crate) use self::subject::name_nodes;
@@ -82,24 +84,6 @@ pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>) -> Remedy {
     Remedy { advice, commands }
 }
 
-/// Returns the next step for the brokers that host no replica. `view` must have all topics.
-pub(crate) fn fill_empty_brokers(view: &View) -> Option<Remedy> {
-    let mut ids = BTreeSet::from_iter(view.brokers.keys().copied());
-    ids.retain(|&id| view.brokers[&id].hosts_no_replica() && view.accepts_replicas(id));
-    if ids.is_empty() {
-        return None;
-    }
-    let filling = fill_brokers(view, &ids, |_, _| true).ok()?;
-    let ids = Vec::from_iter(ids.iter().map(ToString::to_string));
-    let (list, file) = (ids.join(","), format!("add-{}.json", ids.join("-")));
-    let command = command::klamm(&format!("{GENERATE} --add-broker {list}"));
-    (!filling.assignments.is_empty()).then(|| Remedy {
-        advice: "unless an empty broker is being retired, give it its share of the replicas:"
-            .into(),
-        commands: vec![format!("{command} > {file}")],
-    })
-}
-
 /// Returns the next step in case a broker that is down never returns, unless its replicas are
 /// already being replaced. `view` must have all topics.
 pub(crate) fn remove_broker(view: &View, id: BrokerId) -> Option<Remedy> {
@@ -125,7 +109,7 @@ fn replace_brokers(ids: &BTreeSet<BrokerId>, replacement: &Replacement) -> Remed
         return advice.into();
     };
     if replacement.reuse.is_some() {
-        advice += ". Some topics can get new replicas now";
+        advice += ". Or move its replicas to other brokers, for the topics that allow it";
     }
 
     let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
@@ -151,11 +135,14 @@ fn reuse_id(reuse: &IdReuse) -> String {
             "first recover the offline partitions that have another replica".to_owned()
         }
         IdReuse::Empties(partitions) => {
-            let names = partitions
-                .iter()
-                .map(|(name, index)| format!("{name}-{index}"));
-            let names = abridged(names, MAX_TOPICS);
-            format!("{replace}. Partitions with no other replica lose all their records: {names}")
+            let mut topics: Vec<_> = partitions.iter().map(|(name, _)| name).collect();
+            topics.dedup();
+            topics.sort_by_key(|name| is_internal_topic(name));
+
+            let names = abridged(topics, MAX_TOPICS);
+            format!(
+                "{replace}. The unreplicated partitions of {names} on it lose all their records"
+            )
         }
     }
 }

@@ -52,6 +52,8 @@ async fn hung_disk_fails_the_health_check() {
 
         broker 3 does not replicate from broker 1
           its replica of t-0 stayed at offset 0 for 10 s, while the leader was at 1
+          TOPIC  PARTITIONS  EFFECT
+          t          1 of 1  acks=all writes may fail
 
         next steps
           1. Search the log of broker 3 for ReplicaFetcher errors with leaderId=1. Repair what they show:
@@ -222,13 +224,18 @@ async fn check_reports_a_broker_as_unverified_if_its_address_belongs_to_another_
     });
     let server = format!("--bootstrap-server {}", bootstrap.listen().await);
     expect![[r#"
+        next steps
+          1. Read the warnings. Unless you accept them, stop only once this check passes, and follow its
+             steps until then.
+               klamm check --stop 1 --strict SERVER
+
         cluster c, checked only on the listener at ADDRESS
-        unverified: no problem found with stopping 1 in 0 partitions, 1 item not verified
+        unverified: stop of 1 checked on 0 partitions, 1 item not verified
         --- stderr
         warning: the brokers do not support DescribeQuorum, so the controllers were not checked
         warning: not verified: that broker 1 serves requests: its address leads to another cluster, other
         --- exit 0
-    "#]].assert_eq(&klamm(&format!("check --stop 1 {server}")).await.to_string().replace(&address, "ADDRESS"));
+    "#]].assert_eq(&klamm(&format!("check --stop 1 {server}")).await.to_string().replace(&server, "SERVER").replace(&address, "ADDRESS"));
     let strict = klamm(&format!("check --strict --output json {server}")).await;
     assert_eq!(strict.code, Some(1), "{strict}");
     assert!(

@@ -213,17 +213,17 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
     expect![[r#"
         PARTITION  BROKER  STATE   EPOCH  END OFFSET  DISCARDS  RESULT
         t-0             1  down        -           -         -
-                        2  online      0          10        20  Kafka's choice
-                        3  online      0          30         0  would recover
-        t-1             2  online      0          60        20  Kafka's choice
+                        2  online      0          10       20+  Kafka's choice
+                        3  online      0          30   unknown  would recover
+        t-1             2  online      0          60       20+  Kafka's choice
                         1  down        -           -         -
-                        3  online      1          30        50  would recover
+                        3  online      1          30       50+  would recover
         t-2             1  down        -           -         -
-                        3  online      0          30         0  would recover
-                        2  online      0          10        20
+                        3  online      0          30   unknown  would recover
+                        2  online      0          10       20+
         t-3             1  down        -           -         -
-                        2  online      -           0         0  would recover
-                        3  online      -           0         0
+                        2  online      -           0   unknown  would recover
+                        3  online      -           0   unknown
 
         4 partitions: broker 1 would allow a clean election, and the loss relative to broker 1 is unknown
           t-0, t-1, t-2, t-3
@@ -233,15 +233,20 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
           t-1
           next step: if you need those records, copy that replica's log first
         next steps
-          1. If broker 1 lost power or has a damaged disk, do not start or restart it until its replicated
-             partitions have new leaders: Kafka would elect it, even if it has lost records. Back up its
-             partition directories, and elect the best running replicas. If those left the ISR long before
-             it, read the guide first. This loses the records that no running replica has.
+          1. If broker 1 lost power or has a damaged disk, do not start or restart it yet: Kafka would elect
+             it, even if it has lost records. With a min ISR of 1, the running replicas may lack even more.
+             Back up the offline partitions on all their brokers, and compare its logs (kafka-dump-log.sh)
+             with those below: the later epoch is better, and then the higher offset.
                klamm recover
-          2. Start broker 1. If a start fails, read the log, and check free disk space and memory.
-          3. If broker 1 has been running all along, repair its host, disks or controller connection. Avoid
-             killing it: it may be the last in-sync replica.
-          4. If broker 1 cannot be brought back, elect the best running replicas. This loses the records
+          2. If broker 1 lost power or has a damaged disk, recover every offline partition except those
+             where it has the better log. Without such a partition, omit --topic and --partition. This loses
+             the records that no running replica has.
+               klamm recover
+          3. Start broker 1.
+             If a start fails, read the log, and check free disk space and memory.
+             If broker 1 was already running, repair its host, disks or controller connection. Avoid killing
+             it: it may be the last in-sync replica.
+             If broker 1 cannot be brought back, elect the best running replicas. This loses the records
              that no running replica has.
                klamm recover
           Then check again. See "Offline partitions" in docs/guides/incidents.md.

@@ -1,5 +1,6 @@
 //! Decides whether a cluster is healthy, or whether nodes can stop, and can wait until that is so.
 
+mod racks;
 mod successors;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -259,6 +260,7 @@ impl<'a> Check<'a> {
 
         if self.options.stop.is_empty() {
             outcome.profiles = survey(admin, &outcome.view).await;
+            boxed(racks::read_fenced(admin, outcome)).await;
         } else {
             boxed(successors::screen(admin, &self.options, outcome)).await;
         }

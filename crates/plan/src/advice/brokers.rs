@@ -6,13 +6,14 @@ use klamm_protocol::BrokerId;
 
 use super::{
     Action, Condition, Procedure, Section, Shutdown, Situation, Step, Suspect, failed_broker,
-    leaders, offline, partition_of, partitions, replacement, take,
+    leaders, min_isr, offline, partition_of, partitions, replacement, take,
 };
 use crate::hang::Hang;
 use crate::{BrokerStatus, Cause, Controllers, Finding, View};
 
 /// Takes the brokers that are down from `open`. They must have no replica of an offline partition.
-pub(super) fn down(view: &View, open: &mut BTreeSet<Cause>) -> Option<Procedure> {
+pub(super) fn down(situation: Situation<'_>, open: &mut BTreeSet<Cause>) -> Option<Procedure> {
+    let view = situation.unfiltered;
     let causes = take(open, |cause| matches!(cause, Cause::BrokerDown(_)));
     let ids: BTreeSet<_> = causes.iter().filter_map(failed_broker).collect();
     if ids.is_empty() {
@@ -26,8 +27,9 @@ pub(super) fn down(view: &View, open: &mut BTreeSet<Cause>) -> Option<Procedure>
     // Only the quorum shows that a fenced broker is not just recovering its logs.
     if matches!(view.controllers, Controllers::Quorum(_)) && !view.uses_zookeeper {
         let condition = Condition::RunningUnguarded;
-        steps.push(step(Action::KillFenced, condition));
-        steps.push(step(Action::Repair(Suspect::Host), condition));
+        steps.push(step(Action::ReadGuideOnFencing, Condition::Running));
+        steps.push(step(Action::KillFenced, condition).only_in_guide());
+        steps.push(step(Action::Repair(Suspect::Host), condition).only_in_guide());
     } else {
         steps.push(step(
             Action::Repair(Suspect::Transition),
@@ -36,6 +38,7 @@ pub(super) fn down(view: &View, open: &mut BTreeSet<Cause>) -> Option<Procedure>
     }
 
     steps.extend(replacement::step(view, ids));
+    steps.extend(min_isr::steps(situation));
     Some(Procedure::new(Section::StoppedBroker, steps).for_causes(causes))
 }
 

@@ -4,13 +4,17 @@
 //! truncate theirs to match. That loses nothing after a stop or a process crash. After a power loss
 //! it discards committed records, so the last leader must stay stopped until a recovery has compared
 //! the other replicas. Those start first, because the running ones may be stale.
+//!
+//! With a min ISR of 1, the leader commits records alone, so even its damaged log may be the best.
+//! Nothing on the wire shows a stopped broker's log, so the operator must compare it.
 
 use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
 use super::{
-    Action, Condition, Procedure, Section, Step, Suspect, partition_of, partitions, replacement,
+    Action, Condition, Procedure, Section, Step, Suspect, min_isr, partition_of, partitions,
+    replacement,
 };
 use crate::{Partition, View};
 
@@ -121,11 +125,28 @@ fn start_in_order(
     }
 
     let may_be_running = suspects.len() > 1 || held != leaders.stopped;
-    steps.push(if_damaged(Action::Recover, suspects));
+    if may_have_committed_alone(view) {
+        steps.push(if_damaged(Action::CompareLogs, suspects.clone()));
+        steps.push(if_damaged(Action::RecoverUnlessBehind, suspects));
+    } else {
+        steps.push(if_damaged(Action::Recover, suspects));
+    }
     steps.push(Step::new(Action::Start, held).when(may_be_running.then_some(Condition::Exited)));
 
     steps.retain(|step| !step.nodes.is_empty());
     steps
+}
+
+/// Whether the min ISR of a partition that a recovery would cover is 1, or unknown.
+fn may_have_committed_alone(view: &View) -> bool {
+    view.cluster
+        .partitions()
+        .filter(|(.., partition)| has_rival_logs(partition))
+        .any(|(name, topic, _)| {
+            // A topic whose configuration was not requested has the value 1 too.
+            let mut values = topic.min_isr_by_broker.values().chain([&topic.min_isr]);
+            values.any(|&value| value < 2) || !min_isr::is_known(view, name)
+        })
 }
 
 /// Returns the brokers that truncate their logs if Kafka elects one of the last `leaders`.

@@ -107,10 +107,13 @@ pub(super) fn reassignments(view: &View) -> Procedure {
         .filter(|id| !view.brokers.contains_key(id))
         .collect();
 
-    let mut steps = vec![Step::general(Action::ListReassignments)];
-    if !dead_targets.is_empty() {
-        let cancel = Step::new(Action::CancelReassignments, dead_targets);
-        steps.push(cancel.when(Condition::CannotStart));
-    }
+    let steps = if dead_targets.is_empty() {
+        vec![Step::general(Action::WatchReassignments)]
+    } else {
+        vec![
+            Step::general(Action::ListReassignments),
+            Step::new(Action::CancelReassignments, dead_targets).when(Condition::CannotStart),
+        ]
+    };
     Procedure::new(Section::StuckReassignment, steps)
 }

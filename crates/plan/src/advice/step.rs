@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use super::Replacement;
+use super::{MinIsrChange, Mitigation, Replacement};
 use crate::{Cause, Finding, PartitionId};
 
 /// A leader and, if it is known, the follower that does not replicate from it.
@@ -20,10 +20,25 @@ pub struct Step {
     pub nodes: BTreeSet<BrokerId>,
     /// The step applies only to the nodes for which this holds.
     pub condition: Option<Condition>,
+    /// How the step relates to the preceding ones.
+    pub place: Place,
     /// The causes that share the step. There are none if it concerns only missing evidence.
     pub causes: BTreeSet<Cause>,
     /// The section of the incident guide that has the rare branches.
     pub section: Option<Section>,
+}
+
+/// Where a report shows a [`Step`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// In the numbered sequence.
+    Sequence,
+    /// Under the preceding numbered step, for the case that it does not apply or does not help.
+    Alternative,
+    /// Under the preceding step, whose condition it shares.
+    Continuation,
+    /// Only in the incident guide and in JSON, because the case is rare.
+    Guide,
 }
 
 /// What a [`Step`] does.
@@ -56,6 +71,10 @@ pub enum Action {
     CopyLogs(BTreeSet<BrokerId>),
     /// Elect the best running replicas of the offline partitions.
     Recover,
+    /// Keep a damaged last leader stopped, back up all replicas, and compare their logs.
+    CompareLogs,
+    /// Like [`Self::Recover`], except where the damaged last leader has the better log.
+    RecoverUnlessBehind,
     /// Show the replicas of the offline partitions.
     PreviewRecovery,
     /// Move all leadership off a broker.
@@ -70,6 +89,8 @@ pub enum Action {
     StopLeader,
     /// Restart a broker gracefully, although no other replica can take some of its partitions.
     RestartLastReplica,
+    /// Look up the steps for a fenced broker at once, because it loses the writes that it accepts.
+    ReadGuideOnFencing,
     /// Kill a fenced broker, which acknowledges writes even during a graceful shutdown.
     KillFenced,
     /// Find and repair a fault.
@@ -86,14 +107,22 @@ pub enum Action {
     Wait,
     /// Replace brokers that will not return.
     Replace(Replacement),
-    /// Show the progress of the reassignments.
+    /// Let topics accept writes with their remaining in-sync replicas.
+    LowerMinIsr(Vec<MinIsrChange>),
+    /// Undo that, once the ISRs are full.
+    RestoreMinIsr(Vec<MinIsrChange>),
+    /// Show what the reassignments wait for.
     ListReassignments,
+    /// Watch the reassignments for long enough to see one that a throttle starves.
+    WatchReassignments,
     /// Cancel the reassignments that make no progress.
     CancelReassignments,
     /// Add the replicas that the min ISRs need, also while the nodes are stopped.
     AddReplicas,
     /// Stop the nodes one at a time.
     StopFewerNodes,
+    /// Repeat the check of a stop with `--strict`, unless its warnings are acceptable.
+    ConfirmStop,
     /// Add voters, because the quorum needs every one that it has.
     AddVoters,
     /// Repeat the check with all topics and their min ISRs, instead of taking the next step.
@@ -104,6 +133,8 @@ pub enum Action {
     AllowDescribeQuorum,
     /// Let the user describe the topics and their configurations.
     AllowDescribeTopics,
+    /// Remove a risk.
+    Mitigate(Mitigation),
 }
 
 /// How a broker is shut down.
@@ -201,6 +232,16 @@ pub enum Condition {
     UncleanElectionEnabled,
     /// The topics that the check has left out must stay available.
     OtherTopicsMatter,
+    /// The blocked writes cannot wait for the stopped brokers.
+    WritesCannotWait,
+    /// The broker's disk or host is at fault, and the other brokers can take its load.
+    HostAtFault,
+    /// A roll or a reassignment is unfinished.
+    Interrupted,
+    /// An operator has drained a broker.
+    Drained,
+    /// No broker was drained, and no roll or reassignment is unfinished.
+    NoMaintenance,
 }
 
 /// What an [`Action`] can lose.
@@ -215,6 +256,8 @@ pub enum Loss {
     OfflineRecords,
     /// The replicas that reassignments have added.
     NewReplicas,
+    /// Acknowledged records at the next failure, and the ELRs at once.
+    Durability,
 }
 
 /// A section of the incident guide.
@@ -240,6 +283,7 @@ impl Step {
             action,
             nodes: nodes.into_iter().collect(),
             condition: None,
+            place: Place::Sequence,
             causes: BTreeSet::new(),
             section: None,
         }
@@ -254,6 +298,43 @@ impl Step {
         self.condition = condition.into();
         self
     }
+
+    pub(super) fn only_in_guide(mut self) -> Self {
+        self.place = Place::Guide;
+        self
+    }
+
+    /// Returns the place of a step that follows `previous` in its procedure.
+    pub(super) fn place_after(&self, previous: &Self) -> Place {
+        let Some(condition) = self.condition else {
+            return self.place;
+        };
+        if self.place == Place::Guide || condition.orders_steps() {
+            return self.place;
+        }
+
+        // Each `Persists` refers to the step before it, so no two are the same condition.
+        let is_repeated = previous.condition == self.condition && previous.nodes == self.nodes;
+        if is_repeated && condition != Condition::Persists {
+            Place::Continuation
+        } else {
+            Place::Alternative
+        }
+    }
+}
+
+impl Condition {
+    /// Whether a step with this condition loses records or availability if it is taken out of turn.
+    fn orders_steps(self) -> bool {
+        matches!(
+            self,
+            Self::Exited
+                | Self::Intact
+                | Self::MayHaveLostData
+                | Self::OtherTopicsMatter
+                | Self::UncleanElectionEnabled
+        )
+    }
 }
 
 impl Action {
@@ -262,7 +343,8 @@ impl Action {
         match self {
             Self::Drain | Self::StopLeader => Some(Loss::UnreplicatedWrites),
             Self::RestartLastReplica => Some(Loss::Availability),
-            Self::Recover => Some(Loss::OfflineRecords),
+            Self::Recover | Self::RecoverUnlessBehind => Some(Loss::OfflineRecords),
+            Self::LowerMinIsr(_) => Some(Loss::Durability),
             Self::CancelReassignments => Some(Loss::NewReplicas),
             _ => None,
         }

@@ -1,6 +1,8 @@
 //! The steps that end an outage. Broker 1 leads `t-0` and `t-1`, and broker 2 leads `t-2`.
 
-use klamm_plan::advice::{Action, Condition, Shutdown, Situation, Step, Suspect};
+use klamm_plan::advice::{
+    Action, Condition, Effect, MinIsrChange, Shutdown, Situation, Step, Suspect,
+};
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, LogDir, Quorum, StalledLink, View};
 use klamm_protocol::ErrorCode;
 
@@ -10,14 +12,18 @@ const LEADER: BrokerId = BrokerId(1);
 
 type Case = (&'static str, fn(&mut View), Option<Action>);
 
-fn steps_of(view: &View, unfiltered: &View) -> Vec<Step> {
-    klamm_plan::advice::steps(Situation {
+fn in_situation<T>(view: &View, unfiltered: &View, judge: fn(Situation<'_>) -> T) -> T {
+    judge(Situation {
         view,
         unfiltered,
         problems: &view.check_health().problems,
         stop: &[],
         profiles: &Default::default(),
     })
+}
+
+fn steps_of(view: &View, unfiltered: &View) -> Vec<Step> {
+    in_situation(view, unfiltered, klamm_plan::advice::steps)
 }
 
 fn actions(view: &View) -> Vec<Action> {
@@ -225,6 +231,110 @@ fn recovery_precedes_every_start_of_a_last_leader() {
         };
         assert!(!steps.iter().any(is_harmful), "{steps:?}");
     }
+}
+
+fn topic(view: &mut View) -> &mut Topic {
+    view.cluster.topics.get_mut("t").unwrap()
+}
+
+#[test]
+fn logs_are_compared_if_the_min_isr_is_one_or_unknown() {
+    let doubts: [fn(&mut View); 4] = [
+        |view| topic(view).min_isr = 1,
+        |view| topic(view).min_isr_by_broker = [(LEADER, 1)].into(),
+        |view| view.assumes_default_min_isr = true,
+        |view| view.min_isr_errors = [("t".into(), "denied".into())].into(),
+    ];
+    for doubt in doubts {
+        let mut view = offline_view(3);
+        doubt(&mut view);
+
+        let expected = [
+            Action::CompareLogs,
+            Action::RecoverUnlessBehind,
+            Action::Start,
+        ];
+        assert_eq!(actions(&view)[..3], expected);
+    }
+}
+
+/// Broker 3 is down, and the min ISR needs it.
+fn blocked_view() -> View {
+    let mut view = degraded_view();
+    topic(&mut view).min_isr = 3;
+    view
+}
+
+#[test]
+fn lower_min_isr_is_the_last_resort_only_for_writes_that_stopped_brokers_block() {
+    let changes = vec![MinIsrChange {
+        topic: "t".into(),
+        from: 3,
+        to: 2,
+    }];
+    let expected = [
+        Action::LowerMinIsr(changes.clone()),
+        Action::RestoreMinIsr(changes),
+    ];
+    assert!(actions(&blocked_view()).ends_with(&expected));
+
+    let is_offer = |step: &Step| matches!(step.action, Action::LowerMinIsr(_));
+    let obstacles: [fn(&mut View); 5] = [
+        |view| topic(view).min_isr = 2,
+        |view| view.assumes_default_min_isr = true,
+        |view| view.starting = ids(&[3]),
+        |view| broker(view, 1).status = BrokerStatus::Silent,
+        |view| {
+            *partition(view, 0) = Partition::new(0, ids(&[4]));
+            partition(view, 0).leader = None;
+        },
+    ];
+    for (index, obstacle) in obstacles.into_iter().enumerate() {
+        let mut view = blocked_view();
+        obstacle(&mut view);
+        assert!(!steps_of(&view, &view).iter().any(is_offer), "{index}");
+    }
+
+    let view = blocked_view();
+    let for_stop = in_situation(&view, &view, |situation| {
+        klamm_plan::advice::steps(Situation {
+            stop: &[LEADER],
+            ..situation
+        })
+    });
+    assert!(!for_stop.iter().any(is_offer));
+}
+
+#[test]
+fn effect_claims_only_what_the_evidence_shows() {
+    let worst = |mut view: View, change: fn(&mut View)| {
+        change(&mut view);
+        in_situation(&view, &view, klamm_plan::advice::effects)[0].effect
+    };
+    let assume = |view: &mut View| view.assumes_default_min_isr = true;
+    let freeze = |view: &mut View| broker(view, 1).status = BrokerStatus::Silent;
+    let cut = |view: &mut View| stall(view, 1, 2, 0);
+
+    assert_eq!(worst(offline_view(3), |_| {}), Effect::Unavailable);
+    assert_eq!(worst(blocked_view(), |_| {}), Effect::WritesFail);
+    assert_eq!(worst(blocked_view(), assume), Effect::WritesMayFail);
+    assert_eq!(worst(degraded_view(), freeze), Effect::MayBeUnavailable);
+    assert_eq!(worst(degraded_view(), cut), Effect::WritesMayFail);
+    assert_eq!(worst(degraded_view(), assume), Effect::FewerReplicas);
+    assert_eq!(worst(degraded_view(), |_| {}), Effect::Available);
+}
+
+#[test]
+fn rack_is_named_only_if_exactly_its_brokers_are_down() {
+    let mut view = degraded_view();
+    assert_eq!(view.whole_rack(&ids(&[3])), None);
+
+    view.fenced_racks.insert(BrokerId(3), "far".into());
+    assert_eq!(view.whole_rack(&ids(&[3])), Some(&"far".into()));
+    assert_eq!(view.whole_rack(&ids(&[3, 4])), None);
+
+    view.cluster.brokers.insert(LEADER, Some("far".into()));
+    assert_eq!(view.whole_rack(&ids(&[3])), None);
 }
 
 #[test]

@@ -10,6 +10,10 @@ impl Log {
         self.0.len()
     }
 
+    pub(crate) fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.0.last().copied()
+    }
+
     pub(super) fn append(&mut self, epoch: LeaderEpoch) {
         self.0.push(epoch);
     }

@@ -142,7 +142,7 @@ impl Partition {
         }
     }
 
-    /// Truncates the log on broker `id`, and gives up the committed records that no other has.
+    /// Truncates the log on broker `id`, and gives up the committed records that no log has.
     pub(super) fn lose_unflushed_records(&mut self, id: BrokerId) {
         let Some(damaged) = self
             .replicas
@@ -156,8 +156,10 @@ impl Partition {
         damaged.log.truncate(end);
         damaged.high_watermark = damaged.high_watermark.min(end);
 
-        let others = self.replicas.iter().filter(|replica| replica.broker != id);
-        let kept = others.map(|replica| self.committed.shared_with(&replica.log));
+        let kept = self
+            .replicas
+            .iter()
+            .map(|replica| self.committed.shared_with(&replica.log));
         self.committed.truncate(kept.max().unwrap_or(end));
     }
 

@@ -27,7 +27,7 @@ impl Operator {
         let recover = async |admin: &Admin| loop {
             let was_strict = strict.get();
             let exit = self
-                .recover_partitions(admin, to, &strict, &reassigning)
+                .recover_partitions(admin, to, &[], &strict, &reassigning)
                 .await;
             if exit.is_ok() || strict.get() == was_strict {
                 break exit;
@@ -53,10 +53,16 @@ impl Operator {
         self.require("recover", exit);
     }
 
-    /// Runs the plain command that `check` prints.
-    pub(super) async fn recover_once(&self, admin: &Admin) -> Exit {
-        self.recover_partitions(admin, None, &Cell::new(false), &Reassigning::default())
-            .await
+    /// Runs the command that `check` prints, for all partitions but the `spared` ones.
+    pub(super) async fn recover_once(&self, admin: &Admin, spared: &[PartitionId]) -> Exit {
+        self.recover_partitions(
+            admin,
+            None,
+            spared,
+            &Cell::new(false),
+            &Reassigning::default(),
+        )
+        .await
     }
 
     /// Lists the best replicas first, as the command advises. Returns whether that advice applies.
@@ -107,12 +113,18 @@ impl Operator {
         &self,
         admin: &Admin,
         to: Option<BrokerId>,
+        spared: &[PartitionId],
         strict: &Cell<bool>,
         reassigning: &Reassigning,
     ) -> Exit {
         let journal = JournalFile::open(&self.plan_file)?;
         let view = Recovery::read_view(admin).await?;
-        let is_selected = |topic: &str, _| self.is_replicated(topic);
+        let is_selected = |topic: &str, index| {
+            let is_spared = spared
+                .iter()
+                .any(|id| (id.0.as_str(), id.1) == (topic, index));
+            self.is_replicated(topic) && !is_spared
+        };
         let mut options = RecoveryOptions::default();
         options.to = to;
         let mut recovery = Recovery::plan(admin, view, is_selected, options, journal).await?;
@@ -146,7 +158,9 @@ impl Operator {
             return Err(format!("{id:?} has no working leader").into());
         }
         self.world.check(|checker, cluster| {
-            checker.check_recovered(cluster);
+            if spared.is_empty() {
+                checker.check_recovered(cluster);
+            }
             checker.check_replica_order(cluster);
         });
         Ok(())

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_client::leadership::plan::PartitionId;
 use klamm_client::leadership::plan::advice::{Action, Condition, Shutdown, Step, Suspect};
 use klamm_client::{Admin, BrokerId};
 
@@ -106,6 +107,11 @@ impl<'a> Responder<'a> {
             | Condition::DiskReplaced
             | Condition::Upgraded
             | Condition::UncleanElectionEnabled
+            | Condition::WritesCannotWait
+            | Condition::HostAtFault
+            | Condition::Interrupted
+            | Condition::Drained
+            | Condition::NoMaintenance
             | Condition::OtherTopicsMatter => false,
         }
     }
@@ -117,7 +123,16 @@ impl<'a> Responder<'a> {
             Action::StartQuorum { is_gradual, .. } => self.start_quorum(*is_gradual),
             Action::Recover => {
                 self.begin_command("recover");
-                operator.recover_once(self.admin).await?;
+                operator.recover_once(self.admin, &[]).await?;
+            }
+            Action::RecoverUnlessBehind => {
+                let spared = better_logs(&operator.world.cluster(), &step.nodes);
+                if !spared.is_empty() {
+                    operator.reach(Milestone::Cure("keep the stopped log"));
+                }
+
+                self.begin_command("recover");
+                operator.recover_once(self.admin, &spared).await?;
             }
             Action::MoveCoordinators(leaders) | Action::BypassLinks(leaders) => {
                 for (partition, &leader) in leaders {
@@ -156,7 +171,10 @@ impl<'a> Responder<'a> {
             Action::StopLeader | Action::StopLastLeader => self.shut_down(id, Shutdown::Stop).await,
             Action::RestartLastReplica => self.shut_down(id, Shutdown::Restart).await,
             Action::KillFenced => self.shut_down(id, Shutdown::Kill).await,
-            Action::Wait | Action::AwaitFencing => {}
+            Action::Wait
+            | Action::AwaitFencing
+            | Action::CompareLogs
+            | Action::ReadGuideOnFencing => {}
             _ => return Err("the model has no such action".into()),
         }
         Ok(())
@@ -220,6 +238,26 @@ impl<'a> Responder<'a> {
         self.stopped.clear();
         self.taken.clear();
     }
+}
+
+/// Returns the partitions for which a `damaged` broker has a better log than any running one.
+fn better_logs(cluster: &Cluster, damaged: &BTreeSet<BrokerId>) -> Vec<PartitionId> {
+    let mut better = Vec::new();
+    for partition in cluster.partitions.values() {
+        let best_of = |is_chosen: &dyn Fn(BrokerId) -> bool| {
+            partition
+                .replicas
+                .iter()
+                .filter(|replica| is_chosen(replica.broker))
+                .map(|replica| (replica.log.last_epoch(), replica.log.end()))
+                .max()
+        };
+
+        if best_of(&|id| damaged.contains(&id)) > best_of(&|id| !cluster.nodes[id].is_down()) {
+            better.push((partition.topic.clone().into(), partition.index));
+        }
+    }
+    better
 }
 
 /// If `step` is a repair, returns the faults that an operator finds where it says to look.

@@ -135,6 +135,10 @@ fn outages(cluster: &ClusterSpec) -> Vec<Incident> {
         let restarts = [(Crash, first, 30, 20), (Crash, second, 33, 17)];
         add("power-late", &[&restarts, &events(PowerLoss, last, 36)]);
 
+        // With a min ISR of 1, the last leader has flushed records that it committed alone.
+        let absences = [(Crash, first, 5, 45), (Crash, second, 8, 42)];
+        add("power-alone", &[&absences, &events(PowerLoss, last, 36)]);
+
         // Without another replica in the ELR, Kafka elects it before any operator arrives.
         let has_elr = !cluster.is_old && cluster.topics[0].min_isr > 1;
         if has_elr {

@@ -1,4 +1,4 @@
-//! Following the steps of `check` ends each outage, and loses no record that an intact replica has.
+//! Following the steps of `check` ends each outage, and loses no record that any replica still has.
 
 use std::ops::ControlFlow;
 
@@ -32,6 +32,15 @@ fn last_leader_that_lost_power_waits_for_a_recovery() {
     for pattern in ["power-late-123/*", "power-early-123/*"] {
         let report = pass(pattern);
         assert_eq!(report.count(Milestone::Cure("recover")), report.runs());
+    }
+}
+
+#[test]
+fn better_log_survives_a_power_loss_with_a_min_isr_of_one() {
+    for (history, is_stopped_log_better) in [("power-alone", true), ("power-late", false)] {
+        let report = pass(&format!("{history}-123/min-isr-1"));
+        let kept = report.count(Milestone::Cure("keep the stopped log"));
+        assert_eq!(kept > 0, is_stopped_log_better, "{history}: {report}");
     }
 }
 

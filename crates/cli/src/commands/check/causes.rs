@@ -23,6 +23,9 @@ pub(super) struct Diagnosis {
     /// The table shows the causes with the same heading together.
     #[serde(skip)]
     pub(super) heading: Heading,
+    /// Whether the fault is that of single partitions, which the operator must find in a log.
+    #[serde(skip)]
+    pub(super) names_partitions: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,11 +62,14 @@ impl Diagnosis {
             summary,
             steps: Steps(steps.select(|causes| causes.contains(cause))),
             heading,
+            names_partitions: matches!(cause, Cause::NotServing(_) | Cause::CoordinatorDead(_)),
         }
     }
 }
 
 impl Heading {
+    pub(super) const DOWN: Self = Self::Brokers("is down", "are down");
+
     pub(super) fn text(self, nodes: &BTreeSet<BrokerId>) -> String {
         let brokers = name_nodes("broker", nodes);
         let voters = name_nodes("controller", nodes);
@@ -108,7 +114,7 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Head
                 "are down or lag behind the quorum leader",
             ),
         ),
-        Cause::BrokerDown(id) => ("broker_down", Some(id), Brokers("is down", "are down")),
+        Cause::BrokerDown(id) => ("broker_down", Some(id), Heading::DOWN),
         Cause::BrokerStarting(id) => (
             "broker_starting",
             Some(id),

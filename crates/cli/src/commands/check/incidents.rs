@@ -34,12 +34,39 @@ const INCIDENTS: &[Incident] = &[
         site.fence(3);
     }),
     ("a rack is down", |site| {
-        site.ids()
-            .filter(|id| id % 3 == 0)
-            .for_each(|id| site.fence(id));
+        for id in site.ids().filter(|id| id % 3 == 0) {
+            site.fence(id);
+            site.view.fenced_racks.insert(BrokerId(id), "c".into());
+        }
+    }),
+    ("two brokers are down", |site| {
+        site.fence(2);
+        site.fence(3);
+    }),
+    ("the same, under an assumed min ISR", |site| {
+        site.view.assumes_default_min_isr = true;
+        site.fence(2);
+        site.fence(3);
+    }),
+    ("the last leader had a min ISR of 1", |site| {
+        site.add_topic("events", &[3, 1]);
+        drop_from_isr(site.partitions().next().unwrap(), BrokerId(1));
+        site.fence(3);
+    }),
+    ("a broker is drained", |site| {
+        for partition in site.partitions() {
+            partition.replicas.sort_by_key(|&id| id == BrokerId(3));
+            partition.leader = partition.preferred_leader();
+        }
+    }),
+    ("a reassignment has left its settings behind", |site| {
+        site.add_topic("events", &[1, 2, 3]);
+        site.broker(1).default_min_isr = Some(2);
+        site.broker(1).has_throttle_rate = true;
     }),
     ("a topic's only replica is down", |site| {
         site.add_topic("scratch", &[3]);
+        site.add_topic("__consumer_offsets", &[3]);
         site.fence(3);
     }),
     ("the last leader is late after a power loss", |site| {
@@ -195,13 +222,14 @@ const INCIDENTS: &[Incident] = &[
         let certificate = Certificate::new("CN=kafka-1", 365 * DAY, 2 * DAY);
         site.broker(1).certificates.push(certificate);
     }),
-    ("the offsets topic needs another broker", |site| {
+    ("the internal topics need another broker", |site| {
         let factor = site.ids().count() + 1;
         for id in site.ids() {
             let mut dir = LogDir::default();
             dir.replicas.insert((TOPIC.into(), 0), 0);
             site.broker(id).log_dirs = Some(vec![dir]);
             site.broker(id).offsets_replication_factor = Some(factor);
+            site.broker(id).transaction_replication_factor = Some(factor);
         }
     }),
     ("a leader rejects its partition", |site| {
@@ -235,6 +263,52 @@ fn reports_match_the_snapshot() {
     }
 
     expect_file!["../../../tests/snapshots/advice.txt"].assert_eq(&text);
+}
+
+#[test]
+fn stopped_brokers_fit_a_terminal() {
+    const COLUMNS: usize = 80;
+    // A real run adds this to each command.
+    const CONNECTION: &str = " --bootstrap-server kafka-1.example:9092";
+
+    let mut site = Site::new(3, 6);
+    for (name, partitions) in [
+        ("__consumer_offsets", 50),
+        ("audit", 3),
+        ("invoices", 3),
+        ("payments", 6),
+        ("shipments", 3),
+    ] {
+        site.view
+            .cluster
+            .topics
+            .insert(name.into(), spread_topic(3, partitions));
+    }
+
+    let mut text = String::new();
+    for (id, max_rows) in [(3, 24), (2, 40)] {
+        site.fence(id);
+        let look = Look {
+            width: Some(COLUMNS),
+            ..Look::default()
+        };
+        let report = site
+            .check()
+            .table(look)
+            .replace(".sh", &format!(".sh{CONNECTION}"));
+        let screen = format!("$ klamm check\n{report}");
+
+        // The terminal wraps a long command.
+        let rows: usize = screen
+            .lines()
+            .map(|line| line.len().div_ceil(COLUMNS).max(1))
+            .sum();
+        assert!(rows <= max_rows, "{rows} rows:\n{screen}");
+        assert!(screen.contains("can lose acks=1 writes"), "{screen}");
+        text.extend([&screen, "\n"]);
+    }
+
+    expect_file!["../../../tests/snapshots/brokers-down.txt"].assert_eq(&text);
 }
 
 #[test]
@@ -281,7 +355,7 @@ fn listed_commands_gain_no_drain_or_recovery() {
         let causes = json["causes"].as_array().unwrap().iter();
         for owner in causes.chain([&json["unverified_advice"]]) {
             let commands = owner["commands"].to_string();
-            for verb in [" drain ", " recover", " --cancel"] {
+            for verb in [" drain ", " recover", " --cancel", "min.insync"] {
                 assert!(!commands.contains(verb), "{name}: {commands}");
             }
         }
@@ -297,15 +371,10 @@ struct Site {
 
 impl Site {
     fn new(brokers: i32, partitions: i32) -> Self {
-        let partition = |index| {
-            let replicas = (0..3).map(|rank| BrokerId((index + rank) % brokers + 1));
-            Partition::new(index, replicas.collect())
-        };
-        let mut topic = Topic::new(None, (0..partitions).map(partition).collect());
-        topic.min_isr = 2;
-
         let mut cluster = cluster(&Vec::from_iter(1..=brokers), &[]);
-        cluster.topics.insert(TOPIC.into(), topic);
+        cluster
+            .topics
+            .insert(TOPIC.into(), spread_topic(brokers, partitions));
         let mut site = Self {
             view: View::new(cluster),
             brokers,
@@ -434,6 +503,17 @@ impl Site {
             }
         }
     }
+}
+
+fn spread_topic(brokers: i32, partitions: i32) -> Topic {
+    let partition = |index| {
+        let replicas = (0..3).map(|rank| BrokerId((index + rank) % brokers + 1));
+        Partition::new(index, replicas.collect())
+    };
+
+    let mut topic = Topic::new(None, (0..partitions).map(partition).collect());
+    topic.min_isr = 2;
+    topic
 }
 
 /// Changes a partition as Kafka's controller would.

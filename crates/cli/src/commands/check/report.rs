@@ -1,16 +1,22 @@
 //! The output of `klamm check`.
+//!
+//! The table format has the most important part last, where a terminal leaves it: the risks, the
+//! brokers, the causes, their effects on applications, the steps, and the verdict. During an
+//! incident, the risks are only counted if they do not fit on the screen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::leadership::CheckOutcome;
-use klamm_plan::advice::{self, Situation};
-use klamm_plan::{Assessment, BrokerId, Controllers, Finding, FindingKind, Unverified, View};
+use klamm_plan::advice::{self, Situation, TopicEffect};
+use klamm_plan::{
+    Assessment, BrokerId, Cause, Controllers, Finding, FindingKind, Unverified, View,
+};
 use serde::{Serialize, Serializer};
 
 use super::causes::Diagnosis;
 use super::risks::Risks;
 use super::steps::Steps;
-use super::{sections, successors};
+use super::{effects, sections, successors};
 use crate::engines::remedy::StepList;
 use crate::ui::table::{
     Align, Cell, Look, Style, Table, abridged, closing, plural, printable, word,
@@ -39,7 +45,12 @@ pub(super) struct Report {
     pub(super) notes: Vec<Unverified>,
     causes: Vec<Diagnosis>,
     #[serde(skip)]
-    steps: StepList,
+    effects: Vec<TopicEffect>,
+    /// The rack that consists of the brokers that are down.
+    #[serde(skip)]
+    down_rack: Option<String>,
+    #[serde(skip)]
+    pub(super) steps: StepList,
     brokers: Vec<BrokerRow>,
     /// The number of problems of each kind.
     pub(super) counts: BTreeMap<&'static str, usize>,
@@ -100,7 +111,7 @@ impl Report {
             profiles: &outcome.profiles,
         };
         let steps = StepList::new(&outcome.view, advice::steps(situation))
-            .repairing_successors_with(|id| successors::remedy(outcome, id));
+            .with_procedures(|action| successors::remedy(outcome, action));
 
         Self {
             ok: outcome.passed,
@@ -115,7 +126,7 @@ impl Report {
             unfiltered,
             problems,
             stop,
-            profiles,
+            ..
         } = situation;
         let verdict = assessment.verdict();
 
@@ -145,13 +156,15 @@ impl Report {
             unverified_advice: Steps(steps.select(BTreeSet::is_empty)),
             notes: Vec::new(),
             causes: causes.iter().map(diagnosis).collect(),
+            effects: advice::effects(situation),
+            down_rack: down_rack(unfiltered, &causes),
             steps,
             brokers: broker_rows(situation),
             counts,
             severities: severities.map(|&it| (it, severity(view, it))).collect(),
             assumes_default_min_isr: unfiltered.assumes_default_min_isr,
             risks: match stop {
-                [] => Risks::new(view, unfiltered, profiles, verdict),
+                [] => Risks::new(situation),
                 _ => Risks::default(),
             },
             cluster_id: view.cluster.id.clone(),
@@ -165,11 +178,7 @@ impl Report {
     }
 
     pub(super) fn table(&self, look: Look) -> String {
-        let column = match self.stop.is_empty() {
-            true => "PROBLEM",
-            false => "PROBLEM AFTER STOPPING",
-        };
-        let mut findings = sections::render(&self.causes, &self.problems, column, look);
+        let mut findings = Vec::from_iter(self.problem_section(look));
         if !self.unverified_advice.is_empty() {
             findings.push(closing(
                 "klamm cannot connect to some leaders",
@@ -189,6 +198,23 @@ impl Report {
         parts.join("\n")
     }
 
+    fn problem_section(&self, look: Look) -> Option<String> {
+        if self.problems.is_empty() {
+            return None;
+        }
+
+        let rack = self.down_rack.as_deref();
+        let mut text = sections::render(&self.causes, &self.problems, rack, look);
+        if !self.effects.is_empty() {
+            let column = match self.stop.is_empty() {
+                true => "EFFECT",
+                false => "EFFECT AFTER STOPPING",
+            };
+            text += &sections::indented(&effects::table(&self.effects, column), look);
+        }
+        Some(text)
+    }
+
     /// During an incident, the risks are only counted if they do not fit beside `other_lines`.
     fn risk_section(&self, other_lines: usize, look: Look) -> Option<String> {
         let section = self.risks.render(look)?;
@@ -206,11 +232,15 @@ impl Report {
         Some(closing(&text, Style::Warn, look))
     }
 
+    /// Whether evidence is missing, or the closing line has a warning.
+    pub(super) fn has_caveats(&self) -> bool {
+        !self.unverified.is_empty() || !self.risks.caveat.is_empty()
+    }
+
     fn conclusion(&self, look: Look) -> String {
-        let is_clean = self.unverified.is_empty() && self.risks.caveat.is_empty();
-        let style = match (self.ok, is_clean) {
-            (true, true) => Style::Good,
-            (true, false) => Style::Warn,
+        let style = match (self.ok, self.has_caveats()) {
+            (true, false) => Style::Good,
+            (true, true) => Style::Warn,
             (false, _) => Style::Bad,
         };
         let summary = self.summary() + &self.risks.caveat;
@@ -230,24 +260,35 @@ impl Report {
     /// The closing line. Without a verdict, it must contain neither "safe" nor "healthy".
     pub(super) fn summary(&self) -> String {
         let nodes: Vec<_> = self.stop.iter().map(i32::to_string).collect();
-        let (claim, subject) = match nodes.join(",") {
-            nodes if nodes.is_empty() => ("healthy".to_owned(), String::new()),
-            nodes => (
-                format!("safe to stop {nodes}"),
-                format!(" with stopping {nodes}"),
-            ),
+        let nodes = nodes.join(",");
+        let is_stop = !nodes.is_empty();
+        let claim = match is_stop {
+            true => format!("safe to stop {nodes}"),
+            false => "healthy".to_owned(),
         };
-        let partitions = plural(self.partitions_checked, "partition");
+
         if !self.problems.is_empty() {
             let counts = self.counts.iter();
             let counts = Vec::from_iter(counts.map(|(kind, count)| format!("{count} {kind}")));
             let problems = plural(self.problems.len(), "problem");
-            format!("not {claim}: {problems} ({})", counts.join(", "))
-        } else if self.unverified.is_empty() {
-            format!("{claim}: {partitions} checked")
-        } else {
-            let missing = plural(self.unverified.len(), "item");
-            format!("unverified: no problem found{subject} in {partitions}, {missing} not verified")
+            return format!("not {claim}: {problems} ({})", counts.join(", "));
+        }
+
+        let partitions = plural(self.partitions_checked, "partition");
+        let missing = plural(self.unverified.len(), "item");
+        match (self.unverified.is_empty(), is_stop) {
+            (true, true) if self.has_caveats() => {
+                format!("stopping {nodes} can lose records: {partitions} checked")
+            }
+            (true, _) => format!("{claim}: {partitions} checked"),
+            (false, true) => {
+                format!(
+                    "unverified: stop of {nodes} checked on {partitions}, {missing} not verified"
+                )
+            }
+            (false, false) => {
+                format!("unverified: no problem found in {partitions}, {missing} not verified")
+            }
         }
     }
 
@@ -306,6 +347,14 @@ impl ProblemRow {
         let (kind, topic, detail) = (self.kind, word(topic), printable(&self.detail));
         format!("kind={kind} topic={topic} partition={partition} detail={detail}\n")
     }
+}
+
+fn down_rack(view: &View, causes: &BTreeSet<Cause>) -> Option<String> {
+    let down = causes.iter().filter_map(|cause| match cause {
+        Cause::BrokerDown(id) => Some(*id),
+        _ => None,
+    });
+    view.whole_rack(&down.collect()).map(ToString::to_string)
 }
 
 fn severity(view: &View, kind: FindingKind) -> &'static str {

@@ -11,8 +11,6 @@ use crate::ui::table::{Align, Look, Style, Table, abridged, closing, plural, pri
 
 /// The number of observations about nodes that a section shows.
 const MAX_DETAILS: usize = 2;
-/// The number of rows in the table of partitions.
-const MAX_ROWS: usize = 3;
 /// The number of rows in the table of stalled links.
 const MAX_LEADERS: usize = 6;
 /// The number of followers in one row.
@@ -21,18 +19,17 @@ const MAX_FOLLOWERS: usize = 12;
 /// The causes with one heading, and their problems.
 struct Section<'a> {
     causes: Vec<&'a Diagnosis>,
-    /// What was observed about nodes, apart from what the heading says.
-    details: Vec<&'a str>,
-    partitions: Vec<&'a ProblemRow>,
+    /// What was observed, apart from what the heading and the table of effects say.
+    details: Vec<String>,
 }
 
-/// Renders each section. `column` is the title of the partitions' problems.
+/// Renders all sections. `rack` is the one that consists of the brokers that are down.
 pub(super) fn render(
     causes: &[Diagnosis],
     problems: &[ProblemRow],
-    column: &'static str,
+    rack: Option<&str>,
     look: Look,
-) -> Vec<String> {
+) -> String {
     let mut headings = Vec::new();
     for cause in causes {
         if !headings.contains(&cause.heading) {
@@ -42,50 +39,42 @@ pub(super) fn render(
 
     headings
         .into_iter()
-        .map(|heading| Section::new(heading, causes, problems).render(column, look))
+        .map(|heading| Section::new(heading, causes, problems).render(rack, look))
         .collect()
 }
 
 impl<'a> Section<'a> {
     fn new(heading: Heading, causes: &'a [Diagnosis], problems: &'a [ProblemRow]) -> Self {
-        let (partitions, nodes): (Vec<_>, Vec<_>) = problems
+        let details = problems
             .iter()
             .filter(|row| causes[row.cause].heading == heading)
-            .partition(|row| row.topic.is_some());
-
-        let details = nodes
-            .into_iter()
-            .filter(|row| row.detail != causes[row.cause].summary)
-            .map(|row| row.detail.as_str());
+            .filter_map(|row| detail(row, &causes[row.cause]));
         let causes = causes.iter().filter(|cause| cause.heading == heading);
 
         Self {
             causes: causes.collect(),
             details: details.collect(),
-            partitions,
         }
     }
 
-    fn render(&self, column: &'static str, look: Look) -> String {
+    fn render(&self, rack: Option<&str>, look: Look) -> String {
         let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
-        let title = self.title();
+        let mut title = self.title();
+        if let Some(rack) = rack.filter(|_| self.causes[0].heading == Heading::DOWN) {
+            title += &format!(": all of rack {}", printable(rack));
+        }
         let mut text = closing(&title, Style::Bad, look);
 
         let repeated = format!("{title}: ");
         for detail in self.details.iter().take(MAX_DETAILS) {
             text += &prose(detail.strip_prefix(&repeated).unwrap_or(detail));
         }
-        if self.causes.len() > 1 && self.causes[0].heading == Heading::Links {
-            text += &self.link_table(look);
-        }
-        if !self.partitions.is_empty() {
-            text += &self.partition_table(column, look);
+        if let omitted @ 1.. = self.details.len().saturating_sub(MAX_DETAILS) {
+            text += &prose(&format!("and {omitted} more; --output plain lists all"));
         }
 
-        let omitted = self.details.len().saturating_sub(MAX_DETAILS)
-            + self.partitions.len().saturating_sub(MAX_ROWS);
-        if omitted > 0 {
-            text += &prose(&format!("and {omitted} more; --output plain lists all"));
+        if self.causes.len() > 1 && self.causes[0].heading == Heading::Links {
+            text += &self.link_table(look);
         }
         text
     }
@@ -127,21 +116,20 @@ impl<'a> Section<'a> {
         }
         text
     }
-
-    fn partition_table(&self, column: &'static str, look: Look) -> String {
-        let mut table = Table::new(&[("PARTITION", Align::Text), (column, Align::Left)]);
-        for row in self.partitions.iter().take(MAX_ROWS) {
-            let (topic, index) = row.columns();
-            table.row(vec![
-                format!("{topic}-{index}").into(),
-                (&row.detail).into(),
-            ]);
-        }
-        indented(&table, look)
-    }
 }
 
-fn indented(table: &Table, look: Look) -> String {
+fn detail(row: &ProblemRow, cause: &Diagnosis) -> Option<String> {
+    if row.topic.is_none() {
+        return (row.detail != cause.summary).then(|| row.detail.clone());
+    }
+
+    let (topic, index) = row.columns();
+    cause
+        .names_partitions
+        .then(|| format!("{topic}-{index} is {}", row.detail))
+}
+
+pub(super) fn indented(table: &Table, look: Look) -> String {
     let width = look.width.map(|width| width.saturating_sub(2));
     let text = table.render(Look { width, ..look });
     text.lines().flat_map(|line| ["  ", line, "\n"]).collect()

@@ -1,11 +1,10 @@
-//! The next steps in the report.
+//! The next steps in the JSON report.
 
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 
 use crate::engines::remedy::Remedy;
 use crate::ui::command;
-use crate::ui::table::{Look, command_lines, printable, wrapped};
 
 /// In JSON, the advice is under `next_steps`, and the shell commands are under `commands`.
 #[derive(Default)]
@@ -14,14 +13,6 @@ pub(super) struct Steps(pub(super) Vec<Remedy>);
 impl Steps {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-
-    pub(super) fn render(&self, look: Look) -> String {
-        let step = |step: &Remedy| {
-            let advice = format!("next step: {}", printable(&step.advice));
-            wrapped(&advice, "  ", look.width) + &command_lines(&step.commands)
-        };
-        self.0.iter().map(step).collect()
     }
 }
 

@@ -1,13 +1,17 @@
 //! The findings about the brokers that would take over after a stop.
 
 use klamm_client::leadership::CheckOutcome;
-use klamm_plan::BrokerId;
+use klamm_plan::advice::Action;
 
 use crate::engines::leadership::{Procedure, caveats};
 use crate::engines::remedy::Remedy;
 
 /// Returns the next step for a successor that a strict check has refused.
-pub(super) fn remedy(outcome: &CheckOutcome, broker: BrokerId) -> Option<Remedy> {
+pub(super) fn remedy(outcome: &CheckOutcome, action: &Action) -> Option<Remedy> {
+    let &Action::RepairSuccessor(broker) = action else {
+        return None;
+    };
+
     let refusal = outcome
         .successors
         .iter()

@@ -92,13 +92,13 @@ impl RecoverArgs {
         command::klamm(&words.join(" "))
     }
 
-    /// Returns the command that recovers every offline partition after a prompt. The start of a
+    /// Returns the arguments that recover every offline partition after a prompt. The start of a
     /// damaged last leader truncates all its partitions, and not only the selected ones.
-    pub(super) fn command_for_all_partitions(&self) -> String {
+    pub(super) fn args_for_all_partitions(&self) -> String {
         let mut words = vec!["recover".to_owned()];
         words.extend(self.other_flags());
         words.extend(self.strict.strict.then(|| "--strict".to_owned()));
-        command::klamm(&words.join(" "))
+        words.join(" ")
     }
 
     fn selection_flags(&self) -> Vec<String> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::notes::Section;
-use super::report::{Report, Row, RowResult};
+use super::report::{Replica, Report, Row, RowResult};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{
@@ -149,7 +149,7 @@ fn table(rows: &[Row], dry_run: bool, look: Look) -> String {
                 state.into(),
                 optional(replica.last_epoch).into(),
                 optional(replica.end_offset).into(),
-                optional(replica.discards).into(),
+                discards(row, replica).into(),
                 match Some(replica.broker) {
                     broker if broker == subject => std::mem::take(&mut result),
                     broker if broker == row.kafka_choice => "Kafka's choice".into(),
@@ -159,6 +159,17 @@ fn table(rows: &[Row], dry_run: bool, look: Look) -> String {
         }
     }
     first_rows(table.render(look), look)
+}
+
+/// The number covers only the logs that were read, so it is a lower bound if one is missing.
+fn discards(row: &Row, replica: &Replica) -> String {
+    let lacks_log = row.replicas.iter().any(|other| other.end_offset.is_none());
+
+    match replica.discards {
+        Some(0) if lacks_log => "unknown".to_owned(),
+        Some(count) if lacks_log => format!("{count}+"),
+        count => optional(count),
+    }
 }
 
 fn plain(row: &Row) -> String {

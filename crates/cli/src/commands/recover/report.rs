@@ -143,8 +143,8 @@ impl Report {
             .any(|row| row.is_offline(dry_run) && lacks_log(row))
         {
             let view = recovery.view();
-            let command = args.command_for_all_partitions();
-            steps = StepList::new(view, offline_steps(view)).recovering_with(&command);
+            let all = args.args_for_all_partitions();
+            steps = StepList::new(view, offline_steps(view)).recovering_with(&all);
         }
 
         let unplanned = recovery.unplanned(|topic, index| args.selects(topic, index));

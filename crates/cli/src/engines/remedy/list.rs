@@ -1,52 +1,79 @@
-//! The numbered list of steps that `check` and `recover` print.
+//! The list of steps that `check` and `recover` print. Only the sequence has numbers: an alternative
+//! begins a new line under its step.
 
 use std::collections::BTreeSet;
 
-use klamm_plan::advice::{Action, Section, Step};
-use klamm_plan::{BrokerId, Cause, View};
+use klamm_plan::advice::{Action, Place, Section, Step};
+use klamm_plan::{Cause, View};
 
 use super::Remedy;
-use super::wording::word;
+use super::wording::{Context, recovery, word};
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
 const GUIDE: &str = "docs/guides/incidents.md";
+/// The width of a step's number.
+const INDENT: &str = "     ";
 
 /// Steps with their wording.
 #[derive(Default)]
-pub(crate) struct StepList(Vec<(Step, Remedy)>);
+pub(crate) struct StepList(Vec<Entry>);
+
+struct Entry {
+    step: Step,
+    remedy: Remedy,
+    /// The advice with its whole condition, for JSON.
+    full_advice: String,
+}
+
+impl Entry {
+    fn new(view: &View, step: Step) -> Self {
+        Self {
+            remedy: word(view, &step, Context::List),
+            full_advice: word(view, &step, Context::Alone).advice,
+            step,
+        }
+    }
+}
 
 impl StepList {
     pub(crate) fn new(view: &View, steps: Vec<Step>) -> Self {
-        let mut list: Vec<(Step, Remedy)> = Vec::new();
-        for step in steps {
-            let previous = list.last().map(|(previous, _)| previous);
-            let remedy = word(view, &step, previous);
-            list.push((step, remedy));
-        }
-        Self(list)
+        Self(
+            steps
+                .into_iter()
+                .map(|step| Entry::new(view, step))
+                .collect(),
+        )
     }
 
-    /// Replaces the command of each recovery, so that it keeps this run's journal and flags.
-    pub(crate) fn recovering_with(mut self, command: &str) -> Self {
-        for (step, remedy) in &mut self.0 {
-            if step.action == Action::Recover {
-                remedy.commands = vec![command.to_owned()];
+    /// Appends a step whose command repeats flags of this run.
+    pub(crate) fn push(&mut self, view: &View, step: Step, command: String) {
+        let mut entry = Entry::new(view, step);
+        entry.remedy.commands.push(command);
+        self.0.push(entry);
+    }
+
+    /// Builds the command of each recovery from `args`, which have this run's journal and flags.
+    pub(crate) fn recovering_with(mut self, args: &str) -> Self {
+        for Entry { step, remedy, .. } in &mut self.0 {
+            if let Some(command) = recovery(&step.action, args) {
+                remedy.commands = vec![command];
             }
         }
         self
     }
 
-    /// Inserts the procedure that every command prints for a refused broker.
-    pub(crate) fn repairing_successors_with(
-        mut self,
-        procedure: impl Fn(BrokerId) -> Option<Remedy>,
-    ) -> Self {
-        for (step, remedy) in &mut self.0 {
-            if let Action::RepairSuccessor(id) = step.action
-                && let Some(procedure) = procedure(id)
-            {
+    /// Inserts the procedure that every command prints for a broker that would delete records.
+    pub(crate) fn with_procedures(mut self, procedure: impl Fn(&Action) -> Option<Remedy>) -> Self {
+        for Entry {
+            step,
+            remedy,
+            full_advice,
+        } in &mut self.0
+        {
+            if let Some(procedure) = procedure(&step.action) {
                 *remedy = procedure;
                 remedy.advice[..1].make_ascii_uppercase();
+                full_advice.clone_from(&remedy.advice);
             }
         }
         self
@@ -54,8 +81,11 @@ impl StepList {
 
     /// Returns the steps whose causes are selected, for JSON. Each step quotes its commands.
     pub(crate) fn select(&self, is_selected: impl Fn(&BTreeSet<Cause>) -> bool) -> Vec<Remedy> {
-        let quoting = |(step, remedy): &(Step, Remedy)| {
-            let mut remedy = remedy.clone();
+        let quoting = |entry: &Entry| {
+            let mut remedy = Remedy {
+                advice: entry.full_advice.clone(),
+                commands: entry.remedy.commands.clone(),
+            };
 
             // A command below a comment depends on it.
             let lines = remedy.commands.iter();
@@ -63,7 +93,7 @@ impl StepList {
                 remedy.advice += &format!(" Run '{command}'.");
             }
 
-            if !has_listed_commands(&step.action) {
+            if !has_listed_commands(&entry.step.action) {
                 remedy.commands.clear();
             }
             remedy
@@ -71,26 +101,43 @@ impl StepList {
 
         self.0
             .iter()
-            .filter(|(step, _)| is_selected(&step.causes))
+            .filter(|entry| is_selected(&entry.step.causes))
             .map(quoting)
             .collect()
     }
 
     pub(crate) fn render(&self, look: Look) -> Option<String> {
-        if self.0.is_empty() {
-            return None;
-        }
+        let first = self.0.first()?;
+        let mut text = closing("next steps", Style::Warn, look) + &self.render_steps(look);
 
-        let mut text = closing("next steps", Style::Warn, look);
-        for (index, (_, remedy)) in self.0.iter().enumerate() {
-            text += &numbered(index + 1, remedy, look);
+        // That step is the next check.
+        if first.step.action != Action::ConfirmStop {
+            text += &wrapped(&self.footer(), "  ", look.width);
         }
-        Some(text + &wrapped(&self.footer(), "  ", look.width))
+        Some(text)
+    }
+
+    /// Renders the steps without a heading or a footer.
+    pub(crate) fn render_steps(&self, look: Look) -> String {
+        let mut text = String::new();
+        let mut number = 0;
+        for Entry { step, remedy, .. } in &self.0 {
+            let lines = indented(remedy, look);
+            match step.place {
+                Place::Sequence => {
+                    number += 1;
+                    text += &format!("{number:>3}. {}", lines.trim_start());
+                }
+                Place::Alternative | Place::Continuation => text += &lines,
+                Place::Guide => {}
+            }
+        }
+        text
     }
 
     fn footer(&self) -> String {
         let mut headings = Vec::new();
-        for section in self.0.iter().filter_map(|(step, _)| step.section) {
+        for section in self.0.iter().filter_map(|entry| entry.step.section) {
             let quoted = format!("\"{}\"", heading(section));
             if !headings.contains(&quoted) {
                 headings.push(quoted);
@@ -115,18 +162,22 @@ fn has_listed_commands(action: &Action) -> bool {
             | Action::MoveCoordinators(_)
             | Action::Replace(_)
             | Action::ReplaceVoter
+            | Action::Mitigate(_)
+            | Action::WatchReassignments
     )
 }
 
-fn numbered(number: usize, remedy: &Remedy, look: Look) -> String {
-    let label = format!("{number:>3}. ");
-    let indent = " ".repeat(label.len());
-    let mut text = wrapped(&printable(&remedy.advice), &indent, look.width);
-    text.replace_range(..label.len(), &label);
+fn indented(remedy: &Remedy, look: Look) -> String {
+    // A sentence that begins with a condition is an alternative too.
+    let advice = printable(&remedy.advice).replace(". If ", ".\nIf ");
+    let mut text: String = advice
+        .lines()
+        .map(|case| wrapped(case, INDENT, look.width))
+        .collect();
 
     // A command is not wrapped, so that it can be pasted.
     for command in &remedy.commands {
-        text += &format!("{indent}  {}\n", printable(command));
+        text += &format!("{INDENT}  {}\n", printable(command));
     }
     text
 }

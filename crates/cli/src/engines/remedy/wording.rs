@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::advice::{Action, Condition, Link, Loss, Shutdown, Step, Suspect};
+use klamm_plan::advice::{Action, Condition, Link, Loss, Place, Shutdown, Step, Suspect};
 use klamm_plan::{BrokerId, Finding, PartitionId, View};
 
 use super::subject::{Subject, name_nodes};
-use super::{Remedy, add_replicas, replace_brokers, topic_flag};
+use super::{Remedy, add_replicas, min_isr, replace_brokers, risks, topic_flag};
 use crate::ui::command;
 use crate::ui::escape::quoted;
 
@@ -18,11 +18,21 @@ const MAX_TRANSFERS: usize = 5;
 
 const IF_START_FAILS: &str = "If a start fails, read the log, and check free disk space and memory";
 
-pub(super) fn word(view: &View, step: &Step, previous: Option<&Step>) -> Remedy {
-    let (opening, subject) = opening(step, previous);
+/// Where a step is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Context {
+    /// In a report, below the preceding steps and above the reference to the guide.
+    List,
+    /// By itself, in JSON, so that it needs its whole condition.
+    Alone,
+}
+
+pub(super) fn word(view: &View, step: &Step, context: Context) -> Remedy {
+    let (opening, subject) = opening(step, context);
     let Remedy { advice, commands } = action(view, step, &subject);
 
-    let mut advice = format!("{opening}{advice}.");
+    let period = if advice.ends_with(':') { "" } else { "." };
+    let mut advice = format!("{opening}{advice}{period}");
     advice[..1].make_ascii_uppercase();
     if let Some(loss) = step.action.loss() {
         advice.extend([" ", warning(loss)]);
@@ -31,7 +41,7 @@ pub(super) fn word(view: &View, step: &Step, previous: Option<&Step>) -> Remedy 
 }
 
 /// Returns the clause for the condition, and how the rest of the sentence refers to the nodes.
-fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
+fn opening(step: &Step, context: Context) -> (String, Subject) {
     let role = match step.action {
         Action::StartVoter
         | Action::RestoreVoters
@@ -45,10 +55,8 @@ fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
         return (String::new(), Subject::Named(name));
     };
 
-    let is_repeated = previous
-        .is_some_and(|other| other.condition == step.condition && other.nodes == step.nodes);
-    if is_repeated && condition != Condition::Persists {
-        return ("under the same condition, ".to_owned(), Subject::Pronoun);
+    if step.place == Place::Continuation && context == Context::List {
+        return ("then ".to_owned(), Subject::Pronoun);
     }
 
     let is_plural = step.nodes.len() > 1;
@@ -61,10 +69,10 @@ fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
 
     match condition {
         Condition::Exited => about_node("is not running"),
-        Condition::Running => about_node("has been running all along"),
-        Condition::RunningUnguarded => {
-            about_node("has been running all along, and klamm guard has not paused it")
+        Condition::RunningUnguarded if context == Context::Alone => {
+            about_node("was already running, and klamm guard has not paused it")
         }
+        Condition::Running | Condition::RunningUnguarded => about_node("was already running"),
         Condition::MayHaveLostData => about_node("lost power or has a damaged disk"),
         Condition::Intact => about_node("had no power loss or disk damage"),
         Condition::CannotStart => about_node("cannot be brought back"),
@@ -77,7 +85,14 @@ fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
             about_node("is below max.connections, and does not respond even on its own host")
         }
         Condition::NoFetcherErrors => about_node("has no such errors"),
-        Condition::RestartRepairs => about_node("is running, and needs a restart for that"),
+        Condition::RestartRepairs => about_node("is running, and its repair needs a restart"),
+        Condition::HostAtFault => {
+            about_node("has a bad disk or host, and the others can take its load")
+        }
+        Condition::WritesCannotWait => general("if writes cannot wait"),
+        Condition::Interrupted => general("if a roll or a reassignment is unfinished"),
+        Condition::Drained => general("if a broker was drained"),
+        Condition::NoMaintenance => general("if neither is the case"),
         Condition::Persists => general("if that does not help soon"),
         Condition::NotCreatingPartitions => general("unless many partitions were just created"),
         Condition::OtherTopicsMatter => general("if every topic must stay available"),
@@ -86,8 +101,8 @@ fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
         }
         // This is rarely false, so it follows the action.
         Condition::NotUnderRepair => {
-            let pronoun = if is_plural { "them" } else { "it" };
-            let exception = format!("unless you stopped {pronoun} for a repair that is unfinished");
+            let pronoun = if is_plural { "their" } else { "its" };
+            let exception = format!("unless {pronoun} repair is unfinished");
             (
                 String::new(),
                 Subject::Named(format!("{name}, {exception}")),
@@ -99,6 +114,9 @@ fn opening(step: &Step, previous: Option<&Step>) -> (String, Subject) {
 fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
     let advice = match &step.action {
         Action::Replace(replacement) => return replace_brokers(&step.nodes, replacement),
+        Action::Mitigate(mitigation) => return risks::word(view, mitigation, &step.nodes),
+        Action::LowerMinIsr(changes) => return min_isr::lower(changes),
+        Action::RestoreMinIsr(changes) => return min_isr::restore(changes),
         Action::AddReplicas if !step.nodes.is_empty() => return add_replicas(view, &step.nodes),
         Action::AddReplicas => {
             "add replicas, or lower min.insync.replicas. --exclude-topic accepts the problem".into()
@@ -110,8 +128,9 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         Action::StartVoter => format!("start {node} on its own directory. {IF_START_FAILS}"),
         Action::RestoreVoters => format!("bring {node} back first. A health check has the steps"),
         Action::ReplaceVoter => format!(
-            "make {node} a voter again. Run these commands on its host, once klamm quorum status \
-             shows it as a caught-up observer"
+            "make {node} a voter again. First make sure that its properties file advertises a host \
+             and a port for each controller listener, or quorum add fails after the removal. Run \
+             these commands on its host, once klamm quorum status shows it as a caught-up observer"
         ),
         Action::Start => format!("start {node}. {IF_START_FAILS}"),
         Action::StartReplica => format!(
@@ -138,8 +157,17 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         Action::Recover if step.condition == Some(Condition::MayHaveLostData) => format!(
             "do not start or restart {node} until its replicated partitions have new leaders: \
              Kafka would elect it, even if it has lost records. Back up its partition directories, \
-             and elect the best running replicas. If those left the ISR long before it, read the \
-             guide first"
+             and elect the best running replicas"
+        ),
+        Action::CompareLogs => format!(
+            "do not start or restart {node} yet: Kafka would elect it, even if it has lost \
+             records. With a min ISR of 1, the running replicas may lack even more. Back up the \
+             offline partitions on all their brokers, and compare its logs (kafka-dump-log.sh) \
+             with those below: the later epoch is better, and then the higher offset"
+        ),
+        Action::RecoverUnlessBehind => format!(
+            "recover every offline partition except those where {node} has the better log. Without \
+             such a partition, omit --topic and --partition"
         ),
         Action::Recover => "elect the best running replicas".into(),
         Action::PreviewRecovery => "see which replicas could bring the partitions back".into(),
@@ -156,6 +184,7 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
              --stop refuses only because it does not count the ELR"
         ),
         Action::RestartLastReplica => format!("restart {node} gracefully"),
+        Action::ReadGuideOnFencing => format!("{node} can lose acks=1 writes: read the guide now"),
         Action::KillFenced => format!(
             "kill {node} with SIGKILL. It is fenced, so the acks=1 writes that it accepts are lost"
         ),
@@ -170,6 +199,11 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         Action::RepairSuccessor(id) => format!("correct the settings or the logs of broker {id}"),
         Action::Wait => format!("wait for {node} to catch up"),
         Action::ListReassignments => "see what the reassignments wait for".into(),
+        Action::WatchReassignments => "check that the reassignments make progress".into(),
+        Action::ConfirmStop => {
+            "read the warnings. Unless you accept them, stop only once this check passes, and \
+             follow its steps until then".into()
+        }
         Action::CancelReassignments => "cancel the stuck reassignments".into(),
         Action::StopFewerNodes => "stop fewer nodes together, or one at a time".into(),
         Action::AddVoters => {
@@ -177,8 +211,8 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
                 .into()
         }
         Action::CheckAllTopics => {
-            "follow a complete check instead of the next step. This one left out topics or their \
-             min ISRs"
+            "follow a complete check instead of the stop or restart below. This one left out \
+             topics or their min ISRs"
                 .into()
         }
         Action::UseCommonListener => {
@@ -199,6 +233,11 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
 }
 
 fn with_commands(mut advice: String, step: &Step) -> Remedy {
+    if let Some(command) = recovery(&step.action, "recover") {
+        let commands = vec![command];
+        return Remedy { advice, commands };
+    }
+
     let own_args = match (&step.action, step.nodes.first()) {
         (Action::Drain, Some(id)) => vec![format!("drain {id} --plan drain-{id}.json")],
         (Action::StopIfSafe(_), Some(id)) => vec![format!("check --stop {id}")],
@@ -214,8 +253,7 @@ fn with_commands(mut advice: String, step: &Step) -> Remedy {
 
     let commands = match &step.action {
         Action::RestoreVoters | Action::CheckAllTopics => vec![command::klamm("check")],
-        Action::Recover => vec![command::klamm("recover")],
-        Action::PreviewRecovery => vec![command::klamm("recover --dry-run")],
+        Action::WatchReassignments => vec![command::klamm("reassignments --wait 1m")],
         Action::Wait => vec![command::klamm("check --wait 2m")],
         Action::ListReassignments => vec![command::klamm("reassignments")],
         Action::CancelReassignments => vec![command::klamm("reassignments --cancel --stuck")],
@@ -224,6 +262,17 @@ fn with_commands(mut advice: String, step: &Step) -> Remedy {
         _ => own_args.iter().map(|args| command::klamm(args)).collect(),
     };
     Remedy { advice, commands }
+}
+
+/// Returns the command of an action that runs `recover`. `args` begin with that subcommand.
+pub(super) fn recovery(action: &Action, args: &str) -> Option<String> {
+    let flags = match action {
+        Action::Recover => "",
+        Action::RecoverUnlessBehind => " --topic TOPIC --partition LIST",
+        Action::CompareLogs | Action::PreviewRecovery => " --dry-run",
+        _ => return None,
+    };
+    Some(command::klamm(&format!("{args}{flags}")))
 }
 
 fn warning(loss: Loss) -> &'static str {
@@ -235,6 +284,10 @@ fn warning(loss: Loss) -> &'static str {
              committed records are lost too."
         }
         Loss::OfflineRecords => "This loses the records that no running replica has.",
+        Loss::Durability => {
+            "Another failure can then lose acknowledged records, and Kafka forgets which stopped \
+             replicas it could elect cleanly."
+        }
         Loss::NewReplicas => "This deletes their new replicas, and keeps the original ones.",
     }
 }

@@ -28,6 +28,11 @@ impl Case {
     async fn lose(&mut self, flags: &str, text: &str) {
         let finished = self.run(flags, 0, text).await;
         if self.command == CHECK {
+            let is_lenient = flags.is_empty();
+            let has_step = finished.stdout.contains("klamm check --stop 1 --strict");
+            assert_eq!(has_step, is_lenient, "{finished}");
+            assert_ne!(finished.stdout.contains("safe to stop"), is_lenient);
+
             self.f.stop_node(BrokerId(1)).await;
         }
         assert!(self.records().await < RECORDS, "{finished}");
@@ -188,7 +193,7 @@ async fn advice_of_check_keeps_the_records_of_a_narrow_gap() {
         .replace("drain-2.json", &case.f.expand("@p"));
     let printed: Vec<_> = report
         .lines()
-        .filter_map(|line| line.strip_prefix("    klamm "))
+        .filter_map(|line| line.strip_prefix("       klamm "))
         .collect();
     let follow = async |step: usize, status| {
         let finished = klamm(printed[step]).await;

@@ -12,6 +12,7 @@ use crate::ConfigEntry;
 
 const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
+const TRANSACTION_FACTOR: &str = "transaction.state.log.replication.factor";
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -21,10 +22,11 @@ pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub(crate) struct Settings(pub(super) BTreeMap<SmallString, ConfigEntry>);
 
 impl Settings {
-    pub(super) const KEYS: [&str; 6] = [
+    pub(super) const KEYS: [&str; 7] = [
         "broker.id",
         FETCH_BACKOFF,
         OFFSETS_FACTOR,
+        TRANSACTION_FACTOR,
         MIN_ISR,
         LEADER_RATE,
         FOLLOWER_RATE,
@@ -35,6 +37,7 @@ impl Settings {
         broker.fetch_backoff = millis.map(|millis| Duration::from_millis(millis.into()));
         broker.default_min_isr = self.parse(MIN_ISR);
         broker.offsets_replication_factor = self.parse(OFFSETS_FACTOR);
+        broker.transaction_replication_factor = self.parse(TRANSACTION_FACTOR);
         broker.has_throttle_rate = [LEADER_RATE, FOLLOWER_RATE]
             .iter()
             .any(|&key| self.0.get(key).is_some_and(is_limit));

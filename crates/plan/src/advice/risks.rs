@@ -1,0 +1,206 @@
+//! The steps for the risks. Each procedure begins with its usual case.
+
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+
+use klamm_protocol::BrokerId;
+
+use super::{Action, Condition, Procedure, Shutdown, Situation, Step};
+use crate::{Correction, Finding, FindingKind, MaintenanceRisk, View, fill_brokers};
+
+/// The number of risks of one kind that a report shows, and has commands for.
+pub const MAX_RISKS_PER_KIND: usize = 10;
+
+/// The risks that lead to an outage without any further failure, most urgent first.
+const OUTAGES: [(FindingKind, Mitigation); 2] = [
+    (FindingKind::DiskNearlyFull, Mitigation::FreeDiskSpace),
+    (
+        FindingKind::CertificateExpiring,
+        Mitigation::RenewCertificate,
+    ),
+];
+
+/// The risks that only a restart of every broker removes.
+const UNCREATABLE_TOPICS: [(FindingKind, Mitigation); 2] = [
+    (
+        FindingKind::OffsetsTopicUncreatable,
+        Mitigation::LowerOffsetsFactor,
+    ),
+    (
+        FindingKind::TransactionTopicUncreatable,
+        Mitigation::LowerTransactionFactor,
+    ),
+];
+
+/// An [`Action`] against a risk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mitigation {
+    /// Find out why a follower is slow. Holds the problem that its stop would cause, if any.
+    InspectFollower(Option<Finding>),
+    /// Let `__consumer_offsets` be created on the brokers that exist.
+    LowerOffsetsFactor,
+    /// The same for `__transaction_state`.
+    LowerTransactionFactor,
+    /// Enlarge a volume, or free space on it.
+    FreeDiskSpace,
+    /// Renew a certificate, and load it.
+    RenewCertificate,
+    /// Add the replicas without which a roll of the brokers would block.
+    PrepareRoll,
+    /// Give empty brokers their share of the replicas.
+    FillBrokers,
+    /// Give all partitions of a topic the same number of replicas.
+    LevelFactors,
+    /// Restore the plan of a drain.
+    RestoreDrain,
+    /// Make these corrections, which are of one kind.
+    Correct(Vec<Correction>),
+    /// Continue the interrupted work, instead of making this correction or levelling the factors.
+    Resume(Option<Correction>),
+    /// Wait for the cluster to settle, because a correction could do harm now.
+    AwaitHealth,
+}
+
+/// Returns the steps for the `standing` risks of the checked topics, and those from `maintenance`.
+pub fn risk_steps(
+    situation: Situation<'_>,
+    standing: &[Finding],
+    maintenance: &[MaintenanceRisk],
+) -> Vec<Step> {
+    let mut procedures = Vec::new();
+    for (&id, broker) in &situation.view.brokers {
+        if !broker.trails_on.is_empty() {
+            procedures.push(slow_follower(situation.view, id));
+        }
+    }
+
+    let if_found = |(kind, mitigation)| {
+        let is_found = standing.iter().any(|risk| risk.kind == kind);
+        is_found.then(|| vec![general(mitigation)])
+    };
+
+    // The fault of one broker, such as a full disk, may be about to hit the others.
+    procedures.extend(OUTAGES.into_iter().filter_map(if_found));
+
+    // During an incident, these steps would distract from the urgent ones, or make it worse.
+    if situation.problems.is_empty() {
+        procedures.extend(UNCREATABLE_TOPICS.into_iter().filter_map(if_found));
+        procedures.extend(placement(situation));
+        procedures.extend(group_corrections(maintenance).into_iter().map(correct));
+        if maintenance.iter().any(|risk| risk.correction.is_none()) {
+            procedures.push(vec![general(Mitigation::AwaitHealth)]);
+        }
+    }
+
+    procedures
+        .into_iter()
+        .flat_map(|steps| Procedure::new(None, steps).into_steps())
+        .collect()
+}
+
+fn slow_follower(view: &View, id: BrokerId) -> Vec<Step> {
+    let step = |action| Step::new(action, [id]);
+    let inspect = |problem| step(Action::Mitigate(Mitigation::InspectFollower(problem)));
+
+    if let Some((_, problem)) = view.check_stop(&[id].into()).problems.first() {
+        return vec![inspect(Some(problem.clone()))];
+    }
+
+    // The comparison cannot tell a bad disk from uneven load, which a stop would only move.
+    let stop = step(Action::StopIfSafe(Shutdown::Stop)).when(Condition::HostAtFault);
+    vec![inspect(None), stop]
+}
+
+/// Returns the procedures that need a reassignment.
+fn placement(
+    Situation {
+        view, unfiltered, ..
+    }: Situation<'_>,
+) -> Vec<Vec<Step>> {
+    let only = |mitigation, nodes| vec![Step::new(Action::Mitigate(mitigation), nodes)];
+    let mut procedures = Vec::new();
+
+    let brokers = view.cluster.broker_ids();
+    if brokers.len() > 1 && !view.roll_blockers(&brokers).is_empty() {
+        procedures.push(only(Mitigation::PrepareRoll, brokers));
+    }
+    if let Some(empty) = fillable_brokers(unfiltered) {
+        procedures.push(only(Mitigation::FillBrokers, empty));
+    }
+    if unfiltered.reassignments.is_empty() && view.uneven_topics().next().is_some() {
+        procedures.push(vec![general(Mitigation::LevelFactors), resume(None)]);
+    }
+    procedures
+}
+
+/// Returns the empty brokers, if a reassignment would give them any replica.
+fn fillable_brokers(view: &View) -> Option<BTreeSet<BrokerId>> {
+    let mut ids: BTreeSet<_> = view.brokers.keys().copied().collect();
+    ids.retain(|&id| view.brokers[&id].hosts_no_replica() && view.accepts_replicas(id));
+    if ids.is_empty() {
+        return None;
+    }
+
+    let filling = fill_brokers(view, &ids, |_, _| true).ok()?;
+    (!filling.assignments.is_empty()).then_some(ids)
+}
+
+/// Groups the distinct corrections by kind. Each broker's retention has a procedure of its own.
+fn group_corrections(risks: &[MaintenanceRisk]) -> Vec<Vec<Correction>> {
+    let corrections = risks
+        .chunk_by(|a, b| a.finding.kind == b.finding.kind)
+        .flat_map(|risks| risks.iter().take(MAX_RISKS_PER_KIND))
+        .filter_map(|risk| risk.correction.clone());
+
+    let mut groups: Vec<Vec<Correction>> = Vec::new();
+    for correction in corrections {
+        if groups.iter().any(|group| group.contains(&correction)) {
+            continue;
+        }
+
+        let kind = discriminant(&correction);
+        if matches!(correction, Correction::AlignRetention { .. }) {
+            // This comes first, because the other steps can elect the broker.
+            groups.insert(0, vec![correction]);
+        } else if let Some(group) = groups
+            .iter_mut()
+            .find(|group| discriminant(&group[0]) == kind)
+        {
+            group.push(correction);
+        } else {
+            groups.push(vec![correction]);
+        }
+    }
+    groups
+}
+
+fn correct(group: Vec<Correction>) -> Vec<Step> {
+    let first = group[0].clone();
+    let correction = general(Mitigation::Correct(group));
+
+    match first {
+        Correction::AwaitReassignment => vec![Step::general(Action::WatchReassignments)],
+        Correction::Reorder => vec![
+            general(Mitigation::RestoreDrain).when(Condition::Drained),
+            resume(Some(first)),
+            correction.when(Condition::NoMaintenance),
+        ],
+        Correction::Elect
+        | Correction::RemoveThrottle(_)
+        | Correction::RaiseMinIsr(..)
+        | Correction::AlignRetention { .. } => vec![correction, resume(Some(first))],
+        Correction::AddReplicas(..)
+        | Correction::FinishRoll
+        | Correction::Finalize
+        | Correction::StoreMinIsr(_)
+        | Correction::ReviewOverride => vec![correction],
+    }
+}
+
+fn resume(instead_of: Option<Correction>) -> Step {
+    general(Mitigation::Resume(instead_of)).when(Condition::Interrupted)
+}
+
+fn general(mitigation: Mitigation) -> Step {
+    Step::general(Action::Mitigate(mitigation))
+}
