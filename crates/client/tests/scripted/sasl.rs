@@ -144,6 +144,20 @@ async fn missing_sasl_configuration_is_reported_within_a_second() {
     assert!(start.elapsed() < SECOND);
 }
 
+#[cfg(feature = "leadership")]
+#[tokio::test(start_paused = true)]
+async fn readiness_check_reports_missing_sasl_configuration() {
+    use klamm_client::BrokerId;
+    use klamm_client::leadership::ReadinessCheck;
+
+    let cluster = cluster(0);
+    cluster.broker(1).on(|_, _: MetadataRequest| Reply::Close);
+
+    let check = ReadinessCheck::new(BrokerId(1), Default::default());
+    let error = check.run(&cluster.admin().await, |_| {}).await.unwrap_err();
+    assert!(error.to_string().contains("requires SASL"), "{error}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn consumer_poll_fails_if_sasl_reauthentication_is_rejected() {
     let cluster = cluster(1);

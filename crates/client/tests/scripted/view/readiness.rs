@@ -129,6 +129,7 @@ async fn missing_evidence_is_an_error() {
         (omit_log_dirs, "log directories"),
         (fail_log_dir, "UNKNOWN_SERVER_ERROR"),
         (cut_off, "DescribeQuorum"),
+        (cut_off, "no quorum"),
         (run_redpanda, "Redpanda"),
     ] {
         let cluster = cluster();
@@ -137,6 +138,18 @@ async fn missing_evidence_is_an_error() {
         let error = run(&cluster, once(2)).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn closed_connection_is_retried() {
+    let cluster = cluster();
+    let metadata = cluster.metadata().clone();
+    let mut first = Some(Reply::Close);
+    cluster
+        .broker(1)
+        .on(move |_, _: MetadataRequest| first.take().unwrap_or(Reply::Answer(metadata.clone())));
+
+    assert_eq!(readiness(&cluster, 1).await, Readiness::Ready);
 }
 
 #[tokio::test(start_paused = true)]

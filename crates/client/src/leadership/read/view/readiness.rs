@@ -14,9 +14,10 @@ use klamm_protocol::ErrorCode;
 
 use super::brokers::{evidence_timeout, forwarder, pinned};
 use super::identity::{Identity, identify, read_setting};
+use super::liveness::Failure;
 use super::log_dirs::describe_log_dirs;
 use super::metadata::MAX_UNPUBLISHED;
-use super::round::read_offset;
+use super::round::{discover, read_offset};
 use super::{ViewOptions, observers, platform, quorum};
 use crate::leadership::read::metadata::require_complete;
 use crate::leadership::{LeadershipError, Readiness, observe, topic_partition};
@@ -29,10 +30,10 @@ pub(crate) async fn read_readiness(
     node: BrokerId,
     is_checked: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Readiness, LeadershipError> {
-    let listing = admin.client.discover(&admin.deadline(None)).await?;
+    let listing = discover(admin).await?;
     require_supported(admin, &listing).await?;
     if !listing.nodes.contains_key(&node) {
-        return Ok(classify_unlisted(admin, node).await?);
+        return classify_unlisted(admin, node).await;
     }
 
     let broker = connect_to(admin, &listing, node).await?;
@@ -83,7 +84,7 @@ async fn require_supported(admin: &Admin, listing: &Listing) -> Result<(), Leade
 }
 
 /// Distinguishes a dedicated controller from a broker that may still become ready.
-async fn classify_unlisted(admin: &Admin, node: BrokerId) -> Result<Readiness, ClientError> {
+async fn classify_unlisted(admin: &Admin, node: BrokerId) -> Result<Readiness, LeadershipError> {
     let admin = forwarder(admin);
     let options = DescribeClusterOptions {
         include_fenced: true,
@@ -94,7 +95,10 @@ async fn classify_unlisted(admin: &Admin, node: BrokerId) -> Result<Readiness, C
         return Ok(Readiness::Unlisted);
     }
 
-    let quorum = quorum::describe(&admin).await.transpose()?;
+    let quorum = quorum::describe(&admin)
+        .await
+        .transpose()
+        .map_err(quorum_error)?;
     let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();
     let Some(voter) = voters.into_iter().find(|voter| voter.id == node) else {
         return Ok(Readiness::Unlisted);
@@ -162,16 +166,19 @@ async fn connect_to(
 async fn find_metadata_lag(
     broker: &Admin,
     node: BrokerId,
-) -> Result<Option<Readiness>, ClientError> {
+) -> Result<Option<Readiness>, LeadershipError> {
     // ZooKeeper mode has no metadata log.
-    let Some(quorum) = quorum::describe(broker).await.transpose()? else {
+    let described = quorum::describe(broker).await.transpose();
+    let Some(quorum) = described.map_err(quorum_error)? else {
         return Ok(None);
     };
 
     // A broker is not caught up at its first fetch, so the tests below use the earlier response.
     let mut latest = quorum.clone();
     let timeout = evidence_timeout(broker);
-    let missing = observers::find_missing(broker, &mut latest, [node].into(), timeout).await?;
+    let missing = observers::find_missing(broker, &mut latest, [node].into(), timeout)
+        .await
+        .map_err(quorum_error)?;
     if !missing.is_empty() {
         return Ok(Some(Readiness::UnknownToController));
     }
@@ -274,6 +281,21 @@ async fn find_hidden(
         partition: topic_partition(first),
         count: unlisted.len(),
     }))
+}
+
+/// Explains a timeout of DescribeQuorum. The broker has just served another request, so overload is
+/// unlikely, and it holds a forwarded request while it has no active controller.
+fn quorum_error(error: ClientError) -> LeadershipError {
+    let failure = Failure::new(&error);
+    if !failure.is_timeout() {
+        return error.into();
+    }
+
+    let cause = format!(
+        "{}; the controllers may have no quorum, or the broker may be unable to reach them",
+        failure.reason
+    );
+    LeadershipError::unreadable("the controller quorum", cause)
 }
 
 fn unreadable_metadata(node: BrokerId, cause: String) -> LeadershipError {

@@ -20,6 +20,7 @@ use crate::api::api_versions_request;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
 use crate::leadership::read::metadata::observe;
+use crate::metadata::Cluster as Listing;
 use crate::{Admin, ClientError, ServerAddress, TopicSelection, admin};
 
 /// How a round finds the brokers with current metadata.
@@ -51,17 +52,7 @@ impl Round {
         timeout: Duration,
         is_asked: impl Fn(BrokerId) -> bool,
     ) -> Result<Self, ClientError> {
-        let deadline = admin.deadline(None);
-        let origin = match admin.client.discover(&deadline).await {
-            Ok(origin) => origin,
-            Err(error) if deadline.is_over() || !error.is_retriable() => return Err(error),
-            Err(_) => {
-                // Unlike discovery, this retries until the deadline.
-                let none = TopicSelection::Named(Vec::new());
-                admin::metadata_from(&admin.client, Route::Discovery, &none, deadline).await?;
-                admin.client.discover(&deadline).await?
-            }
-        };
+        let origin = discover(admin).await?;
 
         let mut round = Self {
             origin: origin.server.clone(),
@@ -219,6 +210,21 @@ impl Round {
         let ranked = self.offsets.iter();
         let (&id, _) = ranked.max_by_key(|&(_, offset)| (offset, fastrand::u32(..)))?;
         Some((id, self.responded[&id].clone()))
+    }
+}
+
+/// Lists the brokers, and retries a transient failure. Only a second connection reveals a listener
+/// that has closed the first because it requires SASL.
+pub(super) async fn discover(admin: &Admin) -> Result<Arc<Listing>, ClientError> {
+    let deadline = admin.deadline(None);
+    match admin.client.discover(&deadline).await {
+        Err(error) if error.is_retriable() && !deadline.is_over() => {
+            // Unlike discovery, this retries until the deadline.
+            let none = TopicSelection::Named(Vec::new());
+            admin::metadata_from(&admin.client, Route::Discovery, &none, deadline).await?;
+            admin.client.discover(&deadline).await
+        }
+        result => result,
     }
 }
 
