@@ -95,7 +95,7 @@ pub struct ViewOptions {
     pub(crate) only_failed_log_dirs: bool,
     /// Whether to omit the reassignments, and tolerate unreadable topics.
     pub(crate) is_unprivileged: bool,
-    /// Whether a replica that joins the ISR during the read still counts as out of sync.
+    /// Whether a replica that joins or rejoins the ISR during the read still counts as out of sync.
     pub(crate) is_polled: bool,
 }
 

@@ -40,6 +40,52 @@ async fn flapping_isr_never_settles() {
     }
 }
 
+/// Plays ten cycles of 12 s, while every partition is written. In each, broker 2 fetches for 3 s
+/// and then pauses. If `leaves_isr`, it is out of sync for the last 6 s of that pause.
+pub(super) async fn fetch_in_bursts(cluster: &Cluster, leaves_isr: bool) {
+    let set_isrs = |isr: &[i32]| {
+        let topics = cluster.metadata().topics.len();
+        (0..topics).for_each(|topic| set_isr(cluster, topic, isr));
+    };
+
+    for end in 11..21 {
+        tokio::time::sleep(3 * SECOND).await;
+        set_end_offset(cluster, 1, move || end);
+
+        tokio::time::sleep(3 * SECOND).await;
+        if leaves_isr {
+            set_isrs(&[1]);
+        }
+
+        tokio::time::sleep(6 * SECOND).await;
+        set_end_offset(cluster, 2, move || end);
+        set_isrs(&[1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn isr_that_flaps_within_one_view_never_settles() {
+    for stop in [None, Some(BrokerId(1))] {
+        // The link also carries many topics that do not matter to the check.
+        let cluster = healthy(&modern(), 1);
+        (0..20).for_each(|index| cluster.add_topic(&format!("u{index}"), [1]));
+        let admin = cluster.admin().await;
+
+        let run = async {
+            tokio::time::sleep(7 * SECOND).await;
+            let check = new_check(|options| {
+                waiting(options);
+                options.stop.extend(stop);
+            });
+            let check = check.with_topics(|name| name == "t");
+            check.run(&admin, |_| {}).await.unwrap()
+        };
+
+        let (outcome, ()) = tokio::join!(run, fetch_in_bursts(&cluster, true));
+        assert!(!outcome.passed, "stop: {stop:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn wait_ends_with_a_complete_read() {
     let (cluster, admin) = displaced(100_000).await;

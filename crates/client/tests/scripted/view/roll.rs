@@ -147,6 +147,19 @@ async fn fault_during_the_last_verification_stops_the_roll() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn isr_that_flaps_within_one_view_never_settles() {
+    // Broker 2 has restarted itself, or is a bystander. A pause within the ISR is harmless.
+    for (restarted, leaves_isr) in [(2, true), (3, true), (2, false), (3, false)] {
+        let cluster = healthy(&modern(), 1);
+        let mut f = Fixture::new(&cluster, restarted).await;
+        f.options.settle = 10 * SECOND;
+
+        let (cause, ()) = tokio::join!(f.run(), check::fetch_in_bursts(&cluster, leaves_isr));
+        assert_eq!(cause.is_some(), leaves_isr, "node {restarted}: {cause:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn voter_with_a_closed_port_has_not_started() {
     let cluster = healthy(&modern(), 1);
     let voter = Node {

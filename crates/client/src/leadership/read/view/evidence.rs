@@ -97,10 +97,12 @@ impl ViewRead<'_> {
         }
         measured.tracker.conclude(view);
 
-        if options.is_polled
-            && let Some(outdated) = outdated_view
-        {
-            poller::keep_out_of_sync(&outdated.cluster, &mut view.cluster);
+        // The time of this read counts as settled if the view passes, so it must show every flap.
+        if options.is_polled {
+            measured.shrinks.keep_out_of_sync(&mut view.cluster);
+            if let Some(outdated) = outdated_view {
+                poller::keep_out_of_sync(&outdated.cluster, &mut view.cluster);
+            }
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 mod explanations;
 mod followers;
 mod sampler;
+mod shrinks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep_until};
 pub use self::followers::compare_followers;
 
 use self::sampler::{PartitionSample, Sample, Sampler};
+use self::shrinks::IsrShrinks;
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::scope::Scope;
@@ -42,6 +44,15 @@ pub(super) struct Measurement {
     pub(super) unverified: Vec<Unverified>,
     /// Whether the view's metadata has changed, or is too old after the wait for a follower.
     pub(super) is_outdated: bool,
+    pub(super) shrinks: IsrShrinks,
+}
+
+/// What the metadata has shown between the samples.
+#[derive(Default)]
+struct MetadataChanges {
+    /// Whether newer metadata has made a tracked replica obsolete.
+    has_obsolete_lag: bool,
+    shrinks: IsrShrinks,
 }
 
 /// Reads the offsets of the partitions in `scope`, and then again those with a lagging replica,
@@ -72,7 +83,7 @@ pub(super) async fn measure(
     .await;
 
     let window = view.stall_window(sampler.brokers.timeout);
-    let has_metadata_changed = sample_until_decided(&mut sampler, view, &mut tracker, window).await;
+    let changes = sample_until_decided(&mut sampler, view, &mut tracker, window).await;
     compare_siblings(&mut sampler, &mut tracker, partitions, &first).await;
 
     // In-sync replicas are often behind for a moment, so their throttles are read only in the end.
@@ -99,7 +110,8 @@ pub(super) async fn measure(
         total_lags,
         unapplied,
         unverified,
-        is_outdated: has_metadata_changed || started.elapsed() > LagTracker::MAX_DELAY,
+        is_outdated: changes.has_obsolete_lag || started.elapsed() > LagTracker::MAX_DELAY,
+        shrinks: changes.shrinks,
     }
 }
 
@@ -123,18 +135,17 @@ pub(crate) async fn wait_for_followers(admin: &Admin, view: &View, partitions: &
     sample_until_decided(&mut sampler, view, &mut tracker, timeout).await;
 }
 
-/// Samples the tracked partitions until all replicas are decided, or for `limit`. Returns whether
-/// newer metadata has made a tracked replica obsolete.
+/// Samples the tracked partitions until all replicas are decided, or for `limit`.
 async fn sample_until_decided(
     sampler: &mut Sampler<'_>,
     view: &View,
     tracker: &mut LagTracker,
     limit: Duration,
-) -> bool {
+) -> MetadataChanges {
     let started = Instant::now();
     let mut poller = Poller::new(limit);
     let mut elapsed = Duration::ZERO;
-    let mut has_metadata_changed = false;
+    let mut changes = MetadataChanges::default();
 
     // The last sample must begin after the limit, even if the one before it ended there.
     while tracker.undecided().next().is_some() && elapsed < limit {
@@ -148,9 +159,7 @@ async fn sample_until_decided(
         elapsed = started.elapsed();
 
         if elapsed > METADATA_DELAY {
-            let tracked_before = tracker.iter().count();
-            review_metadata(&sampler.brokers, tracker).await;
-            has_metadata_changed |= tracker.iter().count() < tracked_before;
+            review_metadata(&sampler.brokers, view, tracker, &mut changes).await;
         }
 
         let scope = Scope::Partitions(tracker.partitions());
@@ -162,20 +171,36 @@ async fn sample_until_decided(
         }
     }
 
-    has_metadata_changed
+    changes
 }
 
-/// Reads the metadata of one topic of each link, because a replica can join the ISR or be removed
-/// without a change of its offset. This only shortens the wait: a complete read follows a long one.
-async fn review_metadata(brokers: &Brokers<'_>, tracker: &mut LagTracker) {
+/// Reads the metadata of one topic of each link, because a replica can join or leave the ISR, or
+/// be removed, without a change of its offset.
+async fn review_metadata(
+    brokers: &Brokers<'_>,
+    view: &View,
+    tracker: &mut LagTracker,
+    changes: &mut MetadataChanges,
+) {
     let topic_by_link: BTreeMap<_, _> = tracker
         .undecided()
         .map(|lag| ((lag.link(), lag.is_in_sync), &lag.partition.0))
         .collect();
-    let topics: BTreeSet<_> = topic_by_link.into_values().cloned().collect();
+    let mut topics: BTreeSet<_> = topic_by_link.into_values().cloned().collect();
+
+    // A verdict may depend on any of the topics, and no later read shows a shrink that has ended.
+    for lag in tracker.undecided() {
+        if changes.shrinks.may_spread_to(lag) {
+            topics.insert(lag.partition.0.clone());
+        }
+    }
 
     if let Ok(cluster) = observe(&brokers.forwarder(), &TopicSelection::named(topics)).await {
+        let tracked_before = tracker.iter().count();
         tracker.review(&cluster);
+
+        changes.has_obsolete_lag |= tracker.iter().count() < tracked_before;
+        changes.shrinks.record(&view.cluster, &cluster);
     }
 }
 
