@@ -50,7 +50,9 @@ spec:
                 - --wait=1m
                 - --plan=/var/lib/klamm/drain.json
               env:
-                - {name: KLAMM_BOOTSTRAP_SERVER, value: "kafka:9092"}  # EDIT
+                # EDIT: several pods, because the bootstrap Service can select a stopped broker.
+                - name: KLAMM_BOOTSTRAP_SERVER
+                  value: kafka-0.kafka-headless:9092,kafka-1.kafka-headless:9092,kafka-2.kafka-headless:9092
                 - {name: KLAMM_COMMAND_CONFIG, value: /etc/klamm/client.properties}
               volumeMounts:
                 - {name: plans, mountPath: /var/lib/klamm}

@@ -39,10 +39,15 @@ spec:
             # EDIT: the change, and a new file name for it. A finished plan restarts nothing.
             - --expect=message.max.bytes=4000000
             - --plan=/var/lib/klamm/larger-messages.json
+            # A pod that returns on another node may advertise that node's address.
+            # EDIT: delete this if all addresses are stable, so that a change of one stops the roll.
+            - --expect=advertised.listeners
             # The advertised host must begin with the pod's name, as in kafka-0.kafka-headless.
             - --restart=kubectl delete pod --wait=false "${KLAMM_NODE_HOST%%.*}"
           env:
-            - {name: KLAMM_BOOTSTRAP_SERVER, value: "kafka:9092"}  # EDIT
+            # EDIT: several pods, because the bootstrap Service can select a stopped broker.
+            - name: KLAMM_BOOTSTRAP_SERVER
+              value: kafka-0.kafka-headless:9092,kafka-1.kafka-headless:9092,kafka-2.kafka-headless:9092
             - {name: KLAMM_COMMAND_CONFIG, value: /etc/klamm/client.properties}
           volumeMounts:
             - {name: plans, mountPath: /var/lib/klamm}

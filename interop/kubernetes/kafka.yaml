@@ -13,6 +13,7 @@ apiVersion: v1
 kind: Service
 metadata: {name: kafka}
 spec:
+  publishNotReadyAddresses: true
   selector: {app: kafka}
   ports: [{port: 9092}]
 ---
