@@ -149,10 +149,16 @@ impl Connection {
             // No broker is known. The command fails until the operator names one.
             true => " --bootstrap-server HOST:PORT".to_owned(),
         };
+
+        // This tool's long flag has been renamed from --config, but the short one has stayed.
+        let config_flag = match first_word(command) {
+            "kafka-cluster.sh" => "-c",
+            _ => "--command-config",
+        };
         if self.is_librdkafka && command.starts_with("kafka-") {
-            flags += " --command-config JAVA_CLIENT_FILE";
+            flags += &format!(" {config_flag} JAVA_CLIENT_FILE");
         } else if let Some(file) = &self.config {
-            flags += &format!(" --command-config {}", quoted(&file.to_string_lossy()));
+            flags += &format!(" {config_flag} {}", quoted(&file.to_string_lossy()));
         }
         flags
     }
@@ -219,6 +225,20 @@ mod tests {
                 .flags("kafka-configs.sh")
                 .ends_with(" JAVA_CLIENT_FILE")
         );
+    }
+
+    #[test]
+    fn cluster_tool_gets_the_config_flag_of_all_its_releases() {
+        for (is_librdkafka, file) in [(false, "file"), (true, "JAVA_CLIENT_FILE")] {
+            let connection = Connection {
+                servers: "b:9092".into(),
+                is_controllers: false,
+                config: Some("file".into()),
+                is_librdkafka,
+            };
+            let flags = connection.flags("kafka-cluster.sh unregister");
+            assert_eq!(flags, format!(" --bootstrap-server b:9092 -c {file}"));
+        }
     }
 
     #[test]
