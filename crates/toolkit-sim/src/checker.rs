@@ -58,9 +58,16 @@ const TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("check {check:?} failed at {at:?}: {detail}")]
 pub struct Violation {
-    check: Check,
-    at: Duration,
-    detail: String,
+    pub(crate) check: Check,
+    pub(crate) at: Duration,
+    pub(crate) detail: String,
+}
+
+impl Violation {
+    /// A wrong unclean election counts too, because `Durability` then ignores what it discards.
+    pub(crate) fn is_record_loss(&self) -> bool {
+        matches!(self.check, Check::Durability | Check::Recovery)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,12 +169,12 @@ impl Checker {
 
     /// Decides the suspected violations. A command may name missing evidence only at its end.
     pub(crate) fn end_command(&mut self, cluster: &mut Cluster) {
-        for (witnesses, violation) in self.suspected.drain(..) {
+        for (witnesses, violation) in std::mem::take(&mut self.suspected) {
             let excuses = |warning| witnesses.iter().any(|(it, id)| it.is_named(*id, warning));
             if self.unverified.iter().any(excuses) {
                 cluster.reach(Milestone::Unverified(violation.check));
             } else {
-                self.violation.get_or_insert(violation);
+                self.record(violation);
             }
         }
         self.unverified.clear();
@@ -175,8 +182,30 @@ impl Checker {
 
     pub(crate) fn fail(&mut self, cluster: &Cluster, check: Check, detail: String) {
         let at = cluster.now;
-        self.violation
-            .get_or_insert(Violation { check, at, detail });
+        self.record(Violation { check, at, detail });
+    }
+
+    /// Keeps the first loss of records, or else the first violation. A campaign of fresh seeds
+    /// tolerates a few other violations, so they must not hide a loss.
+    pub(crate) fn record(&mut self, violation: Violation) {
+        let outranks = |first: &Violation| violation.is_record_loss() && !first.is_record_loss();
+        if self.violation.as_ref().is_none_or(outranks) {
+            self.violation = Some(violation);
+        }
+    }
+
+    /// Returns the violation to report at the end of a run.
+    pub(crate) fn take_violation(&mut self) -> Option<Violation> {
+        // A violation interrupts the command. No warning could have excused a suspected violation
+        // that has no witness.
+        if self.violation.is_some() {
+            for (witnesses, violation) in std::mem::take(&mut self.suspected) {
+                if witnesses.is_empty() {
+                    self.record(violation);
+                }
+            }
+        }
+        self.violation.take()
     }
 
     /// Fails with `detail` unless the condition holds.

@@ -11,6 +11,7 @@
 //! | `operator` | Runs, kills and repeats the commands |
 //! | `checker` | Judges every stop, election and result by the model's state |
 //! | `excuses` | Bounds how often the default run may excuse a violation |
+//! | `fresh` | Decides whether the failures of fresh seeds show a regression |
 //! | `survey` | Measures how often intermittent producers stop a good roll |
 
 mod apis;
@@ -19,6 +20,7 @@ mod checker;
 mod cluster;
 mod excuses;
 mod fault;
+mod fresh;
 mod network;
 mod operator;
 mod report;
@@ -77,7 +79,7 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     world.check(|checker, cluster| {
         let mut report = std::mem::take(&mut cluster.report);
         (report.runs, report.elapsed) = (1, cluster.now);
-        let violation = checker.violation.take();
+        let violation = checker.take_violation();
         report.violations.extend(violation.map(|it| (seed, it)));
         report.steps = std::mem::take(&mut world.steps().taken);
         if is_listing {

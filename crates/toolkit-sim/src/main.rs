@@ -22,11 +22,17 @@ That run also fails if it excuses violations much more often than usual.
   --case NAME             shows a case of the sweep, such as drain/3/Kill-Undo, or a base's steps
   --cases PATTERN         runs the matching cases, such as 'roll*/*/Kill*'
   --sample N              runs the sample of the sweep that this seed draws
-  --producers FIRST..END  reports how often each kind of producers stops a good roll";
+  --producers FIRST..END  reports how often each kind of producers stops a good roll
+  --fresh OPTION          lists all failures, but fails only for lost records or unusually many";
 
 fn main() -> ExitCode {
     let args: Vec<_> = std::env::args().skip(1).collect();
-    let Some(report) = simulate(&args) else {
+    let (is_fresh, args) = match args.as_slice() {
+        [flag, option @ ..] if flag == "--fresh" && !option.is_empty() => (true, option),
+        option => (false, option),
+    };
+
+    let Some(report) = simulate(args) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
@@ -36,17 +42,19 @@ fn main() -> ExitCode {
     }
     println!("{report}");
 
-    // Only the default run has known counts.
-    let overused = if args.is_empty() {
+    let errors = if is_fresh {
+        report.unusual_failures()
+    } else if args.is_empty() {
+        // Only the default run has known counts.
         report.overused_excuses()
     } else {
         Vec::new()
     };
-    for excuse in &overused {
-        eprintln!("{excuse}");
+    for error in &errors {
+        eprintln!("error: {error}");
     }
 
-    if report.has_passed() && overused.is_empty() {
+    if errors.is_empty() && (is_fresh || report.has_passed()) {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -15,7 +15,7 @@ use crate::steps::Step;
 /// The result of one run, or the sum of several.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The first failed check of each seed that has one.
+    /// The first failed check of each seed that has one. A loss of records takes precedence.
     pub violations: BTreeMap<u64, Violation>,
     /// The same for the cases of the sweep, by name.
     pub(crate) failed_cases: BTreeMap<String, Violation>,
@@ -114,9 +114,21 @@ impl Report {
 
     /// Describes each failed run, beginning with the arguments that replay it.
     pub fn failures(&self) -> impl Iterator<Item = String> {
-        let (seeds, cases) = (self.violations.iter(), self.failed_cases.iter());
-        let seeds = seeds.map(|(seed, it)| format!("--seed {seed}: {it}"));
-        seeds.chain(cases.map(|(name, it)| format!("--case {name}: {it}")))
+        self.failed_runs()
+            .map(|(replay, violation)| format!("{replay}: {violation}"))
+    }
+
+    /// Returns the arguments that replay each failed run, with its violation.
+    pub(crate) fn failed_runs(&self) -> impl Iterator<Item = (String, &Violation)> {
+        let seeds = self
+            .violations
+            .iter()
+            .map(|(seed, violation)| (format!("--seed {seed}"), violation));
+        let cases = self
+            .failed_cases
+            .iter()
+            .map(|(name, violation)| (format!("--case {name}"), violation));
+        seeds.chain(cases)
     }
 
     pub(crate) fn record_request(

@@ -205,3 +205,21 @@ fn tested_fault_does_not_excuse_its_outage() {
         assert_eq!(result, expected);
     }
 }
+
+#[test]
+fn earlier_violation_does_not_hide_a_loss_of_records() {
+    let cluster = &mut cluster_at(0, 2, &[]);
+
+    for has_ended in [false, true] {
+        let mut checker = Checker::default();
+        checker.fail(cluster, Check::Election, String::new());
+        for check in [Check::Durability, Check::Outage] {
+            checker.judge(cluster, check, vec![Finding::new(String::new())]);
+        }
+        if has_ended {
+            checker.end_command(cluster);
+        }
+
+        assert_eq!(checker.take_violation().unwrap().check, Check::Durability);
+    }
+}

@@ -44,8 +44,8 @@ impl Operator {
         }
         other.world.check(Checker::check_uncontested_order);
         other.world.check(Checker::end_command);
-        if let Some(violation) = other.world.checker().violation.take() {
-            self.world.checker().violation.get_or_insert(violation);
+        if let Some(violation) = other.world.checker().take_violation() {
+            self.world.checker().record(violation);
         }
     }
 
