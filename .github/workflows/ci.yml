@@ -49,23 +49,34 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [advisories, msrv, semver]
+        suites:
+          - advisories
+          - msrv
+          - semver
     steps:
       - uses: actions/checkout@v4
         with:
           # semver builds the released commits.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: bash .ci/full ${{ matrix.suite }}
+      - run: bash .ci/full ${{ matrix.suites }}
 
-  guard:
+  privileged:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    # The suite creates namespaces, and loop devices that appear only in the host's /dev.
+    # These suites create namespaces, and loop devices that appear only in the host's /dev.
     container:
       image: rust:1.95-trixie
       options: --init --privileged --volume /dev:/dev
     timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        suites:
+          - guard
+          - guard_faults guard_unit
+          - incidents
+          - soak
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -73,9 +84,9 @@ jobs:
           go-version-file: interop/clients/go/go.mod
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: bash .ci/full install guard
+      - run: bash .ci/full install ${{ matrix.suites }}
 
-  # The frozen suites, and the random ones. .ci/full draws a seed, and prints how to replay it.
+  # The frozen, long and random suites. .ci/full draws a seed, and prints how to replay it.
   # toolkit_sim runs fixed seeds, so its failure is a regression.
   # The captures suite needs the container's root for tcpdump.
   nightly:
@@ -100,6 +111,9 @@ jobs:
           - broker records
           - migration detection upgrade
           - storage site captures
+          - gaps scheduling
+          - compare
+          - fuzz macos
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -109,11 +123,10 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/full install ${{ matrix.suites }}
 
-  # Fresh seeds of the toolkit's simulator. A failure is a new finding, which the job's summary
-  # lists. It does not fail the workflow.
+  # Fresh seeds of the toolkit's simulator. The job's summary lists every failed run. The job fails
+  # only for lost records, or for unusually many failures.
   fresh-seeds:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    continue-on-error: true
     runs-on: ubuntu-latest
     container: rust:1.95-trixie
     timeout-minutes: 360
@@ -125,5 +138,5 @@ jobs:
       - run: bash .ci/full toolkit_sim_fresh
       - if: always()
         run: |
-          grep -hE '^--(seed|case) |runs failed' target/ci/toolkit_sim_fresh.log |
+          grep -hE '^--(seed|case) |^error: |runs failed' target/ci/toolkit_sim_fresh.log |
             sort -u | sed 's/^/    /' >>"$GITHUB_STEP_SUMMARY"

@@ -7,6 +7,7 @@ mod links;
 mod module_layers;
 mod modules;
 mod source;
+mod suites;
 mod width;
 
 use std::fmt;
@@ -63,6 +64,7 @@ pub(crate) fn run(root: &Path) -> Result<bool, String> {
     }
     links::check(&paths, &sources, &mut findings);
     modules::check(&sources, &mut findings);
+    suites::check(&sources, &mut findings);
     let metadata = metadata(root)?;
     layers::check(&metadata, &sources, &mut findings);
     licenses::check(root, &metadata, &mut findings);
