@@ -6,21 +6,20 @@
 
 #![allow(clippy::print_stdout, reason = "an example program")]
 
-use klamm_client::{
-    Admin, Bootstrap, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType, ServerAddress,
-};
+use klamm_client::{Admin, ElectLeadersOptions, ElectionScope, ElectionType};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let servers = std::env::args().nth(1);
     let servers = servers.ok_or("usage: elect_preferred HOST:PORT[,HOST:PORT...]")?;
-    let bootstrap = Bootstrap::Brokers(ServerAddress::parse_list(&servers)?);
-    let admin = Admin::connect(ClientConfig::new(bootstrap)).await?;
 
+    let admin = Admin::connect(servers.parse()?).await?;
     let options = ElectLeadersOptions::default();
-    let election = admin.elect_leaders(ElectionType::Preferred, ElectionScope::All, options);
+    let outcomes = admin
+        .elect_leaders(ElectionType::Preferred, ElectionScope::All, options)
+        .await?;
+
     // With `ElectionScope::All`, the response omits partitions that need no election.
-    let outcomes = election.partitions().await?;
     for (partition, outcome) in &outcomes {
         match outcome {
             Ok(()) => println!("{partition}: elected"),

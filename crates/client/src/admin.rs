@@ -56,6 +56,8 @@ impl Admin {
     /// Connects over TCP to the first working bootstrap server, tried in random order. The list is
     /// retried a few times within `default_api_timeout`; the error then gives each server's
     /// failure.
+    ///
+    /// For the default settings, pass `"localhost:9092".parse()?`.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         let connector = TcpConnector {
             timeout: config.connect_timeout,

@@ -1,6 +1,7 @@
+use std::str::FromStr;
 use std::time::Duration;
 
-use klamm_net::{DEFAULT_MAX_FRAME_BYTES, ServerAddress, TcpConnector};
+use klamm_net::{DEFAULT_MAX_FRAME_BYTES, ParseAddressError, ServerAddress, TcpConnector};
 
 /// The initial servers, from which the client discovers the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +24,14 @@ impl Bootstrap {
 
 /// Client settings, with Kafka's names and defaults. For TLS and SASL, see
 /// [`ClientBuilder`](crate::ClientBuilder).
+///
+/// A list of brokers parses to the default settings:
+///
+/// ```
+/// let config: klamm_client::ClientConfig = "kafka-1:9092,kafka-2:9092".parse()?;
+/// assert_eq!(config.bootstrap.servers().len(), 2);
+/// # Ok::<(), klamm_client::ParseAddressError>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// The initial servers.
@@ -66,5 +75,15 @@ impl ClientConfig {
             connect_timeout: TcpConnector::DEFAULT_TIMEOUT,
             max_frame_bytes: DEFAULT_MAX_FRAME_BYTES,
         }
+    }
+}
+
+impl FromStr for ClientConfig {
+    type Err = ParseAddressError;
+
+    /// Parses a value of `bootstrap.servers`. All other settings have their defaults.
+    fn from_str(servers: &str) -> Result<Self, Self::Err> {
+        let brokers = ServerAddress::parse_list(servers)?;
+        Ok(Self::new(Bootstrap::Brokers(brokers)))
     }
 }

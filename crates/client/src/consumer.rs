@@ -31,13 +31,10 @@ use session::Session;
 /// ```no_run
 /// use std::time::Duration;
 ///
-/// use klamm_client::{
-///     Bootstrap, ClientConfig, Consumer, ConsumerOptions, SeekTo, ServerAddress, TopicPartition,
-/// };
+/// use klamm_client::{Consumer, ConsumerOptions, SeekTo, TopicPartition};
 ///
 /// # async fn consume() -> Result<(), Box<dyn std::error::Error>> {
-/// let brokers = ServerAddress::parse_list("localhost:9092")?;
-/// let config = ClientConfig::new(Bootstrap::Brokers(brokers));
+/// let config = "localhost:9092".parse()?;
 /// let mut consumer = Consumer::connect(config, ConsumerOptions::default()).await?;
 /// let partition = TopicPartition::new("orders", 0);
 /// consumer.assign([partition.clone()]);

@@ -25,7 +25,16 @@
 //! let execution = executor.finish();
 //! file.save(&execution.plan)?;
 //! result?;
-//! let is_drained = execution.is_complete(|_topic, _partition| true);
+//!
+//! // A partition that could not move does not fail the run.
+//! for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
+//!     if !execution.is_settled(change, outcome) {
+//!         eprintln!("{}-{}: {outcome:?}", change.topic, change.partition);
+//!     }
+//! }
+//! if !execution.is_complete(|_topic, _partition| true) {
+//!     return Err("broker 1 is not drained".into());
+//! }
 //! # Ok(())
 //! # }
 //! ```

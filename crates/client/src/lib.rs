@@ -7,19 +7,14 @@
 //! SASL.
 //!
 //! ```no_run
-//! use klamm_client::{
-//!     Admin, Bootstrap, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType, ServerAddress,
-//! };
+//! use klamm_client::{Admin, ElectionScope, ElectionType};
 //!
 //! # async fn elect() -> Result<(), Box<dyn std::error::Error>> {
-//! let brokers = ServerAddress::parse_list("localhost:9092")?;
-//! let admin = Admin::connect(ClientConfig::new(Bootstrap::Brokers(brokers))).await?;
-//! let result = admin.elect_leaders(
-//!     ElectionType::Preferred,
-//!     ElectionScope::All,
-//!     ElectLeadersOptions::default(),
-//! );
-//! for (partition, outcome) in result.partitions().await? {
+//! let admin = Admin::connect("localhost:9092".parse()?).await?;
+//! let outcomes = admin
+//!     .elect_leaders(ElectionType::Preferred, ElectionScope::All, Default::default())
+//!     .await?;
+//! for (partition, outcome) in outcomes {
 //!     match outcome {
 //!         Ok(()) => println!("{partition} has its preferred leader"),
 //!         Err(error) => println!("{partition}: {error}"),

@@ -28,13 +28,10 @@ use state::{Readiness, State};
 /// Sends records to partitions' leaders, in batches. Clones are the same producer.
 ///
 /// ```no_run
-/// use klamm_client::{
-///     Bootstrap, ClientConfig, Producer, ProducerOptions, ProducerRecord, ServerAddress,
-/// };
+/// use klamm_client::{Producer, ProducerOptions, ProducerRecord};
 ///
 /// # async fn produce() -> Result<(), Box<dyn std::error::Error>> {
-/// let brokers = ServerAddress::parse_list("localhost:9092")?;
-/// let config = ClientConfig::new(Bootstrap::Brokers(brokers));
+/// let config = "localhost:9092".parse()?;
 /// let producer = Producer::connect(config, ProducerOptions::default()).await?;
 /// let mut deliveries = Vec::new();
 /// for n in 0..10_000 {

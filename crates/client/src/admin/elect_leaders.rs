@@ -2,6 +2,7 @@ mod run;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,8 +138,11 @@ fn decided_text(decided: &BTreeMap<TopicPartition, Result<(), PartitionError>>) 
     }
 }
 
-/// A handle to a running or completed [`Admin::elect_leaders`] call. It can be awaited repeatedly.
-/// Dropping it does not cancel the election.
+/// A handle to a running or completed [`Admin::elect_leaders`] call. Dropping it does not cancel
+/// the election.
+///
+/// Awaiting the handle returns [`Self::partitions`], so `Ok` can contain failed partitions.
+/// [`Self::all`] returns the first of them as an error. Both methods can be called repeatedly.
 #[derive(Clone, Debug)]
 #[must_use = "the election runs in the background, and only this handle reports its errors"]
 pub struct ElectLeadersResult {
@@ -212,6 +216,15 @@ impl ElectLeadersResult {
             .await
             .map_err(|_| stopped())?;
         outcome.clone().ok_or_else(stopped)
+    }
+}
+
+impl IntoFuture for ElectLeadersResult {
+    type Output = Result<BTreeMap<TopicPartition, Result<(), PartitionError>>, ElectLeadersError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.partitions().await })
     }
 }
 

@@ -114,6 +114,7 @@ pub enum CheckEvent<'a> {
 /// # async fn can_stop(admin: &Admin) -> Result<bool, LeadershipError> {
 /// let mut options = CheckOptions::default();
 /// options.stop.insert(BrokerId(1));
+/// options.strict = true;
 /// options.wait = Some(std::time::Duration::from_secs(600));
 /// let outcome = Check::new(options).run(admin, |_| {}).await?;
 /// # Ok(outcome.passed)

@@ -53,10 +53,19 @@ use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartit
 /// let journal = ReassignmentJournalFile::open("journal.json")?;
 /// let mut reassigner = Reassigner::new(admin, journal).await?;
 /// let targets = [(("audit".into(), 0), vec![BrokerId(1), BrokerId(2)])].into();
-/// reassigner.prepare_with(&targets, ReassignOptions::default()).await?;
+/// let mut options = ReassignOptions::default();
+/// options.strict = true;
+/// reassigner.prepare_with(&targets, options).await?;
 /// reassigner.start().await?;
 /// reassigner.wait(std::time::Duration::from_secs(3600), |_| {}).await?;
-/// assert!(reassigner.report().is_complete());
+///
+/// let report = reassigner.report();
+/// for ((topic, index), state) in &report.partitions {
+///     println!("{topic}-{index}: {state:?}");
+/// }
+/// if !report.is_complete() {
+///     return Err("the reassignment is incomplete".into());
+/// }
 /// # Ok(())
 /// # }
 /// ```

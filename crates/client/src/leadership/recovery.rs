@@ -37,16 +37,32 @@ use crate::{Admin, PartitionError, TopicSelection};
 ///
 /// ```no_run
 /// use klamm_client::Admin;
-/// use klamm_client::leadership::{JournalFile, Recovery};
+/// use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptions};
 ///
 /// # async fn recover(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
 /// let view = Recovery::read_view(admin).await?;
 /// let journal = JournalFile::open("recover.json")?;
 /// let orders = |topic: &str, _partition| topic == "orders";
 /// let mut recovery = Recovery::plan(admin, view, orders, Default::default(), journal).await?;
-/// recovery.run(Default::default(), |event| println!("{event:?}")).await?;
-/// for ((topic, index), partition) in recovery.partitions() {
-///     println!("{topic}-{index}: {:?}", partition.outcome);
+///
+/// // Refuse the elections while a fenced broker may still acknowledge writes.
+/// let mut options = WaveOptions::default();
+/// options.strict = true;
+/// recovery.run(options, |event| println!("{event:?}")).await?;
+///
+/// // A partition that stays offline does not fail the run.
+/// let mut unfinished = recovery.unplanned(orders);
+/// for (id, partition) in recovery.partitions() {
+///     let has_succeeded = matches!(
+///         partition.outcome,
+///         RecoveryOutcome::Recovered(_) | RecoveryOutcome::HasLeader(_)
+///     );
+///     if !has_succeeded || recovery.unrestored_order(id).is_some() {
+///         unfinished.push(id.clone());
+///     }
+/// }
+/// if !unfinished.is_empty() {
+///     return Err(format!("the recovery is incomplete for {unfinished:?}").into());
 /// }
 /// # Ok(())
 /// # }

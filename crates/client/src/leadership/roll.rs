@@ -62,12 +62,17 @@ pub enum RestartError {
 ///
 /// ```no_run
 /// use klamm_client::Admin;
-/// use klamm_client::leadership::{Roll, RollFile};
+/// use klamm_client::leadership::plan::Expectations;
+/// use klamm_client::leadership::{Roll, RollFile, RollOptions};
 ///
 /// # async fn restart(host: Option<String>) -> Result<(), String> { Ok(()) }
 /// # async fn roll(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut options = RollOptions::default();
+/// options.expect = Expectations::from_iter(["num.io.threads=16".parse()?]);
+/// options.strict = true;
+///
 /// let mut file = RollFile::open("roll.json")?;
-/// let mut roll = Roll::plan(admin, Default::default(), |_topic| true, file.plan()).await?;
+/// let mut roll = Roll::plan(admin, options, |_topic| true, file.plan()).await?;
 /// let notify = |event| println!("{event:?}");
 /// roll.run(&mut file, |node| restart(node.host.clone()), notify).await?;
 /// # Ok(())

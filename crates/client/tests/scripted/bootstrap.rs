@@ -18,6 +18,17 @@ fn handshake(reply: Reply<ApiVersionsResponse>) -> FakeServer {
     server
 }
 
+#[test]
+fn config_parses_from_a_list_of_brokers() {
+    let config: ClientConfig = "broker-1:9092, broker-2:9092".parse().unwrap();
+    let brokers = vec![broker(1), broker(2)];
+    assert_eq!(config.bootstrap, Bootstrap::Brokers(brokers));
+
+    for invalid in ["", "broker-1:9092,broker-2:x"] {
+        assert!(invalid.parse::<ClientConfig>().is_err(), "{invalid:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn bootstrap_succeeds_with_one_reachable_server() {
     let cluster = Cluster::new(1);

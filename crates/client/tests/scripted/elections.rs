@@ -64,6 +64,9 @@ async fn elect_leaders_returns_a_separate_result_for_each_partition() {
     "#]]
     .assert_eq(&outcome(&result).await);
 
+    let awaited = tokio::spawn(result.clone().into_future()).await.unwrap();
+    assert_eq!(awaited.unwrap(), result.partitions().await.unwrap());
+
     result.partition(&partition("a", 0)).await.unwrap();
     let error = result.partition(&partition("a", 1)).await.unwrap_err();
     assert!(error.is_election_not_needed());

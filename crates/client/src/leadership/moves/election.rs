@@ -40,7 +40,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// run cancels it, and keeps the outcomes so far.
 ///
 /// ```no_run
-/// use klamm_client::leadership::{Election, PlanFile, WaveOptions, WholeCluster};
+/// use klamm_client::leadership::{Election, Outcome, PlanFile, WaveOptions, WholeCluster};
 /// use klamm_client::{Admin, ElectionType};
 ///
 /// # async fn elect(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
@@ -51,6 +51,15 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// options.strict = true;
 /// let notify = |event| println!("{event:?}");
 /// let is_complete = election.elect(&WholeCluster, options, notify).await?;
+///
+/// for (partition, outcome) in election.finish() {
+///     if !matches!(outcome, Outcome::Changed | Outcome::NotNeeded) {
+///         eprintln!("{partition}: {outcome:?}");
+///     }
+/// }
+/// if !is_complete {
+///     return Err("the election is incomplete".into());
+/// }
 /// # Ok(())
 /// # }
 /// ```
@@ -95,7 +104,7 @@ impl<'a> Election<'a> {
     }
 
     /// Runs [`Self::select`], [`Self::run`] and [`Self::conclude`], and returns
-    /// [`Self::is_complete`].
+    /// [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
     pub async fn elect(
         &mut self,
         selection: &impl Selection,
