@@ -317,3 +317,15 @@ async fn response_without_its_flag_names_that_flag() {
     .await;
     assert_eq!((decoded.code, &*decoded.stderr), (Some(0), ""), "{decoded}");
 }
+
+#[tokio::test]
+async fn response_that_passes_for_a_produce_request_names_the_flag() {
+    let response = "0000001d00000007000000000000000206746f7069630200000000005400000000";
+    let misread = klamm(&format!("explain --hex {response}")).await;
+    assert_eq!(misread.code, Some(0), "{misread}");
+    assert!(misread.stderr.contains("--response and --api"), "{misread}");
+
+    let request = klamm("explain Produce --request --version 7").await;
+    let decoded = klamm_with_input("explain --hex -", &request.stdout).await;
+    assert_eq!((decoded.code, &*decoded.stderr), (Some(0), ""), "{decoded}");
+}

@@ -68,15 +68,24 @@ pub struct ErrorText {
 
 /// Looks up the description of an error code.
 pub fn error(code: ErrorCode) -> Option<ErrorText> {
-    let code = code.0.to_string();
-    let row = ERRORS
-        .lines()
-        .find(|row| row.split('\t').next() == Some(&code))?;
-    let mut cells = row.split('\t').skip(2);
+    let mut cells = error_row(code)?.split('\t').skip(3);
     Some(ErrorText {
         meaning: cells.next()?,
         next_step: cells.next().unwrap_or_default(),
     })
+}
+
+/// Looks up the class name of the exception that Apache Kafka throws for an error code.
+pub(crate) fn exception(code: ErrorCode) -> Option<&'static str> {
+    let class = error_row(code)?.split('\t').nth(2)?;
+    (!class.is_empty()).then_some(class)
+}
+
+fn error_row(code: ErrorCode) -> Option<&'static str> {
+    let code = code.0.to_string();
+    ERRORS
+        .lines()
+        .find(|row| row.split('\t').next() == Some(&code))
 }
 
 /// A lookup table of documentation texts, as `(key, description)` pairs.

@@ -27,9 +27,19 @@ pub(super) struct Block<'a> {
 /// A possible row of a hex dump: a line whose first word looks like a byte offset.
 struct Row<'a> {
     offset: &'a str,
-    /// Whether `:` or `|` follows the offset.
-    is_delimited: bool,
+    delimiter: Delimiter,
     rest: &'a str,
+}
+
+/// The separator between a row's offset and its bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delimiter {
+    /// Only whitespace.
+    Space,
+    /// A `:` or `|` directly after the offset.
+    Suffix,
+    /// A `|` after whitespace.
+    Bar,
 }
 
 impl<'a> Row<'a> {
@@ -38,9 +48,16 @@ impl<'a> Row<'a> {
         let (first, rest) = line.split_at(line.find(char::is_whitespace).unwrap_or(line.len()));
         let offset = first.trim_matches([':', '|']).trim_start_matches("0x");
         let is_row = (4..=16).contains(&offset.len()) && is_hex(offset);
+
+        let (delimiter, rest) = match rest.trim_start().strip_prefix('|') {
+            _ if first.ends_with([':', '|']) => (Delimiter::Suffix, rest),
+            Some(bytes) => (Delimiter::Bar, bytes),
+            None => (Delimiter::Space, rest),
+        };
+
         (is_row && line.len() <= MAX_ROW_LEN).then_some(Self {
             offset,
-            is_delimited: first.ends_with([':', '|']),
+            delimiter,
             rest,
         })
     }
@@ -61,7 +78,7 @@ impl<'a> Row<'a> {
 
     /// Whether the row's offset column looks like the output of `od` or plain `hexdump`.
     fn is_from_od(&self) -> bool {
-        !self.is_delimited && matches!(self.offset.len(), 6 | OD_OFFSET_WIDTH)
+        self.delimiter == Delimiter::Space && matches!(self.offset.len(), 6 | OD_OFFSET_WIDTH)
     }
 
     /// Whether the row shows little-endian words instead of bytes in file order. `od -x` and plain
@@ -127,13 +144,14 @@ fn is_text_column(column: &str, bytes: &[u8]) -> bool {
     let inner = column
         .strip_prefix(['|', '>'])
         .and_then(|text| text.strip_suffix(['|', '<']));
-    matches(column) || inner.is_some_and(matches)
+    let after_bar = column.strip_prefix('|');
+    matches(column) || inner.is_some_and(matches) || after_bar.is_some_and(matches)
 }
 
 /// Whether `text` is a hex dump whose lines start with a byte offset, rather than plain hex data
 /// with spaces between fields.
 pub(super) fn is_dump(text: &str) -> bool {
-    let mut rows = text.lines().filter_map(Row::split);
+    let mut rows = lines(text).filter_map(Row::split);
     let Some(first) = rows.next().filter(|row| !row.rest.is_empty()) else {
         return false;
     };
@@ -147,17 +165,29 @@ pub(super) fn is_dump(text: &str) -> bool {
         let is_full_row = first.groups().count() >= 8 && first.group_width() != width;
         (step == len && (len >= 8 || width == 6)) || (is_full_row && step.is_multiple_of(8))
     });
+
+    let has_gap = first.rest.starts_with("  ") || first.rest.starts_with('\t') || width == 6;
+    let is_set_apart = first.delimiter == Delimiter::Bar || (has_gap && first.group_width() == 2);
     // Eight digits other than 0 are more likely a size prefix.
-    let is_set_apart = (first.rest.starts_with("  ") || first.rest.starts_with('\t') || width == 6)
-        && first.group_width() == 2
-        && (start == 0 || (width != 8 && start.is_multiple_of(16)));
-    first.is_delimited || width == OD_OFFSET_WIDTH || counts_bytes || is_set_apart
+    let is_row_start = start == 0 || (width != 8 && start.is_multiple_of(16));
+
+    first.delimiter == Delimiter::Suffix
+        || width == OD_OFFSET_WIDTH
+        || counts_bytes
+        || (is_set_apart && is_row_start)
+}
+
+/// The lines that may belong to a dump. In klamm's own output, the field table follows the dump,
+/// and its rows start with offsets too.
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines()
+        .take_while(|line| line.split_whitespace().take(2).ne(["OFFSET", "LENGTH"]))
 }
 
 /// Parses a hex dump, inferring the radix of its offset column from the row lengths.
 pub(super) fn parse(text: &str) -> Result<Vec<Block<'_>>, ParseError> {
     let mut result = parse_with_radix(text, 16);
-    let first = text.lines().find_map(Row::split);
+    let first = lines(text).find_map(Row::split);
     if first.is_none_or(|row| row.offset.len() != OD_OFFSET_WIDTH) {
         return result.map_err(dump_error);
     }
@@ -181,11 +211,7 @@ fn dump_error((line, reason): (usize, &'static str)) -> ParseError {
 
 fn parse_with_radix(text: &str, radix: u32) -> Result<Vec<Block<'_>>, (usize, &'static str)> {
     let mut parser = Parser::default();
-    // In klamm's own output, the field table follows the dump.
-    let lines = text
-        .lines()
-        .take_while(|line| !line.starts_with("OFFSET  LENGTH"));
-    for line in lines {
+    for line in lines(text) {
         parser.line += 1;
         parser
             .push(line, radix)

@@ -32,7 +32,7 @@ pub fn errors(look: Look) -> String {
     table.render(look)
 }
 
-/// Formats one error, looked up by code or case-insensitive name.
+/// Formats one error, looked up by code, name or Java exception. Case is ignored.
 pub fn error(text: &str, look: Look) -> Result<String, UnknownError> {
     let code = find_error(text).ok_or_else(|| UnknownError(text.to_owned()))?;
     let mut out = format!("{}\n", look.bold(&code.to_string()));
@@ -55,13 +55,27 @@ pub fn error(text: &str, look: Look) -> Result<String, UnknownError> {
     Ok(out)
 }
 
-/// Looks up an error by code or name.
+/// Looks up an error by code, name or Java exception.
 pub(crate) fn find_error(text: &str) -> Option<ErrorCode> {
     let number = text.parse::<i16>().ok();
-    ErrorCode::all().find(|code| {
+    let class = class_name(text);
+
+    ErrorCode::all().find(|&code| {
         Some(code.0) == number
             || code
                 .name()
                 .is_some_and(|name| name.eq_ignore_ascii_case(text))
+            || about::exception(code).is_some_and(|name| name.eq_ignore_ascii_case(class))
     })
+}
+
+/// Removes the package and the message from an exception as Java logs it.
+fn class_name(logged: &str) -> &str {
+    let qualified = logged.split_once(':').map_or(logged, |(class, _)| class);
+
+    // Other packages have unrelated classes of the same name, such as `TimeoutException`.
+    match qualified.rsplit_once('.') {
+        Some((package, class)) if package.starts_with("org.apache.kafka.") => class,
+        _ => qualified,
+    }
 }

@@ -7,7 +7,7 @@ use klamm_explain::capture::{Capture, Event};
 use klamm_explain::decode::{self, Stream};
 use klamm_explain::input::{is_text, parse, parse_or_base64};
 use klamm_explain::{Direction, Options, apis, json, smallest_frame, text};
-use klamm_protocol::{ApiVersion, Bytes};
+use klamm_protocol::{ApiKey, ApiVersion, Bytes};
 
 /// Has an odd length, repeated rows, and text that looks like hex.
 const SAMPLE: &[u8] = include_bytes!("../dumps/sample.bin");
@@ -89,6 +89,25 @@ fn hex_dump_printed_by_explain_parses_back_to_the_original_bytes() {
 }
 
 #[test]
+fn reference_page_parses_back_from_any_line_above_its_dump() {
+    let api = ApiVersion {
+        key: ApiKey::ELECT_LEADERS,
+        version: 2,
+    };
+    let frame = smallest_frame(api, Direction::Request).unwrap();
+    let page = text::page(api, &[Direction::Request], Default::default()).unwrap();
+
+    let lines: Vec<_> = page.lines().collect();
+    let first_row = lines.iter().position(|line| line.starts_with("0000"));
+    for start in 0..=first_row.unwrap() {
+        for separator in ["\n", "\r\n    "] {
+            let pasted = lines[start..].join(separator);
+            assert_eq!(bytes(pasted.trim()), frame, "{pasted}");
+        }
+    }
+}
+
+#[test]
 fn tcpdump_hex_output_is_parsed_as_a_packet_capture() {
     for dump in dumps("packets") {
         let mut messages = Vec::new();
@@ -117,6 +136,10 @@ fn byte_array_literals_of_common_programming_languages_are_parsed() {
         "0000   00 0a 27 c8",
         "0040   00 0a 27 c8   ··'·",
         "|00000000| 00 0a 27 c8    |..'.    |",
+        "0000 | 00 0a 27 c8",
+        "0000 | 00 0a 27 c8 | ..'.",
+        "000000 | 000a 27c8 | ..'. |",
+        "     | 00 01 | text\n-----+-------+-----\n0000 | 00 0a | ..\n0002 | 27 c8 | '.",
         "[0 10 39 200]",
         "[0, 10, 39, -56]",
         "0, 10, 39, 200",
@@ -166,6 +189,10 @@ fn invalid_or_ambiguous_hex_dumps_and_byte_array_literals_are_rejected() {
     for (text, reason) in [
         ("0000: 00 0g 00", "line 1"),
         ("0000: 6261  ab", "same bytes as text"),
+        ("0000 | 62 61 | ab", "same bytes as text"),
+        ("0000 | 00 00 | 00 00", "same bytes as text"),
+        ("0000 | 00 | .\n0002 | 00 | .", "line 2"),
+        ("00000010 | 00 12 00 00", "'|'"),
         ("0000  00 ** **  .**", "--show-secrets"),
         ("0000: 00 01\n00z2: 02 03", "line 2"),
         ("0000: 00\n0000: 01", "second dump"),

@@ -161,6 +161,25 @@ fn error_code_description_is_looked_up_by_number_or_name() {
     assert_eq!(text::list(Look::default()).lines().count(), 96);
 }
 
+#[test]
+fn error_is_looked_up_by_its_java_exception() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../protocol/facts/errors.tsv");
+    let facts = std::fs::read_to_string(path).unwrap();
+
+    for row in facts.lines().skip(1) {
+        let cells: Vec<_> = row.split('\t').collect();
+        let class = cells[2];
+        let expected = json::error(cells[0]).ok().filter(|_| !class.is_empty());
+
+        let logged = format!("org.apache.kafka.common.errors.{class}: It failed.");
+        for text in [class, &logged] {
+            assert_eq!(json::error(text).ok(), expected, "{text}");
+        }
+    }
+
+    assert!(json::error("java.util.concurrent.TimeoutException").is_err());
+}
+
 /// Asserts that no count of one has a plural noun or verb, such as `1 bytes`.
 fn assert_singular(text: &str) {
     let words: Vec<&str> = text

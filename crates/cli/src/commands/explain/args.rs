@@ -74,7 +74,7 @@ pub(crate) struct ExplainArgs {
     #[arg(long)]
     pub(crate) errors: bool,
 
-    /// Explain an error, given its code (such as 84) or name.
+    /// Explain an error, given its code, name or Java exception.
     #[arg(long, value_name = "ERROR", allow_negative_numbers = true)]
     pub(crate) error: Option<String>,
 

@@ -1,5 +1,5 @@
 use klamm_explain::decode::{self, Stream};
-use klamm_explain::{Direction, Tree, is_readable, json, text};
+use klamm_explain::{Direction, Role, Tree, is_readable, json, text};
 use klamm_protocol::{ApiVersion, Bytes};
 
 use crate::ui::errors::Problem;
@@ -27,13 +27,23 @@ impl Explain<'_> {
         let stream = Stream::new(bytes, api, &options);
         let is_single = stream.is_single();
         let mut exit = Exit::Done;
+        let mut has_leftover = false;
         for (offset, tree) in stream {
             let place = (!is_single).then_some(offset);
             if self.show(&tree, place)? != Exit::Done {
                 exit = Exit::Failed;
             }
+            has_leftover |= tree
+                .root
+                .children
+                .iter()
+                .any(|node| node.role == Role::Rest);
         }
-        if exit == Exit::Failed && !args.response {
+
+        // A response's small correlation id reads as API key 0 and a version. The result is often a
+        // valid Produce request that ends before its frame does.
+        let may_be_response = exit == Exit::Failed || has_leftover;
+        if may_be_response && !args.response {
             self.out
                 .talk("If the input is a response, add --response and --api NAME.");
         }
