@@ -127,7 +127,7 @@ export async function worked(harness, folder, isFull) {
     const byte = (at) => message.locator(".hex td").nth(at);
     await byte(18).hover();
     assert.match(await message.locator(".here").textContent(), /TopicPartitions › \[0\] › Partitions/);
-    assert.match(await message.locator("tr.on").textContent(), /count/);
+    assert.match(await message.locator("tr.on").textContent(), /^0012.*count.*1 is stored as 2/);
     assert.equal(await message.locator("tr.up").count(), 4);
     const field = message.locator("tr", { hasText: "TimeoutMs" });
     await field.hover();
@@ -138,6 +138,15 @@ export async function worked(harness, folder, isFull) {
     assert.deepEqual(await marked(message), [24, 25, 26, 27]);
   });
 
+  await harness.check("the ruler is aligned with the bytes", async () => {
+    const page = await harness.page("apis/ElectLeaders.html");
+    const dump = page.locator(".hex").first();
+    assert.equal(await dump.locator("thead").textContent(), "0123456789ABCDEF");
+    const heading = await dump.locator("thead th").last().boundingBox();
+    const byte = await dump.locator("td").nth(15).boundingBox();
+    assert.equal(heading.x, byte.x);
+  });
+
   await harness.check("the keyboard is enough", async () => {
     const page = await harness.page("apis/ElectLeaders.html");
     const message = page.locator(".msg").first();
@@ -146,7 +155,7 @@ export async function worked(harness, folder, isFull) {
     await page.keyboard.press("ArrowRight");
     assert.deepEqual(await marked(message), [17]);
     const label = await page.evaluate(() => document.activeElement.getAttribute("aria-label"));
-    assert.equal(label, 'byte 17: 01, body › TopicPartitions › [0] › Topic, ""');
+    assert.equal(label, 'byte 0x0011: 01, body › TopicPartitions › [0] › Topic, ""');
     await page.keyboard.press("Enter");
     const focused = () => page.evaluate(() => document.activeElement.textContent);
     assert.match(await focused(), /Topic string/);

@@ -96,8 +96,8 @@ async fn explain_reports_a_truncated_request_and_exits_with_code_1() {
     assert_eq!(
         problems,
         [
-            "stopped: byte 18, TopicPartitions[0].Partitions: varint is truncated",
-            "broken: byte 0: size prefix declares that 25 bytes follow, but only 14 are present",
+            "stopped: byte 0x0012, TopicPartitions[0].Partitions: varint is truncated",
+            "broken: byte 0x0000: size prefix declares that 25 bytes follow, but only 14 are present",
         ]
     );
 }

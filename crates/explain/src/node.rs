@@ -7,6 +7,9 @@ use klamm_protocol::{ApiVersion, SmallString};
 use crate::Direction;
 use crate::about;
 
+/// The [`Node::encoding`] of a value whose length is stored as an unsigned varint, plus one.
+pub(crate) const COMPACT: &str = "compact, n+1";
+
 /// The section of a message that a byte belongs to. Each has its own colour in hex dumps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
@@ -240,9 +243,14 @@ pub struct Problem {
     pub what: String,
 }
 
+/// The alternate form, `{:#}`, has a hexadecimal offset, for use beside a hex dump.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "byte {}", self.offset)?;
+        if f.alternate() {
+            write!(f, "byte {:#06x}", self.offset)?;
+        } else {
+            write!(f, "byte {}", self.offset)?;
+        }
         if let Some(region) = &self.region {
             write!(f, " ({region})")?;
         }

@@ -21,6 +21,11 @@ pub const EMPTY_BATCH: [u8; 61] = [
     0, 0, 0, 0,
 ];
 
+/// Explains the sample of any message or record to the reader of a reference page.
+pub(crate) const SAMPLE_NOTE: &str = "The sample is minimal: numbers are 0, strings are empty, each \
+    array has one element, and tagged fields are omitted. Offsets are hexadecimal, and lengths \
+    are decimal.";
+
 /// The error for an unsupported API version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{api} is not supported")]
@@ -61,6 +66,19 @@ pub fn smallest_frame(api: ApiVersion, direction: Direction) -> Result<Bytes, No
     let body = encode(schema, api.version, &value);
     let size = (header.len() + body.len()) as u32;
     Ok([&size.to_be_bytes()[..], &header, &body].concat().into())
+}
+
+/// Explains the result of [`smallest_frame`] to the reader of a reference page.
+pub(crate) fn frame_note(api: ApiVersion) -> String {
+    let mut note = format!("{SAMPLE_NOTE} The total size includes the 4-byte size prefix.");
+
+    let is_flexible = message_schema(api.key, Direction::Request)
+        .is_some_and(|schema| schema.flexible_versions.contains(api.version));
+    if is_flexible {
+        note.push_str(" A compact length n is stored as n+1, because 0 means null.");
+    }
+
+    note
 }
 
 #[cfg(test)]

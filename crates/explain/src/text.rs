@@ -34,7 +34,9 @@ pub use tree::tree;
 pub(crate) use errors::find_error;
 #[doc(hidden)]
 pub use value::needs_escape;
-pub(crate) use value::{base64_url, bytes_shown, hex, printable, shown, shown_value};
+pub(crate) use value::{
+    base64_url, bytes_shown, compact_length, hex, printable, shown, shown_value,
+};
 
 use crate::Part;
 use table::wrap;

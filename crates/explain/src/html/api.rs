@@ -5,6 +5,7 @@ use super::message::whole;
 use super::shell::{Section, Shell};
 use super::versions::{Versions, changes, changes_section, json_section, schema};
 use crate::decode::{request, response};
+use crate::smallest::frame_note;
 use crate::{Direction, NoSuchVersion, Options, about, json, message_schema, smallest_frame};
 
 /// Renders a self-contained page for an API, initially showing the version in `api`.
@@ -90,6 +91,7 @@ fn panel(api: ApiVersion) -> Result<Html, NoSuchVersion> {
     let mut html = Html::new();
     let attributes = [("id", "bytes"), ("data-tab", "Bytes")];
     html.element("section", &attributes, |html| {
+        html.leaf("p", &[("class", "quiet")], &frame_note(api));
         Direction::BOTH
             .into_iter()
             .try_for_each(|direction| smallest(api, direction, html))

@@ -32,6 +32,10 @@ pub(super) fn table(of: &Bytes<'_>, text: bool, limit: usize, html: &mut Html) {
     };
     html.element("table", &[("class", "hex")], |html| {
         html.leaf("caption", &[], of.label);
+        if !shown.is_empty() {
+            ruler(html);
+        }
+
         for (index, row) in shown.chunks(ROW).enumerate() {
             let start = index * ROW;
             html.element("tr", &[], |html| {
@@ -55,6 +59,18 @@ pub(super) fn table(of: &Bytes<'_>, text: bool, limit: usize, html: &mut Html) {
         let more = format!("… and {} more", count(of.bytes.len() - shown.len(), "byte"));
         html.leaf("p", &[("class", "more")], &more);
     }
+}
+
+/// Renders the column headings: the last digit of each byte's offset.
+fn ruler(html: &mut Html) {
+    html.element("thead", &[("aria-hidden", "true")], |html| {
+        html.element("tr", &[], |html| {
+            html.leaf("th", &[], "");
+            for column in 0..ROW {
+                html.leaf("th", &[], &format!("{column:X}"));
+            }
+        });
+    });
 }
 
 /// Renders the ASCII column of a row, with dots for unprintable bytes.

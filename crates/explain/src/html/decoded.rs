@@ -218,7 +218,7 @@ impl Renderer {
         if !tree.problems.is_empty() {
             self.html.element("ul", &[("class", "problems")], |html| {
                 for problem in tree.problems.iter().take(MAX_LINES) {
-                    line(problem.severity, &problem.to_string(), "li", html);
+                    line(problem.severity, &format!("{problem:#}"), "li", html);
                 }
             });
         }

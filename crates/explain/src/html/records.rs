@@ -8,6 +8,7 @@ use super::shell::{Section, Shell};
 use super::table::{named, table};
 use super::versions::{Versions, changes, changes_section, json_section, schema as schema_section};
 use crate::changes::{Change, Sign, of_fields};
+use crate::smallest::SAMPLE_NOTE;
 use crate::{Options, about, decode, schema};
 
 pub(super) const PATH: &str = "records.html";
@@ -173,6 +174,7 @@ fn panel(of: &'static Schema, version: i16) -> Html {
     let label = format!("{} v{version}", of.name);
     let attributes = [("id", "bytes"), ("data-tab", "Bytes")];
     html.element("section", &attributes, |html| {
+        html.leaf("p", &[("class", "quiet")], SAMPLE_NOTE);
         html.element("h2", &[], |html| {
             html.text(&label);
             html.text(" ");

@@ -1,6 +1,6 @@
 use super::element::Html;
 use super::part_class;
-use crate::text::shown;
+use crate::text::{compact_length, shown};
 use crate::words::count;
 use crate::{Node, Role};
 
@@ -69,7 +69,7 @@ impl Rows {
             let region = self.regions;
             if self.takes_row() {
                 attributed(("inside", depth + 1, region), html, |html| {
-                    html.leaf("td", &[], "0");
+                    html.leaf("td", &[], "0000");
                     html.leaf("td", &[], &inside.bytes.len().to_string());
                     html.leaf("th", &[("scope", "row")], &inside.what);
                     html.leaf("td", &[], &count(inside.bytes.len(), "byte"));
@@ -93,7 +93,7 @@ impl Rows {
 
 fn row(node: &Node, depth: usize, region: usize, html: &mut Html) {
     attributed((part_class(node.part), depth, region), html, |html| {
-        html.leaf("td", &[], &node.offset.to_string());
+        html.leaf("td", &[], &format!("{:04x}", node.offset));
         html.leaf("td", &[], &node.len.to_string());
         html.element("th", &[("scope", "row")], |html| {
             // De-emphasise length prefixes and similar framing.
@@ -115,7 +115,8 @@ fn row(node: &Node, depth: usize, region: usize, html: &mut Html) {
             }
             if !node.encoding.is_empty() {
                 html.text(" ");
-                html.leaf("span", &[], node.encoding);
+                let length = compact_length(node);
+                html.leaf("span", &[], length.as_deref().unwrap_or(node.encoding));
             }
         });
     });

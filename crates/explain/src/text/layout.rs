@@ -5,6 +5,8 @@ use crate::{Node, Part, Region, Tree, words};
 
 /// Bytes per row.
 const ROW: usize = 16;
+/// The column headings: the last digit of each byte's offset.
+const RULER: &str = " 0  1  2  3  4  5  6  7   8  9  A  B  C  D  E  F";
 /// The maximum number of bytes in a hex dump; the rest are only counted.
 const MAX_BYTES: usize = 64 << 10;
 /// The maximum number of byte ranges listed in a hex dump's colour legend.
@@ -49,6 +51,10 @@ fn rows(bytes: &[u8], nodes: &[Node], hidden: &[Range<usize>], look: Look) -> St
     let mut out = legend(&runs, look);
     let shown = &bytes[..bytes.len().min(MAX_BYTES)];
     let width = if shown.len() > 0x10000 - ROW { 6 } else { 4 };
+    if !shown.is_empty() {
+        out.push_str(&format!("{:width$}  {}\n", "", look.dim(RULER)));
+    }
+
     let mut painter = Painter {
         runs: &runs,
         hidden,
@@ -87,16 +93,16 @@ pub(crate) fn runs(nodes: &[Node]) -> Vec<(Range<usize>, Part)> {
     runs
 }
 
-/// Formats `frame 0-3, header 4-14, …`, or only the part names if there are too many ranges.
+/// Formats `frame 00-03, header 04-0e, …`, or only the part names if there are too many ranges.
 fn legend(runs: &[(Range<usize>, Part)], look: Look) -> String {
     let entries: Vec<(Part, String)> = if runs.len() <= MAX_RUNS {
         runs.iter()
             .map(|(range, part)| {
                 let (first, last) = (range.start, range.end - 1);
                 let text = if first == last {
-                    format!("{} {first}", part.name())
+                    format!("{} {first:02x}", part.name())
                 } else {
-                    format!("{} {first}-{last}", part.name())
+                    format!("{} {first:02x}-{last:02x}", part.name())
                 };
                 (*part, text)
             })

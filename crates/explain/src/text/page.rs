@@ -2,6 +2,7 @@ use klamm_protocol::ApiVersion;
 
 use super::{Look, layout, schema_text, tree, wrap};
 use crate::decode::{request, response};
+use crate::smallest::frame_note;
 use crate::words::bytes;
 use crate::{
     Direction, NoSuchVersion, Options, Severity, Tree, about, message_schema, smallest_frame,
@@ -18,6 +19,9 @@ pub fn page(
     look: Look,
 ) -> Result<String, NoSuchVersion> {
     let mut out = facts(api, look)?;
+    out.push('\n');
+    paragraph(&frame_note(api), look, &mut out);
+
     let purpose = api.key.name().and_then(about::message);
     for direction in directions {
         let frame = smallest_frame(api, *direction)?;
@@ -124,7 +128,7 @@ pub fn decoded(explained: &Tree, look: Look) -> String {
         } else {
             look.bad(word)
         };
-        out.push_str(&format!("{word}: {problem}\n"));
+        out.push_str(&format!("{word}: {problem:#}\n"));
     }
     out
 }

@@ -1,6 +1,7 @@
 use super::page::{facts_table, paragraph};
 use super::table::{Align, Cell, Style, Table};
 use super::{Look, layout, schema_text};
+use crate::smallest::SAMPLE_NOTE;
 use crate::{NoSuchRecord, RecordType, Tree, about, smallest_record};
 
 /// Formats the reference page for one version of a record type: its properties and a minimal
@@ -42,6 +43,9 @@ pub fn record_page(
         look,
         &mut out,
     );
+    out.push('\n');
+    paragraph(SAMPLE_NOTE, look, &mut out);
+
     let key = kind.key.zip(record.key.as_ref());
     for (schema, tree) in key.into_iter().chain([(kind.value, &record.value)]) {
         let shown = tree.subject.message_version.unwrap_or(version);

@@ -1,6 +1,6 @@
 use super::Look;
 use super::table::{Align, Cell, Style, Table};
-use super::value::shown;
+use super::value::{compact_length, shown};
 use crate::{Node, Role, Tree};
 
 /// Formats one row per node: offset, length, name, type, value, encoding and description. A narrow
@@ -28,13 +28,13 @@ fn add(node: &Node, depth: usize, table: &mut Table) {
         Style::Dim
     };
     table.row(vec![
-        Cell::new(node.offset, Style::Dim),
+        Cell::new(format!("{:04x}", node.offset), Style::Dim),
         Cell::new(node.len, Style::Dim),
         Cell::new(format!("{}{}", "  ".repeat(depth), node.name), style),
         Cell::new(&node.ty, Style::Dim),
         Cell::from(shown(node)),
         Cell::new(node.encoding, Style::Dim),
-        Cell::from(node.about()),
+        Cell::from(meaning(node)),
     ]);
     for child in &node.children {
         add(child, depth + 1, table);
@@ -50,6 +50,15 @@ fn add(node: &Node, depth: usize, table: &mut Table) {
         for child in &region.nodes {
             add(child, depth + 2, table);
         }
+    }
+}
+
+/// The last column. It explains a compact length, because a narrow terminal omits the encoding.
+fn meaning(node: &Node) -> String {
+    match (node.about(), compact_length(node)) {
+        (about, None) => about.to_owned(),
+        ("", Some(length)) => length,
+        (about, Some(length)) => format!("{about} {length}"),
     }
 }
 

@@ -2,6 +2,7 @@ use std::borrow::Cow;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
+use crate::node::COMPACT;
 use crate::words::count;
 use crate::{Node, Value};
 
@@ -21,6 +22,23 @@ pub(crate) fn shown(node: &Node) -> String {
 /// Formats only a node's decoded value, omitting annotations such as the name of an error code.
 pub(crate) fn shown_value(node: &Node) -> String {
     plain(node).into_owned()
+}
+
+/// Explains the compact length that a node starts with: its meaning, and its value on the wire.
+pub(crate) fn compact_length(node: &Node) -> Option<String> {
+    // A node with children has its length in the first of them.
+    if node.encoding != COMPACT || !node.children.is_empty() {
+        return None;
+    }
+
+    let len = match node.value {
+        Value::None => return None,
+        Value::Null => return Some("Null is stored as 0.".to_owned()),
+        Value::Int(len) => len as usize,
+        Value::Count(len) => len,
+        _ => node.len - node.prefix,
+    };
+    Some(format!("Compact length {len} is stored as {}.", len + 1))
 }
 
 fn plain(node: &Node) -> Cow<'static, str> {

@@ -3,7 +3,7 @@
 use klamm_schema::Type;
 
 use super::{Halt, Walk, node};
-use crate::node::{Node, Part, Role, Value};
+use crate::node::{COMPACT, Node, Part, Role, Value};
 use crate::words::bytes;
 
 /// A decoded length prefix.
@@ -64,7 +64,7 @@ impl Walk {
         let (declared, ty, encoding) = match form {
             LengthForm::Compact => {
                 let declared = i64::from(self.unsigned_varint()?) - 1;
-                (declared, "uvarint", "compact, n+1")
+                (declared, "uvarint", COMPACT)
             }
             LengthForm::Int16 => (self.integer(2)?, "int16", "int16 len"),
             LengthForm::Int32 => (self.integer(4)?, "int32", "int32 len"),

@@ -217,9 +217,9 @@ fn assert_covers(markup: &Markup, message: usize, frame: &[u8], place: &str) {
             let mut numbers = markup
                 .below(row)
                 .filter(|(_, element)| element.tag == "td")
-                .map(|(_, cell)| cell.text.parse::<usize>());
-            let offset = numbers.next().unwrap().unwrap();
-            let length = numbers.next().unwrap().unwrap();
+                .map(|(_, cell)| &cell.text);
+            let offset = usize::from_str_radix(numbers.next().unwrap(), 16).unwrap();
+            let length = numbers.next().unwrap().parse().unwrap();
             (depth.parse().unwrap(), offset, length, part)
         })
         .collect();

@@ -95,10 +95,32 @@ fn hex_dump_uses_different_colours_for_the_size_prefix_header_body_and_tagged_fi
     };
     let text = text::layout(&request(), look).replace('\x1b', "^");
     expect![[r#"
-        ^[33mframe 0-3^[0m, ^[36mheader 4-13^[0m, ^[93mtagged fields 14^[0m, ^[32mbody 15-22^[0m, ^[93mtagged fields 23^[0m, ^[32mbody 24-27^[0m, ^[93mtagged fields 28^[0m
+        ^[33mframe 00-03^[0m, ^[36mheader 04-0d^[0m, ^[93mtagged fields 0e^[0m, ^[32mbody 0f-16^[0m, ^[93mtagged fields 17^[0m, ^[32mbody 18-1b^[0m, ^[93mtagged fields 1c^[0m
+              ^[2m 0  1  2  3  4  5  6  7   8  9  A  B  C  D  E  F^[0m
         ^[2m0000^[0m  ^[33m00^[0m ^[33m00^[0m ^[33m00^[0m ^[33m19^[0m ^[36m00^[0m ^[36m2b^[0m ^[36m00^[0m ^[36m02^[0m  ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[36m00^[0m ^[93m00^[0m ^[32m00^[0m  ^[33m.^[0m^[33m.^[0m^[33m.^[0m^[33m.^[0m^[36m.^[0m^[36m+^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[36m.^[0m^[93m.^[0m^[32m.^[0m
         ^[2m0010^[0m  ^[32m02^[0m ^[32m01^[0m ^[32m02^[0m ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[93m00^[0m  ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[32m00^[0m ^[93m00^[0m           ^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[93m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[32m.^[0m^[93m.^[0m
     "#]].assert_eq(&text);
+}
+
+#[test]
+fn compact_length_shows_its_wire_value_and_its_meaning() {
+    let long_name = format!("02 c901 {} 01 00", "61".repeat(200));
+    for (topics, shown) in [
+        ("00", "Null is stored as 0."),
+        ("01", "length 0 is stored as 1."),
+        ("02 03c3a9 01 00", "length 1 is stored as 2."),
+        ("02 03c3a9 01 00", "length 2 is stored as 3."),
+        (&long_name, "length 200 is stored as 201."),
+        // The name is truncated.
+        ("02 7f", "length 126 is stored as 127."),
+    ] {
+        let body = klamm_explain::input::hex(&format!("00 {topics} 00000000 00")).unwrap();
+        let options = Options::default();
+        let tree = decode::body(body.into(), ELECT_LEADERS, Direction::Request, &options);
+
+        let table = text::tree(&tree, Look::default());
+        assert!(table.contains(shown), "{shown} is missing from\n{table}");
+    }
 }
 
 #[test]

@@ -127,7 +127,8 @@ class Linked {
         this.pin(place[0]);
         const field = this.fields[place[0]];
         const what = field ? `, ${this.path(field)}, ${field.value}` : "";
-        event.target.setAttribute("aria-label", `byte ${place[2]}: ${event.target.textContent}${what}`);
+        const label = `byte ${hexOffset(place[2])}: ${event.target.textContent}${what}`;
+        event.target.setAttribute("aria-label", label);
       });
       table.addEventListener("click", (event) => {
         const place = this.place.get(event.target);
@@ -237,7 +238,7 @@ function field(row) {
     row,
     region: Number(row.dataset.region ?? 0),
     depth: Number(/\bd(\d+)/.exec(row.className)[1]),
-    offset: Number(row.cells[0].textContent),
+    offset: parseInt(row.cells[0].textContent, 16),
     length: Number(row.cells[1].textContent),
     name: name.textContent,
     value: row.cells[3].querySelector("b")?.textContent ?? "",
@@ -247,9 +248,13 @@ function field(row) {
 }
 
 function span({ offset, length }) {
-  if (length === 0) return `at byte ${offset}, no bytes`;
-  if (length === 1) return `byte ${offset}`;
-  return `bytes ${offset}–${offset + length - 1}`;
+  if (length === 0) return `at byte ${hexOffset(offset)}, no bytes`;
+  if (length === 1) return `byte ${hexOffset(offset)}`;
+  return `bytes ${hexOffset(offset)}–${hexOffset(offset + length - 1)}`;
+}
+
+function hexOffset(offset) {
+  return `0x${offset.toString(16).padStart(4, "0")}`;
 }
 
 function left(element) {
