@@ -100,7 +100,7 @@ fn zookeeper(_: &mut Cluster) {
 
 /// Gives the new broker a quarter of the replicas and of the leaders of each topic.
 fn fill(site: &Site, ending: Ending) -> Execution {
-    let execution = Execution::generated(site, "--add-broker", ending, &["--strict"]);
+    let execution = Execution::generated(site, "--add-broker", ending, &[]);
     let partitions = site.partitions();
     for topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
         let replicas = topic.iter().flat_map(|it| &it.replicas);
