@@ -7,7 +7,7 @@ use klamm_protocol::BrokerId;
 
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
-use crate::scenario::{Command, ElectSpec, Placement, RollSpec, START, Scenario};
+use crate::scenario::{Command, ElectSpec, OFFSETS_TOPIC, Placement, RollSpec, START, Scenario};
 use crate::steps::StepKind;
 use crate::traffic::Traffic;
 use crate::{Report, simulate};
@@ -71,6 +71,34 @@ fn write_seen_beside_an_idle_leader_counts() {
         &scenario,
         Timeline::of(&scenario).election - WATCH - 2 * SECOND,
     );
+}
+
+#[test]
+fn steady_offset_commits_do_not_replace_a_paused_producer() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    // The pause includes the end of the watch, or has ended before it.
+    for (factor, offset) in [(3, 7 * SECOND), (2, 2 * SECOND)] {
+        let mut scenario = election(true);
+        let mut offsets = scenario.cluster.topics[0].clone();
+        offsets.name = OFFSETS_TOPIC.to_owned();
+        scenario.cluster.topics.push(offsets);
+
+        let topic = &mut scenario.cluster.topics[0];
+        topic.replication_factor = factor;
+        topic.min_isr = factor - 1;
+        topic.traffic = Traffic::Bursty {
+            burst: HOUR,
+            pause: PAUSE,
+            phase: HOUR - START - offset,
+        };
+
+        let report = simulate(0, |_| scenario);
+        let verdict = report.time_of(VERDICT).expect("the trial fails");
+        let is_tested = report.time_of("t0-0 was written steadily") == Some(verdict);
+        let trace = report.trace.join("\n");
+        assert!(is_tested && report.has_passed(), "{trace}\n{report}");
+    }
 }
 
 #[test]

@@ -119,7 +119,7 @@ impl Search {
     ) -> Result<(TopicPartition, Traffic), &'static str> {
         let mut steady = BTreeSet::new();
         let Some(mut watch) = watch else {
-            return Ok(self.best(admin, view, &steady).await);
+            return Ok(self.best(admin, view, &steady, &[]).await);
         };
 
         if self.has_traffic() {
@@ -129,7 +129,7 @@ impl Search {
             // The watch may have taken ten seconds.
             self.written = self.find_written().await?;
         }
-        let mut choice = self.best(admin, view, &steady).await;
+        let mut choice = self.best(admin, view, &steady, &watch.grown()).await;
         if !self.may_become_steady(&watch) {
             return Ok(choice);
         }
@@ -147,7 +147,7 @@ impl Search {
             // Between two records of a light producer, the earlier choice still tests replication.
             if !written.is_empty() {
                 self.written = written;
-                choice = self.best(admin, view, &steady).await;
+                choice = self.best(admin, view, &steady, &watch.grown()).await;
             }
         }
         Ok(choice)
@@ -160,8 +160,15 @@ impl Search {
         self.expects_traffic || grown.iter().chain(self.written.keys()).any(needs_election)
     }
 
-    /// Whether the trial of a partition would show if the broker accepts its records.
+    /// Whether the trial of a partition would show if the broker accepts the producers' records.
     fn tests_producers(&self, (name, traffic): &(TopicPartition, Traffic)) -> bool {
+        // Offset commits and transaction markers continue while a producer pauses, and a broker
+        // that rejects its records still accepts those.
+        let mut others = self.suitable.keys();
+        if !self.shows_producers(name) && others.any(|other| self.shows_producers(other)) {
+            return false;
+        }
+
         match traffic {
             Traffic::Idle => false,
             Traffic::Written => self.is_leader(name),
@@ -179,8 +186,9 @@ impl Search {
         admin: &Admin,
         view: &View,
         steady: &BTreeSet<TopicPartition>,
+        grown: &[TopicPartition],
     ) -> (TopicPartition, Traffic) {
-        self.plain_topics = self.find_plain_topics(admin, view, steady).await;
+        self.plain_topics = self.find_plain_topics(admin, view, steady, grown).await;
 
         let traffic = |name| {
             if self.has_traffic() && steady.contains(name) {
@@ -237,16 +245,18 @@ impl Search {
         self.plain_topics.contains(&name.topic)
     }
 
-    /// Returns the written topics that are neither internal nor known to be transactional.
+    /// Returns the written topics that are neither internal nor known to be transactional. They
+    /// include those of the partitions that have only `grown` earlier.
     async fn find_plain_topics(
         &self,
         admin: &Admin,
         view: &View,
         steady: &BTreeSet<TopicPartition>,
+        grown: &[TopicPartition],
     ) -> BTreeSet<SmallString> {
         let mut topics = BTreeSet::new();
         let mut samples = Vec::new();
-        for name in steady.iter().chain(self.written.keys()) {
+        for name in steady.iter().chain(self.written.keys()).chain(grown) {
             if samples.len() < MAX_INSPECTED_TOPICS
                 && !name.topic.starts_with("__")
                 && topics.insert(name.topic.clone())
