@@ -130,8 +130,11 @@ impl Fixture {
         for server in self.cluster.bootstrap_servers().split(',') {
             let admin = Admin::connect(config(server)).await.unwrap();
             eventually(&format!("the metadata of {server}"), async || {
-                let cluster = usable_cluster(&admin).await;
-                condition(&cluster).then_some(()).ok_or(cluster)
+                // On a busy machine, all brokers can be stale for a moment.
+                let view = read_view(&admin, ViewOptions::METADATA).await;
+                let cluster = view.map(|view| view.for_moves().cluster);
+                let holds = cluster.as_ref().is_ok_and(&condition);
+                holds.then_some(()).ok_or(cluster)
             })
             .await;
         }

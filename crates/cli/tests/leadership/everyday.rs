@@ -4,6 +4,7 @@
 use std::os::unix::fs::symlink;
 
 use expect_test::expect_file;
+use klamm_plan::View;
 use tempfile::TempDir;
 
 use super::*;
@@ -165,7 +166,10 @@ impl Session {
 
     /// Returns the screen, without what depends on the machine.
     async fn screen(&self) -> String {
-        let cluster = usable_cluster(&self.fixture.admin).await;
+        let read = async || read_view(&self.fixture.admin, ViewOptions::METADATA).await;
+        let view: View = eventually("the metadata", read).await;
+        let cluster = view.cluster;
+
         let mut text = on_screen(&self.written, usize::MAX)
             .replace(&cluster.id, "ExampleClusterId000000")
             .replace(self.home.path().to_str().unwrap(), "/srv/operations");
