@@ -29,7 +29,7 @@ pub enum Evidence {
     ExcusedGap,
     /// It has a [recorded refusal](crate::Refusals), and its logs are not proven to be complete.
     RecordedRefusal,
-    /// It has a gap after a restart in which it may have run with a shorter retention.
+    /// It has a wide gap after a failed or repeated restart, or any gap after an unobserved one.
     GapAfterRestart,
     /// A request for settings or logs has failed.
     Unreadable,

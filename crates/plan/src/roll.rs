@@ -5,6 +5,7 @@ mod drain;
 mod external;
 mod listeners;
 mod node;
+mod observation;
 mod phase;
 mod progress;
 mod records;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
+use super::observation::Observation;
 use super::{CheckResult, Comparison, ExternalRestart, Purpose, RollPhase};
 use crate::{BrokerStatus, Controllers, PartitionId, View};
 
@@ -78,6 +79,8 @@ pub struct RollNode {
     #[serde(default, skip_serializing_if = "is_default")]
     pub led_nothing: bool,
     #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) observation: Observation,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) comparison: Comparison,
 }
 
@@ -129,6 +132,7 @@ impl RollNode {
             old_addresses: BTreeSet::new(),
             is_firewalled: false,
             led_nothing: false,
+            observation: Observation::default(),
             comparison: Comparison::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! The policy for records, in every command that moves leaders. Each command gives broker 2
 //! partitions of `t`, whose older records it has deleted as a follower.
 
+mod continued;
 mod evidence;
 mod prompt;
 

@@ -188,7 +188,7 @@ impl Comparison {
 
     /// Defers `broker` if `command` refuses one of its findings. The others become warnings.
     pub(crate) fn decide(&self, broker: BrokerId, command: Command) -> Admission {
-        let mut admission = Admission::new(broker, AdmissionResult::Compared, "it had no trial");
+        let mut admission = Admission::compared(broker);
         let mut grounds = Vec::new();
         for (evidence, step, detail) in self.findings(broker) {
             if command.refuses(evidence) {

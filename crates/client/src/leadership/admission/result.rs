@@ -99,6 +99,10 @@ impl Admission {
         }
     }
 
+    pub(super) fn compared(broker: BrokerId) -> Self {
+        Self::new(broker, AdmissionResult::Compared, "it had no trial")
+    }
+
     pub(super) fn at(mut self, step: AdmissionStep) -> Self {
         self.step = Some(step);
         self

@@ -105,6 +105,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     fn record(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
         self.roll.plan.record_profile(id, Some(profile));
+        self.node_mut(id).complete_observation();
         self.save()?;
 
         let changes = self.node(id).changes().unwrap_or_default().to_vec();

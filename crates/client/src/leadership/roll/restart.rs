@@ -99,6 +99,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 continue;
             };
 
+            node.begin_observation();
+
             let first_request_ms =
                 outstanding_request_ms(node, now_ms, roll.options.wait).unwrap_or(now_ms);
             node.requested_at_ms = Some(first_request_ms);

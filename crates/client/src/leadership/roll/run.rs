@@ -38,8 +38,6 @@ pub(super) struct Run<'a, 'b, N> {
     /// The starting nodes that have had their [preview](Self::preview), each with whether it found
     /// a new change.
     pub(super) previews: BTreeMap<BrokerId, bool>,
-    /// The nodes that an interrupted run has restarted, but not compared.
-    pub(super) unwatched: BTreeSet<BrokerId>,
     /// The replicas whose logs have passed their comparison in this step.
     pub(super) compared: Replicas,
     /// When each new address of a restarted broker was first seen.
@@ -65,19 +63,16 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         // Nothing has watched the nodes in `Starting` to `Leading` since the previous run, so all
         // their checks are repeated.
         for node in &mut roll.plan.nodes {
+            node.interrupt_observation();
             if node.state == RollState::Restarted {
                 node.enter(RollPhase::Starting);
             }
         }
 
         let down = roll.select(|node| node.is_down(&roll.view));
-        let unwatched = roll.select(|node| {
-            node.is_touched() && node.external.is_none() && node.changes().is_none()
-        });
         let mut run = Self {
             view: roll.view.clone(),
             down,
-            unwatched,
             compared: Replicas::new(),
             failed: BTreeMap::new(),
             advanced_at: Instant::now(),

@@ -117,8 +117,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.screen(&view, &incoming, step.first().copied()).await
     }
 
-    /// Fails if the restarted broker `id` has had a shorter retention, and any of its replicas has
-    /// a gap. The next stop could elect even a replica that the roll does not return to it.
+    /// Compares all replicas of the restarted broker `id`, if it may have had a shorter retention.
+    /// The next stop could elect even a replica that the roll does not return to it.
     pub(super) async fn screen_repaired(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
         let has_refusal = self.roll.plan.refusals.contains(id);
         if !has_refusal && !self.may_be_repaired(id) {
@@ -151,17 +151,22 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 .await?;
         };
 
-        let evidence = if has_refusal {
-            Evidence::RecordedRefusal
-        } else {
-            Evidence::GapAfterRestart
-        };
-        if let Some((missing, detail)) = objection
-            && policy.refuses(evidence)
-        {
-            self.roll.plan.set_refusals(refusals);
-            self.roll.missing_records = Some(missing);
-            return Err(self.fail(id, StopCause::IncompleteReplicas, detail));
+        if let Some((missing, detail)) = objection {
+            let has_wide_gap = missing.gaps.iter().any(|gap| gap.is_wide);
+            let evidence = if has_refusal {
+                Evidence::RecordedRefusal
+            } else if has_wide_gap || !self.node(id).is_fully_observed() {
+                Evidence::GapAfterRestart
+            } else {
+                Evidence::ExcusedGap
+            };
+
+            if policy.refuses(evidence) {
+                self.roll.plan.set_refusals(refusals);
+                self.roll.missing_records = Some(missing);
+                return Err(self.fail(id, StopCause::IncompleteReplicas, detail));
+            }
+            self.emit(RollEvent::Screened(logs::excuse(id, missing.gaps)));
         }
 
         if has_refusal {
@@ -178,11 +183,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// does not show how often a broker has restarted while no run was watching it.
     fn may_be_repaired(&self, id: BrokerId) -> bool {
         let node = self.node(id);
-        let was_unobserved =
-            node.is_repeated() || node.failure.is_some() || self.unwatched.contains(&id);
         let responds = self.view.status(id) == Some(BrokerStatus::Responding);
 
-        was_unobserved && responds && node.has_original_retention()
+        node.may_be_corrected() && responds && node.has_original_retention()
     }
 
     fn pause_before_comparison(&self) -> Sleep {

@@ -14,7 +14,7 @@ use klamm_plan::{BrokerStatus, Cluster, Gap, Partition, Refusals, Unverified, Vi
 use tokio::task::JoinSet;
 
 use super::{Comparison, Role, find_pairs, settings};
-use crate::leadership::admission::{Incoming, MissingRecords, Policy, find};
+use crate::leadership::admission::{Admission, Incoming, MissingRecords, Policy, find};
 use crate::leadership::read::retention::{LogQuery, LogReport, References, compactable};
 use crate::leadership::{observe, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
@@ -182,6 +182,19 @@ pub(crate) async fn compare_refused(
         ));
     }
     found
+}
+
+/// Admits `broker` with a warning about its narrow `gaps`.
+pub(crate) fn excuse(broker: BrokerId, gaps: Vec<Gap>) -> Admission {
+    let report = LogReport {
+        gaps,
+        ..Default::default()
+    };
+    let mut admission = Admission::compared(broker);
+    admission
+        .warnings
+        .extend(describe::tolerated(broker, &report));
+    admission
 }
 
 /// Finds the gaps of all brokers at once. A faulty broker gets no further load, and the comparison
