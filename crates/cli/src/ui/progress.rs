@@ -89,6 +89,10 @@ impl<'a> Progress<'a> {
                 let line = format!("waiting for the cluster to recover: {}", kind.name());
                 self.show_wait(&line, event);
             }
+            Event::AwaitingLogs { broker, .. } => {
+                let line = format!("waiting for the logs of broker {broker} to match the leaders'");
+                self.show_wait(&line, event);
+            }
             Event::Admitting { broker, .. } => {
                 self.logged_wait = None;
                 let line = format!("checking broker {broker} before it receives leadership");

@@ -55,7 +55,9 @@ use self::compare::{Comparison, compare_listeners};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
-pub(super) use self::screen::{Incoming, incoming, incoming_of, is_comparable, screen, successors};
+pub(super) use self::screen::{
+    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, screen, successors,
+};
 pub(super) use self::steady::TrafficWatch;
 pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
 use self::traffic::{Search, Traffic};

@@ -98,4 +98,10 @@ pub enum Event {
         /// The broker.
         broker: BrokerId,
     },
+    /// The logs of a new leader cannot be verified yet, and execution waits to compare them again.
+    #[non_exhaustive]
+    AwaitingLogs {
+        /// The broker.
+        broker: BrokerId,
+    },
 }

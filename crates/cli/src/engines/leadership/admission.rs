@@ -139,7 +139,14 @@ pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
         admission.warnings.iter().for_each(|it| out.warn(it));
         if !admission.is_admitted() {
             let Admission { broker, detail, .. } = admission;
-            out.warn(&format!("a run would refuse broker {broker}: {detail}"));
+            let condition = if admission.is_transient {
+                " if this outlasts --wait"
+            } else {
+                ""
+            };
+            out.warn(&format!(
+                "a run would refuse broker {broker}{condition}: {detail}"
+            ));
         }
         let broker = admission.broker;
         if admission.deletes_as_follower() {
@@ -204,6 +211,14 @@ pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Probl
         .because(&admission.detail);
     if let Some(procedure) = Procedure::of(admission, cluster) {
         return procedure.add_to(problem);
+    }
+
+    if admission.is_transient {
+        return problem.next(
+            "repeat this command with --wait 10m, because this ends within minutes on a healthy \
+             broker. If it persists, run 'klamm check --stop LEADER --strict' for that partition's \
+             leader, with DESCRIBE_CONFIGS on the topic",
+        );
     }
 
     let repair = repair(admission);

@@ -199,6 +199,10 @@ impl Comparison {
             }
         }
         if !grounds.is_empty() {
+            let awaits_logs = self.logs.get(&broker).is_some_and(|logs| {
+                logs.is_transient && command.refuses(logs.unverified_evidence())
+            });
+            admission.is_transient = awaits_logs && grounds.len() == 1;
             admission.result = AdmissionResult::Deferred;
             admission.detail = grounds.join("; ");
         }

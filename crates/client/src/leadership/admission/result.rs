@@ -33,6 +33,10 @@ pub struct Admission {
     pub has_accepted_records: bool,
     /// The evidence in the broker's logs, if a strict run refuses the broker for it.
     pub missing_records: Option<Box<MissingRecords>>,
+    /// Whether the broker is refused only for a state of its logs that ends by itself if it is
+    /// healthy. This field is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub is_transient: bool,
 }
 
 /// The records that a broker lacks, although it is configured to retain them.
@@ -96,6 +100,7 @@ impl Admission {
             settings: Box::default(),
             has_accepted_records: false,
             missing_records: None,
+            is_transient: false,
         }
     }
 

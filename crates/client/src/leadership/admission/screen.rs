@@ -2,6 +2,7 @@
 //! [`Command::refuses`] decides what the evidence leads to.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use klamm_plan::policy::Command;
 use klamm_plan::{Move, Obstacle, Plan, Refusals, Step, View};
@@ -9,6 +10,9 @@ use klamm_plan::{Move, Obstacle, Plan, Refusals, Step, View};
 use super::compare::{Role, compare, find_peer};
 use super::{Admission, Policy, find};
 use crate::{Admin, BrokerId, TopicPartition};
+
+/// The pause after a comparison without a result. Its lookups are too costly for every poll.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The partitions that each broker is to receive.
 pub(crate) type Incoming = BTreeMap<BrokerId, Vec<TopicPartition>>;

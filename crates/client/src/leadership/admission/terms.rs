@@ -7,6 +7,7 @@ use klamm_plan::View;
 use klamm_plan::policy::{Command, Evidence};
 
 use super::{Accepted, Incoming};
+use crate::leadership::read::retention::TopicConfigs;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// Everything in which the admissions of two commands differ.
@@ -38,9 +39,8 @@ pub(crate) struct Policy {
     pub(crate) accepted: Accepted,
     /// The wall clock, from which retention counts.
     pub(crate) clock: fn() -> SystemTime,
-    /// Whether topic configs are also read in ZooKeeper mode, where that can block a request
-    /// handler. This is for the commands that read the topics' min ISRs anyway.
-    pub(crate) zookeeper_topic_configs: bool,
+    /// When topic configs are read in ZooKeeper mode.
+    pub(crate) zookeeper_topic_configs: TopicConfigs,
     /// The replicas whose logs this step has compared already, so that a retry reads no segment.
     pub(crate) compared: Replicas,
 }
@@ -76,7 +76,7 @@ impl Policy {
             command,
             accepted: Accepted::default(),
             clock,
-            zookeeper_topic_configs: false,
+            zookeeper_topic_configs: TopicConfigs::Never,
             compared: Replicas::new(),
         }
     }
@@ -90,8 +90,12 @@ impl Policy {
         i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
     }
 
-    pub(super) fn reads_topic_configs(&self, admin: &Admin, view: &View) -> bool {
+    pub(super) fn topic_configs(&self, admin: &Admin, view: &View) -> TopicConfigs {
         let uses_zookeeper = view.uses_zookeeper || admin.client.pool().has_zookeeper_broker();
-        self.zookeeper_topic_configs || !uses_zookeeper
+        if uses_zookeeper {
+            self.zookeeper_topic_configs
+        } else {
+            TopicConfigs::Always
+        }
     }
 }

@@ -8,6 +8,7 @@ use crate::Admin;
 use crate::leadership::admission::logs::has_healthy_leader;
 use crate::leadership::admission::{Incoming, Policy, Role, compare, successors};
 use crate::leadership::moves::find;
+use crate::leadership::read::retention::TopicConfigs;
 
 /// Adds the findings about the successors to `outcome`. They fail only a strict check.
 pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut CheckOutcome) {
@@ -29,10 +30,10 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         let command = Command::CheckStop {
             strict: options.strict && !is_repair,
         };
-        let policy = Policy {
-            zookeeper_topic_configs: options.topic_configs && options.zookeeper_topic_configs,
-            ..Policy::new(command, options.clock)
-        };
+        let mut policy = Policy::new(command, options.clock);
+        if options.topic_configs && options.zookeeper_topic_configs {
+            policy.zookeeper_topic_configs = TopicConfigs::Always;
+        }
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
         comparison
             .add_logs(admin, view, &incoming, &policy, &mut Refusals::default())

@@ -278,7 +278,7 @@ impl<'a> Election<'a> {
 
         if options.strict && self.election_type == ElectionType::Preferred {
             self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
-            screen_unpaced(self, &policy, &mut sorted, &mut notify).await?;
+            screen_unpaced(self, &policy, &gate, &mut sorted, &mut notify).await?;
             // The first wave needs a view with the offsets.
             self.view = None;
         }

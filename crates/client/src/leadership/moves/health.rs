@@ -157,6 +157,10 @@ impl Gate {
         self.health.is_none() && self.wait.is_none()
     }
 
+    pub(super) fn wait_left(&self) -> Duration {
+        self.wait.unwrap_or_default()
+    }
+
     pub(super) fn checks_health(&self) -> bool {
         self.health.is_some()
     }

@@ -39,6 +39,7 @@ use self::schedule::Schedule;
 use self::work::leader_changes;
 pub(super) use self::work::{PacedWork, name_of};
 use super::health::Gate;
+use super::screening::Retries;
 use crate::BrokerId;
 use crate::leadership::admission::{Replicas, Terms, TrafficWatch};
 use crate::leadership::read::view::Reading;
@@ -62,6 +63,7 @@ pub(super) async fn run_paced<W: PacedWork>(
         changes,
         queue: Queue::new(changes, batch_size),
         is_prepared: false,
+        retries: Retries::new(&gate),
         gate,
         pacer: Pacer::new(),
         terms,
@@ -133,6 +135,7 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
     terms: Terms,
     /// The replicas whose screening as new leaders still holds.
     screened: Replicas,
+    retries: Retries,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,
     notify: N,

@@ -25,6 +25,7 @@ use super::screening::{is_screened, require_admitted, screen_unpaced};
 use crate::client::Route;
 use crate::leadership::admission::{Policy, Terms, incoming_of, screen};
 use crate::leadership::read::metadata::read_metadata;
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
 use crate::leadership::reorder::{Rejections, reorder};
 use crate::leadership::request::{Outcome, elect};
@@ -65,7 +66,8 @@ pub struct ExecuteOptions {
     pub pace: bool,
     /// How long to wait in total for new leaders that lag or have a bad address, before their
     /// partitions are skipped; see [`View::may_lead`]. Without a value, a paced or strict run waits
-    /// for 30 s, and any other run elects these brokers.
+    /// for 30 s, and any other run elects these brokers. A strict run also waits this long for logs
+    /// that it cannot verify yet.
     pub leader_wait: Option<Duration>,
     /// How long a cluster that has got worse may take to recover, before the run fails with
     /// [`LeadershipError::Degraded`]. The default is 15 s.
@@ -78,7 +80,10 @@ pub struct ExecuteOptions {
 impl ExecuteOptions {
     fn policy(&self) -> Policy {
         let Self { pace, strict, .. } = *self;
-        Policy::new(Command::Move { pace, strict }, self.clock)
+        Policy {
+            zookeeper_topic_configs: TopicConfigs::OnSuspicion,
+            ..Policy::new(Command::Move { pace, strict }, self.clock)
+        }
     }
 }
 
@@ -313,7 +318,7 @@ impl<'a> Executor<'a> {
         let mut overridden = Vec::new();
         match &terms.policy {
             Some(policy) if policy.command != Command::OVERRIDE => {
-                screen_unpaced(self, policy, &mut open, &mut notify).await?;
+                screen_unpaced(self, policy, &gate, &mut open, &mut notify).await?;
             }
             _ => overridden.extend(open.iter().copied().filter(|change| self.must_wait(change))),
         }

@@ -1,13 +1,47 @@
 //! Applies the [policy for records](screen) to the changes of a run.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use klamm_plan::Obstacle;
+use tokio::time::sleep;
 
+use super::health::{Gate, Stage};
 use super::paced::{PacedWork, name_of};
 use crate::BrokerId;
-use crate::leadership::admission::{Policy, incoming, is_comparable, screen};
+use crate::leadership::admission::{Policy, RETRY_PAUSE, incoming, is_comparable, screen};
+use crate::leadership::read::view::Scope;
 use crate::leadership::{Admission, AdmissionStep, Event, LeadershipError};
+use crate::retry::Deadline;
+
+/// Limits how long a run repeats the screenings that end in a transient refusal.
+pub(super) struct Retries {
+    wait: Duration,
+    /// Set at the first retry.
+    deadline: Option<Deadline>,
+}
+
+/// The result of [`screen_changes`].
+pub(super) struct Screening {
+    pub(super) refused: BTreeSet<BrokerId>,
+    /// Whether the run has paused, and must screen the other brokers again on a new view.
+    pub(super) must_repeat: bool,
+}
+
+impl Retries {
+    pub(super) fn new(gate: &Gate) -> Self {
+        Self {
+            wait: gate.wait_left(),
+            deadline: None,
+        }
+    }
+
+    /// Returns the pause before the next screening, unless the wait is over.
+    fn next_pause(&mut self) -> Option<Duration> {
+        let deadline = self.deadline.get_or_insert(Deadline::after(self.wait));
+        (!deadline.is_over()).then(|| RETRY_PAUSE.min(deadline.left()))
+    }
+}
 
 /// Whether the refusal of its new leader rules out `change`.
 pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
@@ -19,31 +53,47 @@ pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
 pub(super) async fn screen_unpaced<W: PacedWork>(
     work: &mut W,
     policy: &Policy,
+    gate: &Gate,
     changes: &mut Vec<&W::Change>,
     notify: &mut impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
-    // Every running broker is screened now, because it may join an ISR before a later wave.
-    let brokers: BTreeSet<_> = changes
-        .iter()
-        .filter_map(|change| work.new_leader(change))
-        .filter(|&id| work.view().status(id).is_some())
-        .collect();
+    let mut retries = Retries::new(gate);
+    loop {
+        // Every running broker is screened now, because it may join an ISR before a later wave.
+        let brokers: BTreeSet<_> = changes
+            .iter()
+            .filter_map(|change| work.new_leader(change))
+            .filter(|&id| work.view().status(id).is_some())
+            .collect();
 
-    for broker in screen_changes(work, policy, &brokers, changes, notify).await? {
-        skip_elections(work, changes, broker, Obstacle::NotAdmitted(broker));
+        // A partition without a working leader must not wait.
+        let is_urgent = changes.iter().any(|change| {
+            work.elects(change) && !work.must_wait(change) && !work.is_blocked(change)
+        });
+        let retries = (!is_urgent).then_some(&mut retries);
+
+        let screening = screen_changes(work, policy, retries, &brokers, changes, notify).await?;
+        for broker in screening.refused {
+            skip_elections(work, changes, broker, Obstacle::NotAdmitted(broker));
+        }
+        if !screening.must_repeat {
+            return Ok(());
+        }
+
+        let everything = Scope::Everything.into();
+        Box::pin(work.observe(Stage::BeforeWave, &everything)).await?;
     }
-    Ok(())
 }
 
-/// Screens `brokers` for the `changes` that elect them, and records the results in `work`. Returns
-/// the refused brokers.
+/// Screens `brokers` for the `changes` that elect them, and records the final results in `work`.
 pub(super) async fn screen_changes<W: PacedWork>(
     work: &mut W,
     policy: &Policy,
+    retries: Option<&mut Retries>,
     brokers: &BTreeSet<BrokerId>,
     changes: &[&W::Change],
     notify: &mut impl FnMut(Event),
-) -> Result<BTreeSet<BrokerId>, LeadershipError> {
+) -> Result<Screening, LeadershipError> {
     let mut elections = Vec::new();
     for change in changes {
         if work.elects(change)
@@ -57,9 +107,16 @@ pub(super) async fn screen_changes<W: PacedWork>(
     let incoming = incoming(work.view(), elections);
     let mut refusals = work.refusals();
     let screening = screen(work.admin(), work.view(), &incoming, policy, &mut refusals);
+    let mut results = Box::pin(screening).await;
+
+    let transient = results.iter().find(|admission| admission.is_transient);
+    let retry = transient.and_then(|admission| Some((admission.broker, retries?.next_pause()?)));
+    if retry.is_some() {
+        results.retain(|admission| !admission.is_admitted() && !admission.is_transient);
+    }
 
     let mut refused = BTreeSet::new();
-    for admission in Box::pin(screening).await {
+    for admission in results {
         let broker = admission.broker;
         let admissions = work.admissions();
 
@@ -78,7 +135,15 @@ pub(super) async fn screen_changes<W: PacedWork>(
     if refusals != work.refusals() {
         work.save_refusals(refusals)?;
     }
-    Ok(refused)
+
+    if let Some((broker, pause)) = retry {
+        notify(Event::AwaitingLogs { broker });
+        sleep(pause).await;
+    }
+    Ok(Screening {
+        refused,
+        must_repeat: retry.is_some(),
+    })
 }
 
 /// Removes the [screened](is_screened) elections of `broker` from `changes`, and records them as

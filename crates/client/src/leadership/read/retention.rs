@@ -21,6 +21,11 @@ use tokio::task::JoinSet;
 use self::logs::{EARLIEST, LATEST, Logs, StartResults, Unreadable};
 use crate::{Admin, ConfigSource, TopicPartition};
 
+/// Why a query with [`TopicConfigs::Never`] cannot end a recorded refusal.
+const NEEDS_TOPIC_CONFIGS: &str = "its recorded refusal requires the topic configs, which an \
+    election does not read in ZooKeeper mode; run 'klamm apply FILE --pace --strict' with this \
+    plan file";
+
 /// The compared partitions, by the broker that has their reference logs: usually the leader.
 pub(crate) type References = BTreeMap<BrokerId, Vec<TopicPartition>>;
 
@@ -31,13 +36,24 @@ pub(crate) struct LogQuery {
     pub(crate) now_ms: i64,
     /// Whether the follower is known to have had a shorter retention. Nothing is then assumed.
     pub(crate) has_refusal: bool,
-    pub(crate) reads_topic_configs: bool,
+    pub(crate) topic_configs: TopicConfigs,
+}
+
+/// When a comparison reads the configs of a topic, instead of assuming the broker's defaults. While
+/// ZooKeeper is down, each such request blocks one of the broker's request handlers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicConfigs {
+    /// For a command that may be scheduled.
+    Never,
+    /// If the topic seems to have a wide gap, or the follower has a recorded refusal.
+    OnSuspicion,
+    Always,
 }
 
 /// The result of a [`LogQuery`].
 #[derive(Debug, Default)]
 pub(crate) struct LogReport {
-    /// Sorted by partition.
+    /// Sorted by partition. Under assumed limits, only the wide ones are listed.
     pub(crate) gaps: Vec<Gap>,
     /// The topics whose configs were not read, so that the broker's defaults are assumed.
     pub(crate) assumed: BTreeSet<SmallString>,
@@ -54,6 +70,7 @@ struct LateReplica {
     limits: LogLimits,
 }
 
+type ReferenceLogs = Vec<(Logs, Vec<TopicPartition>)>;
 type Topics = BTreeSet<SmallString>;
 type Starts = BTreeMap<TopicPartition, i64>;
 type MissingOffsets = BTreeMap<TopicPartition, Range<i64>>;
@@ -74,18 +91,51 @@ impl LogQuery {
             .collect();
 
         async move {
-            let mut report = LogReport::default();
-            let result = self.compare(follower, references, &mut report).await;
-            report.keep(result);
-            report.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
+            let mut report = self.report(follower.clone(), references.clone()).await;
+            if self.topic_configs == TopicConfigs::OnSuspicion && !self.has_refusal {
+                Box::pin(self.confirm(follower, references, &mut report)).await;
+            }
             report
+        }
+    }
+
+    async fn report(self, follower: Logs, references: ReferenceLogs) -> LogReport {
+        let mut report = LogReport::default();
+        let result = self.compare(follower, references, &mut report).await;
+        report.keep(result);
+
+        // A topic with a shorter retention of its own seems to have a narrow gap at each deletion.
+        let mut gaps = std::mem::take(&mut report.gaps);
+        gaps.retain(|gap| gap.is_wide || !report.is_assumed(gap));
+        gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
+        LogReport { gaps, ..report }
+    }
+
+    /// Compares the topics of the gaps in `report` again, under their own limits. If that fails, the
+    /// gaps stay unproven.
+    async fn confirm(self, follower: Logs, mut references: ReferenceLogs, report: &mut LogReport) {
+        let topics: BTreeSet<_> = report.gaps.iter().map(|gap| &gap.partition.0).collect();
+        for (_, partitions) in &mut references {
+            partitions.retain(|name| {
+                topics.contains(&name.topic) && !report.unreadable.contains_key(name)
+            });
+        }
+
+        let query = Self {
+            topic_configs: TopicConfigs::Always,
+            ..self
+        };
+        let confirmed = query.report(follower, references).await;
+        if confirmed.failure.is_none() && confirmed.unreadable.is_empty() {
+            report.gaps = confirmed.gaps;
+            report.assumed = confirmed.assumed;
         }
     }
 
     async fn compare(
         self,
         follower: Logs,
-        references: Vec<(Logs, Vec<TopicPartition>)>,
+        references: ReferenceLogs,
         report: &mut LogReport,
     ) -> Result<(), String> {
         let later = later_starts(&follower, references, report).await?;
@@ -124,7 +174,8 @@ impl LogQuery {
         mut topics: Topics,
     ) -> Result<(BTreeMap<SmallString, LogLimits>, Topics), String> {
         let mut limits = BTreeMap::new();
-        if self.reads_topic_configs || self.has_refusal {
+        if self.topic_configs == TopicConfigs::Always || self.has_refusal {
+            self.require_readable(&topics)?;
             for (topic, result) in logs.topic_limits(&topics).await? {
                 match result {
                     Ok((own, _)) => limits.insert(topic, own),
@@ -141,6 +192,13 @@ impl LogQuery {
             limits.extend(topics.iter().map(|topic| (topic.clone(), defaults)));
         }
         Ok((limits, topics))
+    }
+
+    fn require_readable(self, topics: &Topics) -> Result<(), String> {
+        if self.topic_configs == TopicConfigs::Never && !topics.is_empty() {
+            return Err(NEEDS_TOPIC_CONFIGS.to_owned());
+        }
+        Ok(())
     }
 
     async fn find_gaps(
@@ -245,7 +303,7 @@ impl LogReport {
 /// Returns each reference with the offsets that it has before the follower's log starts.
 async fn later_starts(
     follower: &Logs,
-    references: Vec<(Logs, Vec<TopicPartition>)>,
+    references: ReferenceLogs,
     report: &mut LogReport,
 ) -> Result<Vec<(Logs, MissingOffsets)>, String> {
     // The follower is read first, because a leader's log start can only advance meanwhile.
@@ -280,14 +338,15 @@ async fn later_starts(
     Ok(later)
 }
 
-/// Returns the replicated partitions of broker `id` that have records, and that only its default
+/// Returns the replicated partitions of the follower that have records, and that only its default
 /// policy keeps from being compacted. Compaction leaves both ends of a log in place, so all of them
 /// are suspect if that default was different.
 pub(crate) async fn compactable(
     admin: &Admin,
     cluster: &Cluster,
-    id: BrokerId,
+    query: LogQuery,
 ) -> Result<Vec<TopicPartition>, String> {
+    let id = query.follower;
     let mut hosted = BTreeMap::new();
     for (name, _, partition) in cluster.partitions() {
         if partition.replicas.len() > 1 && partition.replicas.contains(&id) {
@@ -297,6 +356,8 @@ pub(crate) async fn compactable(
 
     let logs = Logs::new(admin, cluster, id);
     let topics = hosted.values().copied().cloned().collect();
+    query.require_readable(&topics)?;
+
     let mut inheriting = BTreeSet::new();
     for (topic, result) in logs.topic_limits(&topics).await? {
         let (limits, policy_source) = result?;

@@ -13,6 +13,7 @@ use crate::leadership::admission::{
     Accepted, Incoming, Policy, Role, compare, incoming, is_retention, replicas_of,
 };
 use crate::leadership::moves::find;
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{AdmissionStep, LeadershipError, topic_partition};
 
 impl Incompatibility {
@@ -206,7 +207,7 @@ impl Reassigner<'_> {
                 listeners: self.options.excluded_listeners.clone(),
             },
             clock: self.options.clock,
-            zookeeper_topic_configs: true,
+            zookeeper_topic_configs: TopicConfigs::Always,
             compared: self.compared.clone(),
         }
     }

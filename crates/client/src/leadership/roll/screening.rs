@@ -2,7 +2,6 @@
 //! past says nothing about its successors, or about a difference that it had before.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use klamm_plan::policy::{Command, Evidence};
 use klamm_plan::{
@@ -15,12 +14,11 @@ use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, Waiver};
 use crate::leadership::admission::{
-    Accepted, Incoming, Policy, incoming_of, is_retention, logs, replicas_of, screen, successors,
+    Accepted, Incoming, Policy, RETRY_PAUSE, incoming_of, is_retention, logs, replicas_of, screen,
+    successors,
 };
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
-
-/// The pause after a comparison without a result. Its lookups are too costly for every poll.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Stops the roll if a broker must not receive its `incoming` partitions. `stopping` is the
@@ -255,7 +253,7 @@ impl Roll<'_> {
                 ..Default::default()
             },
             clock: self.options.clock,
-            zookeeper_topic_configs: true,
+            zookeeper_topic_configs: TopicConfigs::Always,
             compared: BTreeSet::new(),
         }
     }

@@ -1,5 +1,7 @@
 //! The requests with which logs are compared. Broker 2 follows `t-0`, and has deleted all its records.
 
+mod retries;
+
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,7 +13,7 @@ use klamm_client::leadership::{
 use klamm_client::{ElectionType, TopicPartition};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
-use super::check::check;
+use super::check::{check, describe_min_isr};
 use super::large::set_isr;
 use super::*;
 use crate::support::{asked, elected};
@@ -56,6 +58,16 @@ fn two_topics(
     cluster.add_topic("u", [1]);
     for id in 1..=3 {
         set_logs(&cluster, id, &["t", "u"]);
+    }
+    set_offsets(&cluster, respond);
+    cluster
+}
+
+fn set_offsets(
+    cluster: &Cluster,
+    respond: impl Fn(usize, &str, i64) -> Result<i64, ErrorCode> + Clone + Send + 'static,
+) {
+    for id in 1..=3 {
         let respond = respond.clone();
         cluster
             .broker(id)
@@ -79,7 +91,6 @@ fn two_topics(
                 })
             });
     }
-    cluster
 }
 
 /// Returns the offset for `timestamp` in a log that has ten records, or has deleted them.
@@ -96,7 +107,9 @@ fn set_replicas(cluster: &Cluster, topic: usize, replicas: &[i32]) {
 /// Compares broker 2 as the new leader of `t-0`.
 async fn preview(cluster: &Cluster, has_refusal: bool) -> Vec<Admission> {
     let admin = cluster.admin().await;
-    let view = health_view(&admin).await;
+    let mut view_options = ViewOptions::HEALTH;
+    view_options.topic_configs = false;
+    let view = read_view(&admin, view_options).await.unwrap();
     let mut plan = plan::transfer(&view.cluster, "t", 0, BrokerId(2)).unwrap();
     if has_refusal {
         let mut refusals = Refusals::default();

@@ -30,6 +30,8 @@ pub(crate) struct LogFindings {
     pub(crate) unverified: Option<Unverified>,
     /// Whether a wide gap is only unverified, because its topic's configs were not read.
     has_unproven_gap: bool,
+    /// Whether the cause of [`Self::unverified`] ends by itself on a healthy broker.
+    pub(super) is_transient: bool,
 }
 
 impl LogFindings {
@@ -77,6 +79,7 @@ pub(crate) async fn compare_incoming(
 
         let mut found = LogFindings {
             has_unproven_gap,
+            is_transient: has_unproven_gap,
             unverified: unverified(broker, &report),
             ..Default::default()
         };
@@ -138,7 +141,7 @@ pub(crate) async fn compare_refused(
         report = query.run(admin, &cluster, references).await;
         replicas = partitions_with_gaps(&report);
         if may_be_compacted {
-            let suspects = report.keep(compactable(admin, &cluster, broker).await);
+            let suspects = report.keep(compactable(admin, &cluster, query).await);
             replicas.extend(suspects.into_iter().flatten());
         }
     }
@@ -299,7 +302,7 @@ fn query(admin: &Admin, view: &View, follower: BrokerId, policy: &Policy) -> Log
         follower,
         now_ms: policy.now_ms(),
         has_refusal: false,
-        reads_topic_configs: policy.reads_topic_configs(admin, view),
+        topic_configs: policy.topic_configs(admin, view),
     }
 }
 

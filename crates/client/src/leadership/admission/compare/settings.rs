@@ -14,6 +14,7 @@ use self::Scope::{Coordinator, Topic};
 use super::{AdmissionStep, Comparison, Pairs, Policy, Role, brokers_of};
 use crate::leadership::admission::sample::Replica;
 use crate::leadership::read::profile::read_profiles;
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{MIN_ISR, caps_min_isr, forwarder};
 use crate::{Admin, BrokerId, ConfigResource, ConfigSource, DescribeConfigsOptions};
 
@@ -127,7 +128,7 @@ pub(super) async fn compare(
     }
 
     let mut overrides = Overrides::new();
-    if policy.reads_topic_configs(admin, view) {
+    if policy.topic_configs(admin, view) == TopicConfigs::Always {
         let topics = differences
             .iter()
             .flat_map(|difference| &difference.topics)

@@ -95,14 +95,19 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             return Ok(true);
         }
 
+        // The successor of a failed leader must not wait.
+        let retries = self.is_wave_paced().then_some(&mut self.retries);
+        let notify = &mut self.notify;
         let started = Instant::now();
-        let refused =
-            screen_changes(self.work, policy, &brokers, &unscreened, &mut self.notify).await?;
-        if refused.is_empty() {
+        let screening =
+            screen_changes(self.work, policy, retries, &brokers, &unscreened, notify).await?;
+        if screening.must_repeat {
+            self.screened.clear();
+        } else if screening.refused.is_empty() {
             return Ok(started.elapsed() < MAX_SCREENING_TIME);
         }
 
-        for broker in refused {
+        for broker in screening.refused {
             self.terms.admitted.remove(&broker);
             self.skip_refused(broker);
         }

@@ -30,15 +30,14 @@ pub(super) fn tolerated(broker: BrokerId, report: &LogReport) -> Option<String> 
     }
 
     let excuse = if report.wide_gaps().next().is_some() {
-        "the present leader is faulty"
+        "this alone is no refusal, because the present leader is faulty"
     } else if report.gaps.iter().any(|gap| gap.is_wide) {
         "they may have expired"
     } else {
-        "a raised retention also leaves such a narrow gap"
+        "this alone is no refusal, because a raised retention also leaves such a narrow gap"
     };
     Some(format!(
-        "electing broker {broker} deletes {}, that it lacks in {}; this alone is no refusal, because \
-         {excuse}{}",
+        "electing broker {broker} deletes {}, that it lacks in {}; {excuse}{}",
         records(&report.gaps),
         names(&partitions_with_gaps(report)),
         assumption(report),
