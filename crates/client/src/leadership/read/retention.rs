@@ -19,7 +19,7 @@ use klamm_protocol::{BrokerId, SmallString};
 use tokio::task::JoinSet;
 
 use self::logs::{EARLIEST, LATEST, Logs, StartResults, Unreadable};
-use crate::{Admin, ConfigSource, TopicPartition};
+use crate::{Admin, ConfigSource, ErrorCode, PartitionError, TopicPartition};
 
 /// Why a query with [`TopicConfigs::Never`] cannot end a recorded refusal.
 const NEEDS_TOPIC_CONFIGS: &str = "its recorded refusal requires the topic configs, which an \
@@ -281,6 +281,15 @@ impl LogReport {
         self.gaps
             .iter()
             .filter(|gap| gap.is_wide && !self.is_assumed(gap))
+    }
+
+    /// Whether the comparison lacks only replicas that are still being created. The metadata lists
+    /// those as in sync before their brokers serve them.
+    pub(crate) fn awaits_creation(&self) -> bool {
+        let is_new = |error: &PartitionError| error.code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        self.failure.is_none()
+            && !self.unreadable.is_empty()
+            && self.unreadable.values().all(is_new)
     }
 
     /// Returns the value of `result`, or records its error.

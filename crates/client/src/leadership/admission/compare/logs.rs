@@ -79,7 +79,7 @@ pub(crate) async fn compare_incoming(
 
         let mut found = LogFindings {
             has_unproven_gap,
-            is_transient: has_unproven_gap,
+            is_transient: has_unproven_gap || report.awaits_creation(),
             unverified: unverified(broker, &report),
             ..Default::default()
         };
@@ -148,6 +148,7 @@ pub(crate) async fn compare_refused(
 
     let mut found = LogFindings {
         has_refusal: true,
+        is_transient: report.awaits_creation(),
         unverified: unverified(broker, &report),
         ..Default::default()
     };

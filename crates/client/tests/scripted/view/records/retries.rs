@@ -183,3 +183,20 @@ async fn plan_reads_the_configs_of_a_topic_that_seems_to_have_a_wide_gap() {
         assert!(!refusal.is_admitted() && refusal.step == step, "{refusal}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_replica_that_is_being_created_is_read_again() {
+    for (code, leader) in [
+        (ErrorCode::NOT_LEADER_OR_FOLLOWER, 2),
+        (ErrorCode::KAFKA_STORAGE_ERROR, 1),
+    ] {
+        let creation = Instant::now() + 20 * SECOND;
+        let site = Site::new(move |id| match id {
+            2 if Instant::now() < creation => Err(code),
+            _ => Ok(0),
+        });
+
+        site.elect(true, None).await;
+        assert_eq!(site.leader(), leader, "{code}");
+    }
+}
