@@ -116,7 +116,7 @@ impl Advisor<'_> {
             ),
             _ => return None,
         };
-        procedure.stop_check = self.args.check_stop_command(broker);
+        procedure.stop_check = self.args.check_stop_command(broker) + " --strict";
         procedure.last_step = "continue the roll";
 
         let drained = roll.drained();

@@ -41,7 +41,8 @@ pub(crate) struct Procedure<'a> {
     broker: BrokerId,
     fault: Fault<'a>,
     pub(crate) drain: Drain<'a>,
-    /// The command that checks the broker's stop.
+    /// The command that checks the broker's stop. It is strict, because a successor may lack
+    /// records too.
     pub(crate) stop_check: String,
     /// What the operator does in the end.
     pub(crate) last_step: &'static str,
@@ -61,7 +62,7 @@ impl<'a> Procedure<'a> {
             } else {
                 Drain::NotNeeded
             },
-            stop_check: command::klamm(&format!("check --stop {broker}")),
+            stop_check: command::klamm(&format!("check --stop {broker} --strict")),
             last_step: "repeat this command",
             unchecked: None,
         }
@@ -110,9 +111,14 @@ impl<'a> Procedure<'a> {
                 "{decision}. Otherwise, correcting broker {broker} is not enough, because it also \
                  deletes records as a follower:"
             ),
-            Fault::Logs(_) => {
+            Fault::Logs(missing) if missing.may_be_compacted => {
                 format!("broker {broker} must copy these records again before it leads:")
             }
+            Fault::Logs(_) => format!(
+                "if you have raised a retention, and these records had expired under the old one, \
+                 run only the kafka-delete-records.sh alternative below. Otherwise, broker \
+                 {broker} must copy these records again before it leads:"
+            ),
         }
     }
 
@@ -158,6 +164,15 @@ impl<'a> Procedure<'a> {
         if let (Fault::Retention, Drain::Separate) = (self.fault, self.drain) {
             comment += "; the dry run records its refusal in that file";
             commands.push(command::planned(&format!("restore {path} --dry-run")));
+        }
+
+        // The other broker's own procedure would lead back to this one.
+        if let Fault::Logs(_) = self.fault {
+            commands.push(
+                "#    if it refuses another broker, do not drain that one: add --exclude-broker ID; \
+                 if no other replica can lead, only an alternative below remains"
+                    .to_owned(),
+            );
         }
         (comment, commands)
     }

@@ -102,7 +102,17 @@ impl Case {
     }
 
     async fn offset(&self, broker: i32, index: i32, kind: ReplicaOffsetKind) -> Option<i64> {
-        let name = [TopicPartition::new("t", index)];
+        self.offset_in("t", broker, index, kind).await
+    }
+
+    async fn offset_in(
+        &self,
+        topic: &str,
+        broker: i32,
+        index: i32,
+        kind: ReplicaOffsetKind,
+    ) -> Option<i64> {
+        let name = [TopicPartition::new(topic, index)];
         let offsets = self
             .f
             .admin

@@ -213,6 +213,47 @@ async fn advice_of_check_keeps_the_records_of_a_narrow_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn advice_for_two_brokers_with_gaps_ends_without_a_loss() {
+    let mut case = Case::new("drain 1 --plan @p --strict", false).await;
+    case.set_retention(7).await;
+
+    // Broker 2 leads `u-0`, and its first successor lacks a record.
+    case.f.create("u", &[&[2, 3, 1]]).await;
+    let config = case.f.config.clone();
+    let producer = Producer::connect(config, Default::default()).await.unwrap();
+    let timestamp = jiff::Timestamp::now().as_millisecond() - 2 * DAY_MS;
+    let record = ProducerRecord::new("u").value("x").timestamp(timestamp);
+    producer.send(record).await.unwrap().await.unwrap();
+
+    let third = || ConfigResource::broker(BrokerId(3));
+    let key = "log.retention.ms";
+    case.f.set_config(third(), key, "86400000").await;
+    eventually("the deletion", async || {
+        case.offset_in("u", 3, 0, LogStart).await == Some(1)
+    })
+    .await;
+    case.f.set_config(third(), key, "604800000").await;
+
+    let refusal = case.keep("", 1, "raised a retention").await.stderr;
+    assert!(refusal.contains("add --exclude-broker ID"), "{refusal}");
+    let refusal = refusal.replace("drain-2.json", &case.f.expand("@drain"));
+    for (verb, flags, status) in [
+        ("check --stop 2", "", 1),
+        ("drain 2", "", 1),
+        ("drain 2", " --exclude-broker 3", 0),
+        ("check --stop 2", "", 0),
+    ] {
+        let mut printed = refusal
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("klamm "));
+        let line = printed.find(|line| line.starts_with(verb)).unwrap();
+        let finished = klamm(&format!("{line}{flags}")).await;
+        assert_eq!(finished.code, Some(status), "{line}{flags}\n{finished}");
+    }
+    assert_eq!(case.offset_in("u", 1, 0, LogStart).await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn files_of_0_8_still_refuse() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plan/tests/plan/5c676f6c");
     let mut case = Case::new("elect", true).await;

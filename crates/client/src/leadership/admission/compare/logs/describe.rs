@@ -57,8 +57,9 @@ pub(super) fn unproven(gap: &Gap) -> String {
 pub(super) fn copy_step(broker: BrokerId, replicas: &BTreeSet<TopicPartition>) -> String {
     let names: Vec<_> = replicas.iter().map(ToString::to_string).collect();
     format!(
-        "it is not to lead them now, but a failover can elect it. If 'klamm check --stop {broker}' \
-         passes, stop the broker, move these directories out of its log.dirs, and start it: {}",
+        "it is not to lead them now, but a failover can elect it. If 'klamm check --stop {broker} \
+         --strict' passes, stop the broker, move these directories out of its log.dirs, and start \
+         it: {}",
         names.join(" ")
     )
 }
