@@ -22,6 +22,11 @@ const CHECK_CONTROLLER: &str = "elections need the active \
     controller, which may be down or unreachable: check the controller quorum, or raise \
     --timeout if it is only slow";
 
+/// Replaces any other advice after a timeout in ZooKeeper mode.
+pub(super) const CHECK_ZOOKEEPER: &str = "check ZooKeeper first, because its outage is a likely \
+    cause: a healthy broker then completes no election, and can appear silent. If ZooKeeper works, \
+    run 'klamm check', and repeat this command";
+
 /// Advice for each error code that an election can return, sorted by code.
 const ADVICE: &[(i16, &str)] = &[
     (

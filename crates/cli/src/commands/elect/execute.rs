@@ -3,7 +3,7 @@
 use klamm_client::leadership::{Event, LeadershipError};
 use klamm_plan::Cluster;
 
-use super::advice::{election_problem, recorded_problem};
+use super::advice::{CHECK_ZOOKEEPER, election_problem, recorded_problem};
 use super::report::{Report, report};
 use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
@@ -38,6 +38,12 @@ impl PlannedElection<'_> {
             },
             Err(_) if self.election.has_results() => {}
             Err(by) => return Err(self.explain_early_signal(*by)),
+        }
+
+        if result.is_ok() && self.election.may_await_zookeeper() {
+            let timeout = Problem::failure("an election request timed out");
+            let problem = problems.pop().unwrap_or(timeout);
+            problems.push(problem.next(CHECK_ZOOKEEPER));
         }
 
         let is_interrupted = result.is_err();

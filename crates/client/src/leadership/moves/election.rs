@@ -76,6 +76,8 @@ pub struct Election<'a> {
     lagging_leaders: BTreeSet<BrokerId>,
     admissions: Vec<Admission>,
     plan_file: Option<PlanFile>,
+    /// Recorded at the start, because a timeout closes the connection that shows it.
+    uses_zookeeper: bool,
 }
 
 impl<'a> Election<'a> {
@@ -91,6 +93,7 @@ impl<'a> Election<'a> {
             lagging_leaders: BTreeSet::new(),
             admissions: Vec::new(),
             plan_file: None,
+            uses_zookeeper: admin.client.pool().has_zookeeper_broker(),
         }
     }
 
@@ -381,6 +384,17 @@ impl<'a> Election<'a> {
     /// more than a second behind.
     pub fn lagging_leaders(&self) -> &BTreeSet<BrokerId> {
         &self.lagging_leaders
+    }
+
+    /// Whether an election in ZooKeeper mode has timed out. The controller's connection is blocked
+    /// meanwhile, so that broker can appear silent. This method is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub fn may_await_zookeeper(&self) -> bool {
+        let has_timed_out = |outcome: &Outcome| match outcome {
+            Outcome::Failed(error) => error.code == ErrorCode::REQUEST_TIMED_OUT,
+            other => *other == Outcome::Unknown,
+        };
+        self.uses_zookeeper && self.outcomes.values().any(has_timed_out)
     }
 
     /// Whether any partition's election has not been requested.

@@ -200,3 +200,24 @@ async fn only_a_replica_that_is_being_created_is_read_again() {
         assert_eq!(site.leader(), leader, "{code}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn timeout_of_an_election_points_to_zookeeper_only_in_that_mode() {
+    for (offers, uses_zookeeper) in [(zookeeper_mode(), true), (modern(), false)] {
+        for options in [scheduled(), WaveOptions::default()] {
+            let cluster = healthy(&offers, 1);
+            set_replicas(&cluster, 0, &[2, 1]);
+            for server in &cluster.brokers {
+                server.on(|_, _: ElectLeadersRequest| Reply::Silence);
+            }
+
+            let admin = cluster.admin().await;
+            let mut election = Election::new(&admin, ElectionType::Preferred);
+            let error = election
+                .elect(&WholeCluster, options, drop)
+                .await
+                .unwrap_err();
+            assert_eq!(election.may_await_zookeeper(), uses_zookeeper, "{error}");
+        }
+    }
+}
