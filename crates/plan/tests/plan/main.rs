@@ -24,6 +24,7 @@ mod released;
 mod released_0_6;
 mod released_0_7;
 mod released_0_8;
+mod released_0_9;
 mod released_roll;
 mod replication;
 mod risks;
