@@ -95,7 +95,9 @@ impl<'a> Procedure<'a> {
 
     /// Makes this procedure the next step of `problem`.
     pub(crate) fn add_to(&self, problem: Problem) -> Problem {
-        problem.next(self.advice()).commands(self.lines())
+        let mut lines = self.lines();
+        lines.push("# see docs/guides/refused-broker.md".to_owned());
+        problem.next(self.advice()).commands(lines)
     }
 
     /// Returns the sentence that introduces the steps.
