@@ -15,7 +15,9 @@ use tokio::task::JoinSet;
 
 use super::{Comparison, Role, find_pairs, settings};
 use crate::leadership::admission::{Admission, Incoming, MissingRecords, Policy, find};
-use crate::leadership::read::retention::{LogQuery, LogReport, References, compactable};
+use crate::leadership::read::retention::{
+    LogQuery, LogReport, References, TopicConfigs, compactable,
+};
 use crate::leadership::{observe, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
 
@@ -247,6 +249,12 @@ async fn add_other_gaps(admin: &Admin, view: &View, query: LogQuery, report: &mu
         },
     );
 
+    // Assumed limits would hide the narrow gaps. The proof of a wide gap has just read topic
+    // configs, so ZooKeeper is not down.
+    let query = LogQuery {
+        topic_configs: TopicConfigs::Always,
+        ..query
+    };
     let others = query.run(admin, &cluster, references).await;
     report.gaps.extend(others.gaps);
     report.assumed.extend(others.assumed);

@@ -152,6 +152,30 @@ async fn narrow_gap_under_assumed_limits_is_not_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refusal_lists_the_narrow_gaps_of_other_topics() {
+    for offers in [zookeeper_mode(), modern()] {
+        let cluster = healthy(&offers, 1);
+        cluster.add_topic("u", [1]);
+        for id in 1..=3 {
+            set_logs(&cluster, id, &["t", "u"]);
+        }
+        set_offsets(&cluster, |id, topic, timestamp| {
+            match (id, topic, timestamp) {
+                (_, _, 1..) => Ok(-1),
+                (2, "u", -2) => Ok(5),
+                _ => offset(id == 2, timestamp),
+            }
+        });
+
+        let refusal = &preview(&cluster, false).await[0];
+        let missing = refusal.missing_records.as_ref().unwrap();
+        let both = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
+        assert!(missing.replicas.iter().eq(&both), "{refusal}");
+        assert_eq!(missing.gaps.len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn election_leaves_a_recorded_refusal_to_a_plan() {
     for (follower_start, may_be_compacted) in [(5, false), (0, true)] {
         let site = Site::with_follower_start(follower_start);
