@@ -117,9 +117,10 @@ impl<'a> Procedure<'a> {
                 format!("broker {broker} must copy these records again before it leads:")
             }
             Fault::Logs(_) => format!(
-                "if you have raised a retention, and these records had expired under the old one, \
-                 run only the kafka-delete-records.sh alternative below. Otherwise, broker \
-                 {broker} must copy these records again before it leads:"
+                "if you have raised a retention for the topic or the whole cluster, and do not \
+                 need the records that had expired by then, run only the kafka-delete-records.sh \
+                 alternative below. Otherwise, broker {broker} must copy these records again \
+                 before it leads:"
             ),
         }
     }

@@ -234,7 +234,9 @@ async fn advice_for_two_brokers_with_gaps_ends_without_a_loss() {
     .await;
     case.f.set_config(third(), key, "604800000").await;
 
-    let refusal = case.keep("", 1, "raised a retention").await.stderr;
+    // The correction of one broker also raises a retention, but is no reason to delete records.
+    let condition = "raised a retention for the topic or the whole cluster";
+    let refusal = case.keep("", 1, condition).await.stderr;
     assert!(refusal.contains("add --exclude-broker ID"), "{refusal}");
     let refusal = refusal.replace("drain-2.json", &case.f.expand("@drain"));
     for (verb, flags, status) in [
