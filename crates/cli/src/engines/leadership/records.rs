@@ -165,7 +165,7 @@ impl<'a> Procedure<'a> {
 
         // After the correction, only this record would reveal a narrow gap or a compaction.
         if let (Fault::Retention, Drain::Separate) = (self.fault, self.drain) {
-            comment += "; the dry run records its refusal in that file";
+            comment += "; if the dry run warns, it records the refusal in that file";
             commands.push(command::planned(&format!("restore {path} --dry-run")));
         }
 
@@ -190,7 +190,10 @@ impl<'a> Procedure<'a> {
             Fault::Limits => vec![correction],
             Fault::Retention => {
                 let copy = "copy its incomplete replicas again, if the next step lists any, even in a warning";
-                vec![correction, (copy.to_owned(), Vec::new())]
+                // Without that record, the next step compares only the partitions that it elects.
+                let otherwise = "#    if no plan file or journal has recorded the refusal, copy every \
+                                 replica that it follows in a topic that uses this default";
+                vec![correction, (copy.to_owned(), vec![otherwise.to_owned()])]
             }
             Fault::Logs(missing) => {
                 let review = format!(
