@@ -4,7 +4,7 @@ use super::evidence::End::{CatchingUp, Crawling, Level, Stuck};
 use super::evidence::{ALL, End, FOLLOWER_THROTTLE, replicating, set_throttle};
 use super::*;
 
-const PAGE: &str = include_str!("../../../../../docs/reference/klamm-check.md");
+const PAGE: &str = include_str!("../../../../../docs/nodes/failure-detection.md");
 
 /// Each broker leads one partition. `ends` are broker 3's replicas of the other two.
 fn following(ends: [End; 2]) -> Cluster {

@@ -3,7 +3,7 @@
 use super::Fault::*;
 use super::*;
 
-const PAGE: &str = include_str!("../../../../../../docs/reference/klamm-check.md");
+const PAGE: &str = include_str!("../../../../../../docs/nodes/failure-detection.md");
 
 /// Runs a cluster whose broker 3 is as a row of the table describes it.
 fn model(case: &str) -> Model {
