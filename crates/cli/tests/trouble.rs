@@ -1,6 +1,7 @@
 use expect_test::expect;
 use klamm_net::testing::Reply;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
+use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
 use klamm_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
@@ -20,6 +21,15 @@ const PREFERRED: &str = "--election-type preferred --all-topic-partitions";
 async fn cluster() -> FakeCluster {
     let moved = || part(2, &[1, 2], &[2, 1]);
     FakeCluster::start(&[1, 2], &[("a", vec![moved(), moved(), moved()])]).await
+}
+
+/// A broker that does not offer DescribeQuorum appears to be in ZooKeeper mode.
+async fn kraft_cluster() -> FakeCluster {
+    let cluster = cluster().await;
+    let mut offers = OFFERS.to_vec();
+    offers.push((DescribeQuorumRequest::KEY, DescribeQuorumRequest::STABLE));
+    cluster.server.offer(&offers, ApiVersionsRequest::STABLE);
+    cluster
 }
 
 /// Starts a server that responds to any request with `bytes` and closes the connection.
@@ -148,7 +158,7 @@ async fn correlation_id_mismatch_error_suggests_that_the_server_is_not_kafka() {
 
 #[tokio::test]
 async fn election_timeout_suggests_checking_the_controller_quorum() {
-    let cluster = cluster().await;
+    let cluster = kraft_cluster().await;
     cluster
         .server
         .on(|_, _: ElectLeadersRequest| Reply::Silence);
@@ -172,8 +182,22 @@ async fn election_timeout_suggests_checking_the_controller_quorum() {
 }
 
 #[tokio::test]
-async fn elect_reports_partial_results_if_the_controller_returns_request_timed_out() {
+async fn election_timeout_in_zookeeper_mode_suggests_checking_zookeeper() {
     let cluster = cluster().await;
+    cluster
+        .server
+        .on(|_, _: ElectLeadersRequest| Reply::Silence);
+
+    let line = format!("elect {} {PREFERRED} --timeout 2s", cluster.flag());
+    let finished = klamm(&line).await;
+    assert_eq!(finished.code, Some(1), "{finished}");
+    assert!(finished.stderr.contains("check ZooKeeper"), "{finished}");
+    assert!(!finished.stderr.contains("quorum"), "{finished}");
+}
+
+#[tokio::test]
+async fn elect_reports_partial_results_if_the_controller_returns_request_timed_out() {
+    let cluster = kraft_cluster().await;
     cluster.server.on(|_, request: ElectLeadersRequest| {
         assert!(
             request
