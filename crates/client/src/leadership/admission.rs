@@ -60,7 +60,7 @@ pub(super) use self::screen::{
 };
 pub(super) use self::steady::TrafficWatch;
 pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
-use self::traffic::{Search, Traffic};
+use self::traffic::{NoTrial, Search, Traffic};
 pub(super) use self::trial::Trial;
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId, TopicPartition};
@@ -178,7 +178,7 @@ async fn probe_listeners(
     view: &View,
     candidate: &Candidate,
     policy: &Policy,
-    search: &Result<Search, &'static str>,
+    search: &Result<Search, NoTrial>,
 ) -> Comparison {
     // A trial with traffic decides about the inter-broker listener, because only a failed trial
     // allows a drain.

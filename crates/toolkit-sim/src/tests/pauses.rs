@@ -1,4 +1,5 @@
-//! One pause of a steady producer must not change the result of a trial.
+//! One pause of a steady producer, or one interruption of the search for it, must not change the
+//! result of a trial.
 
 use std::time::Duration;
 
@@ -39,6 +40,59 @@ fn pause_at_any_second_admits_no_rejecting_leader_of_one_partition() {
 fn pause_at_any_second_admits_no_rejecting_leader_of_two_partitions() {
     // The same holds for the broker's second partition, which is elected 10 s after the first.
     pause_at_each_second(4, 13 * SECOND);
+}
+
+#[test]
+fn interrupted_search_admits_no_rejecting_broker() {
+    let offsets = [SECOND, WATCH / 2].into_iter().cycle();
+    for (scenario, before) in rejecting_brokers(1).iter().zip(offsets) {
+        assert_no_admission(scenario, Timeline::of(scenario).election - before, 3);
+    }
+}
+
+#[test]
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn interruption_at_any_second_admits_no_rejecting_broker() {
+    for scenario in rejecting_brokers(1) {
+        let election = Timeline::of(&scenario).election;
+        for before in 1..=WATCH.as_secs() {
+            for seconds in [3, 25] {
+                assert_no_admission(&scenario, election - Duration::from_secs(before), seconds);
+            }
+        }
+    }
+}
+
+#[test]
+fn interrupted_search_elects_no_unreachable_broker() {
+    let mut scenario = election(true);
+    scenario.strict = false;
+    let start = Timeline::of(&scenario).election - WATCH / 2;
+    scenario.inject(Fault::ClientCut, 1, start, 60);
+
+    let report = simulate(0, |_| scenario);
+    let trace = report.trace.join("\n");
+    let failure = report.time_of("klamm fails").expect(&trace);
+    let mut elections = report.times_of("t0-0 (leader 1");
+    assert!(
+        elections.all(|time| !(start..=failure).contains(&time)),
+        "{trace}"
+    );
+}
+
+#[test]
+fn interrupted_search_is_repeated_for_a_healthy_broker() {
+    let mut scenario = election(true);
+    let start = Timeline::of(&scenario).election - WATCH / 2;
+    scenario.cluster.defect = None;
+    scenario.inject(Fault::ClosedPort, 1, start, 3);
+
+    let report = scenario.pass(0);
+    let trace = report.trace.join("\n");
+    assert_eq!(report.time_of("klamm fails"), None, "{trace}");
+    assert_eq!(report.count(Milestone::Admission("passed")), 1, "{trace}");
+    let election = election_after(&report, START, &scenario);
+    assert!(election > start + WATCH, "{trace}");
 }
 
 #[test]
@@ -190,6 +244,20 @@ fn assert_refusal(scenario: &Scenario, start: Duration) {
     });
     let trace = report.trace.join("\n");
     assert!(is_refused && report.has_passed(), "{trace}\n{report}");
+}
+
+/// Closes the port of the scenario's broker at `start`. The command that is running then must fail.
+fn assert_no_admission(scenario: &Scenario, start: Duration, seconds: u64) {
+    let broker = scenario.nodes.first().expect("the scenario has a broker");
+    let mut closed = scenario.clone();
+    closed.inject(Fault::ClosedPort, broker.0, start, seconds);
+    let report = simulate(0, |_| closed);
+
+    let next = |text| report.times_of(text).find(|&time| time >= start);
+    let has_failed = next("klamm fails")
+        .is_some_and(|failure| next("klamm succeeds").is_none_or(|success| success > failure));
+    let trace = report.trace.join("\n");
+    assert!(has_failed && report.has_passed(), "{trace}\n{report}");
 }
 
 /// Returns each kind of command, with a new leader that rejects the producers of the only topic.

@@ -10,6 +10,7 @@
 //! | Some followers stall, and resume under another leader | Failed |
 //! | A steady partition receives no record | Failed |
 //! | The stalled followers do not resume, a follower fails, or the leader changes | Deferred |
+//! | The broker stops reporting its log end offsets before the election | Deferred |
 //!
 //! If a steady partition falls silent, a command that may reorder replicas also elects a second
 //! partition of its topic.
@@ -21,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::judge::MAX_SILENCE;
 use super::take_back::{TakeBack, take_back};
-use super::traffic::Search;
+use super::traffic::{NoTrial, Search};
 use super::trial::{Limits, Trial, TrialResult};
 use super::{
     Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, POLL_INTERVAL, Progress,
@@ -39,12 +40,13 @@ pub(super) async fn examine<C: Command>(
     admin: &Admin,
     command: &mut C,
     mut candidate: Candidate,
-    search: Result<Search, &'static str>,
+    search: Result<Search, NoTrial>,
 ) -> Result<Option<Admission>, C::Error> {
     let prepared = prepare(admin, command.view(), &mut candidate, search).await;
     let (search, limits, name, traffic) = match prepared {
         Ok(prepared) => prepared,
-        Err(reason) => return Ok(Some(untested(&candidate, reason))),
+        Err(NoTrial::Untestable(reason)) => return Ok(Some(untested(&candidate, reason))),
+        Err(NoTrial::Interrupted) => return Ok(Some(interrupted(&candidate))),
     };
     if !command.may_elect(&name).await? {
         return Ok(None);
@@ -77,20 +79,22 @@ pub(super) async fn examine<C: Command>(
     }
 }
 
-/// Chooses the first partition, or returns why a trial could have no result.
+/// Chooses the first partition.
 async fn prepare(
     admin: &Admin,
     view: &View,
     candidate: &mut Candidate,
-    search: Result<Search, &'static str>,
-) -> Result<(Search, Limits, TopicPartition, Traffic), &'static str> {
+    search: Result<Search, NoTrial>,
+) -> Result<(Search, Limits, TopicPartition, Traffic), NoTrial> {
     let mut search = search?;
     let (name, traffic) = search.choose(admin, view, candidate.traffic.take()).await?;
     if traffic == Traffic::Idle && candidate.idle_test.is_none() {
-        return Err("its partitions are idle");
+        return Err(NoTrial::Untestable("its partitions are idle"));
     }
 
-    let limits = Limits::read(&search.broker, view, candidate.idle_test).await?;
+    let limits = Limits::read(&search.broker, view, candidate.idle_test)
+        .await
+        .map_err(NoTrial::Untestable)?;
     Ok((search, limits, name, traffic))
 }
 
@@ -113,6 +117,16 @@ fn untested(candidate: &Candidate, reason: &str) -> Admission {
             );
             Admission::new(id, AdmissionResult::Failed, detail)
         }
+    }
+}
+
+/// Defers a broker whose traffic is unknown. It could pass a trial while it rejects all producers.
+fn interrupted(candidate: &Candidate) -> Admission {
+    let id = candidate.broker;
+    let detail = format!("broker {id} stopped reporting its log end offsets before its trial");
+    Admission {
+        is_interrupted: true,
+        ..Admission::new(id, AdmissionResult::Deferred, detail)
     }
 }
 

@@ -37,6 +37,8 @@ pub struct Admission {
     /// healthy. This field is only for `klamm-cli`.
     #[doc(hidden)]
     pub is_transient: bool,
+    /// Whether the broker is deferred only because a read has failed before its trial.
+    pub(crate) is_interrupted: bool,
 }
 
 /// The records that a broker lacks, although it is configured to retain them.
@@ -101,6 +103,7 @@ impl Admission {
             has_accepted_records: false,
             missing_records: None,
             is_transient: false,
+            is_interrupted: false,
         }
     }
 

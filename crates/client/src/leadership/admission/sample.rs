@@ -11,7 +11,7 @@ use super::find;
 use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
 use crate::leadership::observe;
 use crate::leadership::read::view::{Brokers, evidence_timeout, forwarder, read_setting};
-use crate::{Admin, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
+use crate::{Admin, ClientError, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -106,19 +106,27 @@ impl Replica {
         self.offsets(names, LogEnd).await
     }
 
-    /// Returns those offsets that could be read. After a timeout, the next view would find the
-    /// broker blocked, so this allows it as much time as a view does.
+    /// Returns those offsets that could be read.
     pub(super) async fn offsets(
         &self,
         names: &[TopicPartition],
         kind: ReplicaOffsetKind,
     ) -> BTreeMap<TopicPartition, ReplicaOffset> {
+        self.try_offsets(names, kind).await.unwrap_or_default()
+    }
+
+    /// Like [`Self::offsets`], but fails if the whole request does. After a timeout, the next view
+    /// would find the broker blocked, so this allows it as much time as a view does.
+    pub(super) async fn try_offsets(
+        &self,
+        names: &[TopicPartition],
+        kind: ReplicaOffsetKind,
+    ) -> Result<BTreeMap<TopicPartition, ReplicaOffset>, ClientError> {
         let timeout = evidence_timeout(&self.admin);
         let offsets = self.admin.replica_offsets(self.id, names, kind, timeout);
-        let results = offsets.await.into_iter().flatten();
-        results
-            .filter_map(|(name, result)| Some((name, result.ok()?)))
-            .collect()
+        let results = offsets.await?.into_iter();
+        let readable = results.filter_map(|(name, result)| Some((name, result.ok()?)));
+        Ok(readable.collect())
     }
 
     pub(super) async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {

@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep_until};
 use super::sample::Replica;
 use super::transactions::transactional_topics;
 use super::{Candidate, POLL_INTERVAL, TrafficWatch};
-use crate::{Admin, BrokerId, ReplicaOffset, TopicPartition};
+use crate::ReplicaOffsetKind::LogEnd;
+use crate::{Admin, BrokerId, ClientError, ReplicaOffset, TopicPartition};
 
 /// How a partition was written just before its election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +27,14 @@ pub(super) enum Traffic {
     Steady,
 }
 
+/// Why a trial does not begin.
+pub(super) enum NoTrial {
+    /// It could have no result, for this reason.
+    Untestable(&'static str),
+    /// The broker has stopped reporting its log end offsets, so its traffic is unknown.
+    Interrupted,
+}
+
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
 
@@ -33,7 +42,7 @@ const BETTER_SEARCH: Duration = Duration::from_secs(2);
 /// pause, and the ten seconds after which a partition is steady again.
 const STEADY_SEARCH: Duration = Duration::from_secs(20);
 
-/// The number of written topics in which the search looks for transactions.
+/// The number of written topics in which the search looks for transactions at a time.
 const MAX_INSPECTED_TOPICS: usize = 50;
 
 type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
@@ -69,6 +78,7 @@ pub(super) struct Search {
     written: Growth,
     /// See [`Candidate::expects_traffic`].
     expects_traffic: bool,
+    inspected_topics: BTreeSet<SmallString>,
     /// The inspected topics that only the records of applications make grow.
     plain_topics: BTreeSet<SmallString>,
     /// The log ends at the last call of [`Self::written_sibling`].
@@ -81,16 +91,19 @@ impl Search {
         admin: &Admin,
         view: &View,
         candidate: &Candidate,
-    ) -> Result<Self, &'static str> {
+    ) -> Result<Self, NoTrial> {
         let id = candidate.broker;
-        let broker = Replica::new(admin, view, id).ok_or("klamm cannot connect to it")?;
+        let broker = Replica::new(admin, view, id)
+            .ok_or(NoTrial::Untestable("klamm cannot connect to it"))?;
         let suitable: BTreeMap<_, _> = candidate
             .partitions
             .iter()
             .filter_map(|name| Some((name.clone(), find_suitable(view, id, name)?.clone())))
             .collect();
         if suitable.is_empty() {
-            return Err("it has no replicated partition to lead");
+            return Err(NoTrial::Untestable(
+                "it has no replicated partition to lead",
+            ));
         }
 
         let mut search = Self {
@@ -99,6 +112,7 @@ impl Search {
             timeout: candidate.search_time,
             written: Growth::new(),
             expects_traffic: candidate.expects_traffic,
+            inspected_topics: BTreeSet::new(),
             plain_topics: BTreeSet::new(),
             sibling_ends: LogEnds::new(),
         };
@@ -116,7 +130,7 @@ impl Search {
         admin: &Admin,
         view: &View,
         watch: Option<TrafficWatch>,
-    ) -> Result<(TopicPartition, Traffic), &'static str> {
+    ) -> Result<(TopicPartition, Traffic), NoTrial> {
         let mut steady = BTreeSet::new();
         let Some(mut watch) = watch else {
             return Ok(self.best(admin, view, &steady, &[]).await);
@@ -138,11 +152,9 @@ impl Search {
         while !self.tests_producers(&choice) && Instant::now() < deadline {
             let steady = watch.next_steady(deadline).await;
             if watch.has_failed() {
-                break;
+                return Err(NoTrial::Interrupted);
             }
-            let Ok(written) = self.find_written().await else {
-                break;
-            };
+            let written = self.find_written().await?;
 
             // Between two records of a light producer, the earlier choice still tests replication.
             if !written.is_empty() {
@@ -188,7 +200,7 @@ impl Search {
         steady: &BTreeSet<TopicPartition>,
         grown: &[TopicPartition],
     ) -> (TopicPartition, Traffic) {
-        self.plain_topics = self.find_plain_topics(admin, view, steady, grown).await;
+        self.inspect_topics(admin, view, steady, grown).await;
 
         let traffic = |name| {
             if self.has_traffic() && steady.contains(name) {
@@ -245,26 +257,29 @@ impl Search {
         self.plain_topics.contains(&name.topic)
     }
 
-    /// Returns the written topics that are neither internal nor known to be transactional. They
+    /// Finds the written topics that are neither internal nor known to be transactional. They
     /// include those of the partitions that have only `grown` earlier.
-    async fn find_plain_topics(
-        &self,
+    async fn inspect_topics(
+        &mut self,
         admin: &Admin,
         view: &View,
         steady: &BTreeSet<TopicPartition>,
         grown: &[TopicPartition],
-    ) -> BTreeSet<SmallString> {
-        let mut topics = BTreeSet::new();
+    ) {
         let mut samples = Vec::new();
         for name in steady.iter().chain(self.written.keys()).chain(grown) {
             if samples.len() < MAX_INSPECTED_TOPICS
                 && !name.topic.starts_with("__")
-                && topics.insert(name.topic.clone())
+                && self.inspected_topics.insert(name.topic.clone())
             {
+                self.plain_topics.insert(name.topic.clone());
                 samples.push(name.clone());
             }
         }
-        &topics - &transactional_topics(admin, view, &self.broker, samples).await
+
+        for topic in transactional_topics(admin, view, &self.broker, samples).await {
+            self.plain_topics.remove(&topic);
+        }
     }
 
     /// Returns another partition of the topic of `first` that has grown since the last call.
@@ -294,12 +309,24 @@ impl Search {
             .filter(move |other| *other != name)
     }
 
+    /// Reads the log ends of the suitable partitions.
+    async fn log_ends(&self) -> Result<LogEnds, NoTrial> {
+        let names: Vec<_> = self.suitable.keys().cloned().collect();
+        match self.broker.try_offsets(&names, LogEnd).await {
+            Ok(ends) if !ends.is_empty() => Ok(ends),
+            // The broker has rejected the read, so another attempt would not help.
+            Ok(_) | Err(ClientError::Unsupported { .. }) if !self.has_traffic() => {
+                Err(NoTrial::Untestable("its log end offsets could not be read"))
+            }
+            _ => Err(NoTrial::Interrupted),
+        }
+    }
+
     /// Returns once a partition has grown, or after the timeout. The first one that grows may be a
     /// poor test, so a better one gets a little more time.
-    async fn find_written(&self) -> Result<Growth, &'static str> {
+    async fn find_written(&self) -> Result<Growth, NoTrial> {
         let timeout = self.timeout;
-        let names: Vec<_> = self.suitable.keys().cloned().collect();
-        let first = self.broker.log_ends(&names).await;
+        let first = self.log_ends().await?;
 
         let best_quality = self.suitable.values().map(quality).max();
         let time_limit = |written: &Growth| {
@@ -311,7 +338,7 @@ impl Search {
             }
         };
         let written = watch_growth(&self.broker, &first, time_limit).await;
-        written.ok_or("its log end offsets could not be read")
+        written.ok_or(NoTrial::Interrupted)
     }
 }
 

@@ -25,7 +25,7 @@ mod schedule;
 mod trial;
 mod work;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -69,6 +69,7 @@ pub(super) async fn run_paced<W: PacedWork>(
         terms,
         screened: Replicas::new(),
         traffic: BTreeMap::new(),
+        interrupted: BTreeSet::new(),
         notify,
     };
 
@@ -138,6 +139,8 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
     retries: Retries,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,
+    /// The brokers whose admission has been interrupted. It is repeated only once.
+    interrupted: BTreeSet<BrokerId>,
     notify: N,
 }
 

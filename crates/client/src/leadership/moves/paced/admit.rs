@@ -132,11 +132,21 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             return Ok(());
         }
 
+        // Otherwise, a broker that has just become unreachable would be admitted as untested.
+        let elected = &self.pacer.elected;
+        elected.require_still_reachable(self.work.view(), broker)?;
+
         // An admission can take long enough for another broker to restart with other settings.
         self.screened.retain(|&(id, _)| id == broker);
         let Some(admission) = self.test(broker).await? else {
             return Ok(());
         };
+
+        // The broker may have restarted, so the second attempt includes its screening.
+        if admission.is_interrupted && self.interrupted.insert(broker) {
+            self.screened.clear();
+            return Ok(());
+        }
 
         let is_admitted = admission.is_admitted();
         admission.merge_into(self.work.admissions());
