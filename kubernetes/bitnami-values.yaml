@@ -1,5 +1,5 @@
 # probe-patch.yaml as values for Bitnami's Kafka chart 32.4.4. See docs/guides/kubernetes.md.
-# Helm replaces lists. If your values have one of the three below, add its items here.
+# EDIT: Helm replaces lists. If your values have one of the three below, add its items here.
 ---
 broker: &probed
   podManagementPolicy: Parallel
@@ -35,7 +35,7 @@ broker: &probed
   # The chart's `startupProbe` only tunes its own TCP probe, and is ignored by default.
   customStartupProbe:
     exec:
-      # EDIT: only if you have changed persistence.mountPath, or the port of the client listener.
+      # EDIT: only if you have changed persistence.mountPath, log.dirs or the client listener's port.
       command:
         - sh
         - -ec
