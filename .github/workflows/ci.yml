@@ -138,5 +138,5 @@ jobs:
       - run: bash .ci/full toolkit_sim_fresh
       - if: always()
         run: |
-          grep -hE '^--(seed|case) |^error: |runs failed' target/ci/toolkit_sim_fresh.log |
+          grep -hE '^--(seed|case) |^error: |panicked|runs failed' target/ci/toolkit_sim_fresh.log |
             sort -u | sed 's/^/    /' >>"$GITHUB_STEP_SUMMARY"
