@@ -6,14 +6,15 @@
 //!
 //! With the default backoff, `--check` allows `--pace` 1.5 times the peer's slow sends. Under the
 //! large load, it also allows half the longest send, a third of the delay, and 45 s. With 50 ms,
-//! the longest send must be under 0.5 s. No move may skip a partition. With 50 ms and the large
-//! load, `roll --drain` may have a third of the longest send of `--no-pace`, apart from the starts.
-//! On evenly loaded brokers with 50 ms, it may have a fifth of a script's, and take 200 s.
+//! the longest send must be under 0.5 s, and under the large load a tenth of the peer's. No move
+//! may skip a partition.
 //!
-//! The `skewed` scenario measures both directions, as a drain and its restore. With 50 ms, their
-//! longest send may be a fifth of the unpaced commands', and they may take as long as klamm 0.7.0.
-//! The `drain` scenario moves only written partitions. With 50 ms, its longest send may be 1.5
-//! times that of klamm 0.7.0. Up to 5 ms per fsync, it may take 0.65 of that release's time.
+//! With 50 ms and the large load, `roll --drain` may have a third of the longest send of
+//! `--no-pace`, apart from the starts. On evenly loaded brokers with 50 ms, it may have a fifth of
+//! a script's, and take 200 s.
+//!
+//! The `drain` and `skewed` scenarios measure both directions, as a drain and its restore. In
+//! `skewed` with 50 ms, their longest send may be a fifth of the unpaced commands'.
 
 mod clients;
 mod cluster;
@@ -107,8 +108,6 @@ enum Scenario {
     /// A paced drain and restore of mostly quiet partitions; the peers are the unpaced commands
     /// for the sends, and --baseline for the time
     Skewed,
-    /// The automatic rebalancer of klamm's controller; the peer is `klamm elect`
-    Rebalancer,
     /// The CPU time of `klamm elect --pace` on klamm's brokers, without clients
     Cpu,
     /// The time and memory of `klamm elect` and Apache Kafka's tool over SASL_SSL, without clients
@@ -119,8 +118,8 @@ impl Options {
     /// Returns the methods to measure, and their peer.
     fn methods(&self) -> Result<(Vec<Method>, Method)> {
         use Method::{
-            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Rebalancer,
-            Script, Unpaced, UnpacedDrain, UnpacedRoll,
+            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Script,
+            Unpaced, UnpacedDrain, UnpacedRoll,
         };
 
         let (peer, defaults, others): (_, &[Method], &[Method]) = match self.scenario {
@@ -130,7 +129,6 @@ impl Options {
             Scenario::Drain => (BaselineDrain, &[PacedDrain], &[Idle, UnpacedDrain]),
             // The control comes first, because it shows whether the load alone delays sends.
             Scenario::Skewed => (UnpacedDrain, &[Idle, UnpacedDrain, PacedDrain], &[]),
-            Scenario::Rebalancer => (Unpaced, &[Unpaced, Rebalancer], &[]),
             Scenario::Cpu | Scenario::Secured => (Unpaced, &[], &[]),
         };
         let mut defaults = defaults.to_vec();
@@ -207,7 +205,6 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
                 backoff,
                 fetch_wait_ms: options.fetch_wait,
                 real_disk: options.real_disk,
-                klamm_controller: options.scenario == Scenario::Rebalancer,
             };
             compare(options, setup, &methods, peer, report)?;
         }

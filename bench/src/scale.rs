@@ -19,7 +19,7 @@ use std::time::Duration;
 use clap::{ValueEnum, value_parser};
 
 use crate::{Report, Result, Target, selected};
-use cluster::{DEFAULT_BACKOFF_MS, Load, Spec};
+use cluster::{DEFAULT_BACKOFF_MS, Spec};
 use command::{Command, Cost, Wait};
 use figures::{Comparison, Limits};
 
@@ -33,9 +33,6 @@ const LEAD_IN: Duration = Duration::from_secs(5);
 pub(crate) struct Options {
     /// The scenarios to run [default: all]
     scenarios: Vec<Scenario>,
-    /// Run only with this load [default: both]
-    #[arg(long)]
-    load: Option<Load>,
     /// Also measure this binary as the peer, except in `ready` and `million`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
@@ -84,10 +81,8 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
         options,
         failures: 0,
     };
-    for load in selected(options.load.as_slice()) {
-        for scenario in selected(&options.scenarios) {
-            runner.run(scenario, load, report);
-        }
+    for scenario in selected(&options.scenarios) {
+        runner.run(scenario, report);
     }
     match runner.failures {
         0 => Ok(()),
@@ -101,12 +96,9 @@ struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    fn run(&mut self, scenario: Scenario, load: Load, report: &mut Report) {
-        let spec = scenario.spec(load, self.options);
-        let limits = match load {
-            Load::Idle => scenario.limits(),
-            Load::Busy => Limits::default(),
-        };
+    fn run(&mut self, scenario: Scenario, report: &mut Report) {
+        let spec = scenario.spec(self.options);
+        let limits = scenario.limits();
         match scenario {
             Scenario::Waiting => report.extend(self.compare(scenario, spec).rates(&limits)),
             Scenario::Ready => {
@@ -178,7 +170,7 @@ impl Runner<'_> {
 }
 
 impl Scenario {
-    fn spec(self, load: Load, options: &Options) -> Spec {
+    fn spec(self, options: &Options) -> Spec {
         let (brokers, partitions) = match self {
             Self::Waiting | Self::Large => (100, 100_000),
             Self::Million => (200, 1_000_000),
@@ -192,7 +184,6 @@ impl Scenario {
             brokers: options.brokers.unwrap_or(brokers),
             empty_brokers: (self == Self::Generate).into(),
             partitions: options.partitions.unwrap_or(partitions),
-            load,
             backoff_ms: match self {
                 Self::ElectShort => SHORT_BACKOFF_MS,
                 _ => DEFAULT_BACKOFF_MS,

@@ -18,7 +18,6 @@ pub(super) const BROKERS: [u32; 3] = [1, 2, 3];
 pub(super) const PREFERRED: u32 = 3;
 /// The topic whose leaders move.
 pub(super) const TOPIC: &str = "load";
-const CONTROLLER: u32 = 101;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL: Poll = Poll::within(Duration::from_secs(600)).every(POLL_INTERVAL);
 /// A partition was skipped if its new leader is not in the metadata this long after the command.
@@ -129,16 +128,6 @@ impl Cluster {
             Ok(()) => Ok(0),
             Err(_) => skipped(),
         }
-    }
-
-    /// Restarts the controller with or without its automatic rebalancer, which would race with the
-    /// other methods. The interval lets the brokers reconnect before the first election.
-    pub(super) fn set_rebalancing(&self, enabled: bool) {
-        let set = |key, value: &str| self.nodes.set_property(CONTROLLER, key, value);
-        set("auto.leader.rebalance.enable", &enabled.to_string());
-        set("leader.imbalance.check.interval.seconds", "4");
-        self.nodes.stop(CONTROLLER);
-        self.nodes.restart(CONTROLLER);
     }
 
     fn admin(&self) -> Result<Admin> {

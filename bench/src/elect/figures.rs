@@ -96,7 +96,10 @@ impl Figure {
             (Paced, Self::Longest, Default, Large) => Target::ratio(2.0),
             (Paced, Self::Delay, Default, Large) => Target::ratio(3.0),
             (Paced, Self::Time, Default, Large) => Target::most(45_000.0),
-            (Paced, Self::Longest, Short, _) => Target::most((SLOW_MS - 1) as f64),
+            (Paced, Self::Longest, Short, size) => Target {
+                most: Some((SLOW_MS - 1) as f64),
+                ratio: (size == Large).then_some(10.0),
+            },
             (DrainedRoll, Self::LongestOutsideStart, Short, Large) => Target::ratio(3.0),
             (DrainedRoll, Self::Longest, Short, Even) => Target::ratio(5.0),
             (DrainedRoll, Self::Time, Short, Even) => Target::most(200_000.0),
@@ -240,7 +243,6 @@ mod tests {
                 backoff: Backoff::Default,
                 fetch_wait_ms: None,
                 real_disk: false,
-                klamm_controller: false,
             };
             let mut report = Report::new(false);
             add_rows(setup, &samples, Method::Unpaced, &mut report);

@@ -29,8 +29,6 @@ pub(super) enum Method {
     BaselineDrain,
     /// `klamm drain` and `klamm restore`
     UnpacedDrain,
-    /// The automatic rebalancer of klamm's controller
-    Rebalancer,
     /// No election
     Idle,
 }
@@ -38,10 +36,7 @@ pub(super) enum Method {
 impl Method {
     /// Whether the method needs the leaders to be away from their preferred broker.
     pub(super) fn is_election(self) -> bool {
-        matches!(
-            self,
-            Self::Paced | Self::Unpaced | Self::Apache | Self::Rebalancer
-        )
+        matches!(self, Self::Paced | Self::Unpaced | Self::Apache)
     }
 }
 
@@ -58,7 +53,6 @@ impl fmt::Display for Method {
             Self::PacedDrain => "paced drain and restore",
             Self::BaselineDrain => "the baseline's paced drain and restore",
             Self::UnpacedDrain => "unpaced drain and restore",
-            Self::Rebalancer => "automatic rebalancer",
             Self::Idle => "no election",
         })
     }

@@ -75,7 +75,6 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
                 backoff,
                 fetch_wait_ms: None,
                 real_disk: false,
-                klamm_controller: false,
             };
             match scenario {
                 Scenario::Busy => busy(options, setup, report)?,

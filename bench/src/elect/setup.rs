@@ -30,7 +30,6 @@ pub(super) struct Setup {
     /// The brokers' `replica.fetch.wait.max.ms`, unless they have the default.
     pub(super) fetch_wait_ms: Option<u16>,
     pub(super) real_disk: bool,
-    pub(super) klamm_controller: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -78,9 +77,6 @@ impl Setup {
         }
         if let Some(millis) = self.fetch_wait_ms {
             spec = spec.property("replica.fetch.wait.max.ms", &millis.to_string());
-        }
-        if self.klamm_controller {
-            spec = spec.controllers(crate::klamm());
         }
         if !self.real_disk {
             spec = spec.stallable_fsyncs();

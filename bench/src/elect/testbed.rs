@@ -84,9 +84,6 @@ impl Testbed {
             MachineTicks::read()?.percent_busy_since(ticks),
             logs.read()?,
         );
-        if method == Method::Rebalancer {
-            self.cluster.set_rebalancing(false);
-        }
         if let Some(dir) = keep {
             self.save(dir, start, window.clone(), &logs)?;
         }
@@ -146,13 +143,6 @@ impl Testbed {
                     _ => "--pace",
                 };
                 return drain::run(cluster, &mut self.clients, binary, &[flag], phases);
-            }
-            Method::Rebalancer => {
-                cluster.set_rebalancing(true);
-                cluster.wait_for_leader_count(|it| it > 0)?;
-                let first_election = now_ms();
-                cluster.wait_for_preferred_leaders()?;
-                return Ok(vec![(Figure::Time, (now_ms() - first_election) as f64)]);
             }
             Method::Idle => {
                 sleep(IDLE);

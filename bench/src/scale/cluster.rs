@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Instant, SystemTime};
 
-use clap::ValueEnum;
 use klamm_protocol::{ErrorCode, SmallString, SmallVec, Uuid};
 
 pub(super) const HOST: &str = "127.0.0.1";
@@ -21,9 +20,8 @@ pub(super) const RACKS: usize = 3;
 const PARTITIONS_PER_TOPIC: u32 = 20;
 /// Kafka's default `metadata.max.idle.interval.ms`.
 const NO_OP_INTERVAL_MS: i64 = 500;
-/// The time between two records of a busy partition.
-const RECORD_INTERVAL_MS: i64 = 100;
-const INITIAL_LOG_END: i64 = 1_000_000_000;
+/// No partition receives records.
+const LOG_END: i64 = 1_000_000_000;
 
 /// Kafka's default `log.retention.hours`.
 pub(super) const RETENTION_HOURS: i64 = 168;
@@ -41,16 +39,7 @@ pub(super) struct Spec {
     /// How many of the last brokers host no replica.
     pub(super) empty_brokers: i32,
     pub(super) partitions: u32,
-    pub(super) load: Load,
     pub(super) backoff_ms: u32,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum Load {
-    /// No partition receives records
-    Idle,
-    /// Every partition receives ten records a second
-    Busy,
 }
 
 pub(super) struct SharedCluster(RwLock<Cluster>);
@@ -211,10 +200,9 @@ impl Cluster {
 
     /// The end offset of every replica on a broker.
     pub(super) fn log_end(&self, id: i32) -> i64 {
-        match (self.broker(id).status, self.spec.load) {
-            (Status::CatchingUp, _) => FIRST_RETAINED + self.elapsed_ms(),
-            (_, Load::Idle) => INITIAL_LOG_END,
-            (_, Load::Busy) => INITIAL_LOG_END + self.elapsed_ms() / RECORD_INTERVAL_MS,
+        match self.broker(id).status {
+            Status::CatchingUp => FIRST_RETAINED + self.elapsed_ms(),
+            _ => LOG_END,
         }
     }
 
@@ -354,13 +342,9 @@ impl From<Cluster> for SharedCluster {
 
 impl fmt::Display for Spec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let load = match self.load {
-            Load::Idle => "idle",
-            Load::Busy => "busy",
-        };
         write!(
             f,
-            "{} brokers, {} {load} partitions",
+            "{} brokers, {} partitions",
             self.brokers, self.partitions
         )?;
         if self.backoff_ms != DEFAULT_BACKOFF_MS {

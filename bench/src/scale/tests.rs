@@ -13,16 +13,13 @@ use klamm_protocol::messages::list_offsets::{
 };
 
 use super::apis::Handler;
-use super::cluster::{
-    Cluster, DEFAULT_BACKOFF_MS, FIRST_RETAINED, Load, SharedCluster, Spec, Status,
-};
+use super::cluster::{Cluster, DEFAULT_BACKOFF_MS, FIRST_RETAINED, SharedCluster, Spec, Status};
 use super::command::{Command, Wait};
 
 const SPEC: Spec = Spec {
     brokers: 3,
     empty_brokers: 0,
     partitions: 2_010,
-    load: Load::Idle,
     backoff_ms: DEFAULT_BACKOFF_MS,
 };
 const TOPIC: &str = "service-00001.events";
