@@ -275,6 +275,11 @@ impl State {
         self.watchers.wake();
     }
 
+    /// Wakes the other fetch sessions of the follower of `session`.
+    pub(super) fn wake_other_sessions(&mut self, session: &Arc<Watch>) {
+        self.watchers.wake_other_sessions(session);
+    }
+
     /// Appends a batch as the leader. The outer error is a disk error; the inner error
     /// fails only this batch.
     pub(super) fn produce(

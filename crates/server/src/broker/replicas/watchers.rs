@@ -79,6 +79,12 @@ impl Watch {
         self.wakes.notified().await;
     }
 
+    /// Reports a change of the partition that the fetch session calls `name`.
+    fn notify(&self, name: u64) {
+        self.changed().push(name);
+        self.wakes.notify_one();
+    }
+
     fn changed(&self) -> MutexGuard<'_, Vec<u64>> {
         self.changed.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -108,10 +114,24 @@ impl Watchers {
     pub(super) fn wake(&mut self) {
         for (watch, name) in self.0.drain(..) {
             if let Some(watch) = watch.upgrade() {
-                watch.changed().push(name);
-                watch.wakes.notify_one();
+                watch.notify(name);
             }
         }
+    }
+
+    /// Like [`Self::wake`], but only for the other fetch sessions of the follower of `session`.
+    pub(super) fn wake_other_sessions(&mut self, session: &Arc<Watch>) {
+        let Some(follower) = session.follower else {
+            return;
+        };
+
+        self.0.retain(|(watch, name)| match watch.upgrade() {
+            Some(other) if other.follower == Some(follower) && !Arc::ptr_eq(&other, session) => {
+                other.notify(*name);
+                false
+            }
+            _ => true,
+        });
     }
 
     /// The followers waiting for this partition to change, with their last fetch times.

@@ -218,14 +218,20 @@ impl Shared {
                 Ok(reply) => reply,
                 Err(error) => return Ok(Err(ErrorCode::from(error))),
             };
+            // A late request from a closed connection can replace a newer position of the follower.
+            // Its current session must then record that position again.
+            if scan.is_first {
+                state.wake_other_sessions(scan.watch);
+            }
             // Subscribe before the outputs run. If this fetch advanced the high watermark, `reply`
             // has the old one, and the partition must be scanned again.
             if !wanted.is_watched {
                 state.watch(scan.watch, Session::watch_name(scan.slot));
                 wanted.is_watched = true;
             }
-            let has_joined = match scan.reader {
-                Reader::Replica { id, .. } => state.replica.isr().contains(&id),
+            // Only the first scan of a request records a follower's position.
+            let may_skip = match scan.reader {
+                Reader::Replica { id, .. } => scan.is_first && state.replica.isr().contains(&id),
                 Reader::Consumer { .. } => true,
             };
             let preferred_read_replica = match (scan.rack, reply.found) {
@@ -269,7 +275,7 @@ impl Shared {
             };
             Ok(Ok(PartitionScan {
                 slot: scan.slot,
-                is_up_to_date: has_joined && !is_redirected && is_at_the_end(&reply),
+                is_up_to_date: may_skip && !is_redirected && is_at_the_end(&reply),
                 is_early: false,
                 is_behind,
                 preferred_read_replica,

@@ -2,8 +2,9 @@
 
 use klamm_metadata::AuthorizerConfig;
 use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::fetch::FetchRequest;
 
-use super::clients::{FETCH, batch, fetch_request, produce};
+use super::clients::{FETCH, batch, fetch, fetch_request, produce};
 use super::cluster::{Cluster, LISTENER, place};
 use crate::rpc::{Access, Authorizer, Client};
 
@@ -43,6 +44,44 @@ async fn follower_fetch_that_advances_the_high_watermark_gets_the_new_value_in_i
         }
     }
     assert_eq!(high_watermarks, [0, 1]);
+}
+
+/// The leader can receive a Fetch after the follower has closed its connection and fetched again.
+#[tokio::test(start_paused = true)]
+async fn overtaken_follower_fetch_does_not_hold_back_the_high_watermark() {
+    // With a wait, the overtaken request arrives during a Fetch of the session, and else after it.
+    for max_wait_ms in [0, 500] {
+        let cluster = Cluster::start(1, "").await;
+        cluster.create(&[&[1, 2, 3]]);
+        cluster.hosts(1, 0).await;
+        let leader = cluster.replicas(1);
+        produce(leader, 0, 1, batch(&["a"])).await;
+
+        let send = async |follower, mut request: FetchRequest| {
+            request.replica_state.replica_id = follower;
+            leader.fetch(request, FETCH, LISTENER).await.read()
+        };
+        let full = FetchRequest {
+            session_epoch: 0,
+            ..fetch_request(0, 1)
+        };
+        let session_id = send(2, full).await.session_id;
+        let unchanged = |session_epoch| FetchRequest {
+            session_id,
+            session_epoch,
+            max_wait_ms,
+            min_bytes: 1,
+            ..FetchRequest::default()
+        };
+
+        let overtaken = fetch_request(0, 0);
+        tokio::join!(biased; send(2, unchanged(1)), send(2, overtaken));
+        send(3, fetch_request(0, 1)).await;
+        send(2, unchanged(2)).await;
+
+        let high_watermark = fetch(leader, 0, 0).await.high_watermark;
+        assert_eq!(high_watermark, 1, "with a wait of {max_wait_ms} ms");
+    }
 }
 
 #[tokio::test]
