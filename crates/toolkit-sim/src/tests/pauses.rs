@@ -64,6 +64,21 @@ fn interruption_at_any_second_admits_no_rejecting_broker() {
 }
 
 #[test]
+fn pause_after_an_interruption_admits_no_rejecting_broker() {
+    for mut scenario in rejecting_brokers(1) {
+        // The watch of a roll survives a shorter interruption.
+        let is_roll = matches!(scenario.command, Command::Roll(_));
+        let seconds = if is_roll { 13 } else { 3 };
+        let interruption = Timeline::of(&scenario).election - WATCH / 2;
+        close_port(&mut scenario, interruption, seconds);
+
+        // The pause covers the start of the repeated search.
+        let second_search = Timeline::of(&scenario).election - WATCH;
+        assert_refusal(&scenario, second_search - SECOND);
+    }
+}
+
+#[test]
 fn interrupted_search_elects_no_unreachable_broker() {
     let mut scenario = election(true);
     scenario.strict = false;
@@ -248,9 +263,8 @@ fn assert_refusal(scenario: &Scenario, start: Duration) {
 
 /// Closes the port of the scenario's broker at `start`. The command that is running then must fail.
 fn assert_no_admission(scenario: &Scenario, start: Duration, seconds: u64) {
-    let broker = scenario.nodes.first().expect("the scenario has a broker");
     let mut closed = scenario.clone();
-    closed.inject(Fault::ClosedPort, broker.0, start, seconds);
+    close_port(&mut closed, start, seconds);
     let report = simulate(0, |_| closed);
 
     let next = |text| report.times_of(text).find(|&time| time >= start);
@@ -258,6 +272,11 @@ fn assert_no_admission(scenario: &Scenario, start: Duration, seconds: u64) {
         .is_some_and(|failure| next("klamm succeeds").is_none_or(|success| success > failure));
     let trace = report.trace.join("\n");
     assert!(has_failed && report.has_passed(), "{trace}\n{report}");
+}
+
+fn close_port(scenario: &mut Scenario, start: Duration, seconds: u64) {
+    let broker = scenario.nodes.first().expect("the scenario has a broker");
+    scenario.inject(Fault::ClosedPort, broker.0, start, seconds);
 }
 
 /// Returns each kind of command, with a new leader that rejects the producers of the only topic.

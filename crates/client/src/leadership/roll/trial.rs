@@ -37,6 +37,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return;
         }
 
+        // A watch that began only with the trial would take a producer's pause for an idle broker.
+        self.traffic.retain(|_, watch| !watch.has_failed());
         for id in roll.select(|node| node.is_broker && node.phase() == RollPhase::Starting) {
             let start = || roll.start_traffic_watch(&self.view, id);
             self.traffic.entry(id).or_insert_with(start);

@@ -180,10 +180,14 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
         let elections = untested.remove(&broker).unwrap_or_default();
         let has_failed_before = self.terms.failed.contains(&broker);
+
+        // An interrupted search may have seen a producer that is now pausing.
+        let expects_traffic =
+            self.terms.with_traffic.contains(&broker) || self.interrupted.contains(&broker);
         let candidate = Candidate {
             broker,
             traffic: self.traffic.remove(&broker),
-            expects_traffic: self.terms.with_traffic.contains(&broker),
+            expects_traffic,
             partitions: elections.keys().cloned().collect(),
             policy: self.terms.policy.clone(),
             search_time: SEARCH_TIME,
