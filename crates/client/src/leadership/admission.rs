@@ -76,7 +76,8 @@ pub(super) struct Candidate {
     pub(super) policy: Option<Policy>,
     /// Finds the steady partitions. Without it, silence is no evidence.
     pub(super) traffic: Option<TrafficWatch>,
-    /// Whether the command has seen a write to one of those partitions before the admission.
+    /// Whether the command has seen a write to one of those partitions before the admission, or has
+    /// had no working watch. One silent search does not show them idle then.
     pub(super) expects_traffic: bool,
     /// The time after which its partitions count as idle.
     pub(super) search_time: Duration,

@@ -79,6 +79,14 @@ fn pause_after_an_interruption_admits_no_rejecting_broker() {
 }
 
 #[test]
+fn pause_after_an_interrupted_search_of_a_roll_admits_no_rejecting_broker() {
+    let [_, _, _, mut roll, ..] = rejecting_brokers(1);
+    let after_settling = Timeline::of(&roll).election - SECOND;
+    close_port(&mut roll, after_settling, 13);
+    assert_refusal(&roll, Timeline::of(&roll).election - WATCH - SECOND);
+}
+
+#[test]
 fn interrupted_search_elects_no_unreachable_broker() {
     let mut scenario = election(true);
     scenario.strict = false;
@@ -121,25 +129,18 @@ fn write_seen_during_a_copy_counts() {
 
 #[test]
 fn write_seen_beside_an_idle_leader_counts() {
-    // The first run finds only the idle partitions in sync, so broker 1 is proven in the second.
-    let spec = ElectSpec {
-        runs: 2,
-        has_plan: true,
-    };
-    let mut scenario = Scenario::new(Command::Elect(spec), &[1], &[3, 3]);
-    scenario.inject(Fault::Stall, 1, Duration::ZERO, 27);
-
-    let cluster = &mut scenario.cluster;
-    cluster.returned = Some(BrokerId(1));
-    cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
-    cluster.topics[0].traffic = Traffic::Idle;
-    cluster.max_lag = Duration::from_secs(12);
-    cluster.catch_up_rate = Some(2);
-
+    let scenario = idle_leader();
     assert_refusal(
         &scenario,
         Timeline::of(&scenario).election - WATCH - 2 * SECOND,
     );
+}
+
+#[test]
+fn failed_read_does_not_spare_an_idle_leader_its_trial() {
+    let scenario = idle_leader();
+    let before_search = Timeline::of(&scenario).election - WATCH - 2 * SECOND;
+    assert_no_admission(&scenario, before_search, 13);
 }
 
 #[test]
@@ -307,6 +308,25 @@ fn rejecting_brokers(partitions: i32) -> [Scenario; 6] {
         scenario.cluster.topics[0].partitions = partitions;
     }
     scenarios
+}
+
+/// Returns a rejecting broker that already leads idle partitions.
+fn idle_leader() -> Scenario {
+    // The first run finds only the idle partitions in sync, so broker 1 is proven in the second.
+    let spec = ElectSpec {
+        runs: 2,
+        has_plan: true,
+    };
+    let mut scenario = Scenario::new(Command::Elect(spec), &[1], &[3, 3]);
+    scenario.inject(Fault::Stall, 1, Duration::ZERO, 27);
+
+    let cluster = &mut scenario.cluster;
+    cluster.returned = Some(BrokerId(1));
+    cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+    cluster.topics[0].traffic = Traffic::Idle;
+    cluster.max_lag = Duration::from_secs(12);
+    cluster.catch_up_rate = Some(2);
+    scenario
 }
 
 fn election(has_plan: bool) -> Scenario {

@@ -3,7 +3,7 @@
 //!
 //! A proven broker gets a trial if its partitions are idle, while one that it is to lead is being
 //! written. If it has led only new partitions, it gets one if those have committed nothing, while
-//! one that it is to lead has records.
+//! one that it is to lead has records. It also gets one if it does not respond to these reads.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::sample::Replica;
 use super::traffic::{Growth, growth, watch_growth};
-use crate::ReplicaOffsetKind::HighWatermark;
-use crate::{Admin, BrokerId, TopicPartition};
+use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
+use crate::{Admin, BrokerId, ClientError, TopicPartition};
 
 /// How long a broker's partitions may receive no record before it needs a trial.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
@@ -50,12 +50,19 @@ pub(crate) async fn doubtful_leaders(
         }
 
         tests.spawn(async move {
-            if leads_only_new {
+            let (is_doubtful, missing) = if leads_only_new {
                 let is_doubtful = has_committed_nothing(&broker, &led, &incoming).await;
-                is_doubtful.then_some((id, MissingProof::Records))
+                (is_doubtful, MissingProof::Records)
             } else {
                 let is_doubtful = is_silent(&broker, &led, &incoming).await;
-                is_doubtful.then_some((id, MissingProof::Writes))
+                (is_doubtful, MissingProof::Writes)
+            };
+
+            match is_doubtful {
+                Ok(true) => Some((id, missing)),
+                // A trial needs the same request.
+                Ok(false) | Err(ClientError::Unsupported { .. }) => None,
+                Err(_) => Some((id, MissingProof::Writes)),
             }
         });
     }
@@ -68,22 +75,26 @@ async fn has_committed_nothing(
     broker: &Replica,
     led: &[TopicPartition],
     incoming: &[TopicPartition],
-) -> bool {
-    let high_watermarks = broker.offsets(led, HighWatermark).await;
+) -> Result<bool, ClientError> {
+    let high_watermarks = broker.try_offsets(led, HighWatermark).await?;
     if high_watermarks.values().any(|mark| mark.offset.0 != 0) {
-        return false;
+        return Ok(false);
     }
 
-    let incoming_ends = broker.log_ends(incoming).await;
-    incoming_ends.values().any(|end| end.offset.0 > 0)
+    let incoming_ends = broker.try_offsets(incoming, LogEnd).await?;
+    Ok(incoming_ends.values().any(|end| end.offset.0 > 0))
 }
 
 /// Whether an `incoming` partition is being written, but none that `broker` leads. An idle
 /// partition keeps its ISR even under a broker that rejects its producers.
-async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPartition]) -> bool {
-    let incoming_ends = broker.log_ends(incoming).await;
+async fn is_silent(
+    broker: &Replica,
+    led: &[TopicPartition],
+    incoming: &[TopicPartition],
+) -> Result<bool, ClientError> {
+    let incoming_ends = broker.try_offsets(incoming, LogEnd).await?;
     if incoming_ends.values().all(|end| end.offset.0 == 0) {
-        return false;
+        return Ok(false);
     }
 
     let deadline = Instant::now() + MAX_SILENCE;
@@ -97,11 +108,11 @@ async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPa
     };
     let led_growth = watch_growth(broker, &led_ends, until_first_growth).await;
     if led_growth.is_some_and(|grown| !grown.is_empty()) {
-        return false;
+        return Ok(false);
     }
 
     // A failed read ends the watch early.
     sleep_until(deadline).await;
-    let latest_ends = broker.log_ends(incoming).await;
-    !growth(&incoming_ends, &latest_ends).is_empty()
+    let latest_ends = broker.try_offsets(incoming, LogEnd).await?;
+    Ok(!growth(&incoming_ends, &latest_ends).is_empty())
 }

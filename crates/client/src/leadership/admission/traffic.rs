@@ -13,7 +13,7 @@ use klamm_protocol::SmallString;
 use tokio::time::{Instant, sleep_until};
 
 use super::sample::Replica;
-use super::transactions::transactional_topics;
+use super::transactions::TransactionalTopics;
 use super::{Candidate, POLL_INTERVAL, TrafficWatch};
 use crate::ReplicaOffsetKind::LogEnd;
 use crate::{Admin, BrokerId, ClientError, ReplicaOffset, TopicPartition};
@@ -78,7 +78,7 @@ pub(super) struct Search {
     written: Growth,
     /// See [`Candidate::expects_traffic`].
     expects_traffic: bool,
-    inspected_topics: BTreeSet<SmallString>,
+    transactions: TransactionalTopics,
     /// The inspected topics that only the records of applications make grow.
     plain_topics: BTreeSet<SmallString>,
     /// The log ends at the last call of [`Self::written_sibling`].
@@ -112,7 +112,7 @@ impl Search {
             timeout: candidate.search_time,
             written: Growth::new(),
             expects_traffic: candidate.expects_traffic,
-            inspected_topics: BTreeSet::new(),
+            transactions: TransactionalTopics::default(),
             plain_topics: BTreeSet::new(),
             sibling_ends: LogEnds::new(),
         };
@@ -200,7 +200,7 @@ impl Search {
         steady: &BTreeSet<TopicPartition>,
         grown: &[TopicPartition],
     ) -> (TopicPartition, Traffic) {
-        self.inspect_topics(admin, view, steady, grown).await;
+        self.plain_topics = self.find_plain_topics(admin, view, steady, grown).await;
 
         let traffic = |name| {
             if self.has_traffic() && steady.contains(name) {
@@ -257,29 +257,28 @@ impl Search {
         self.plain_topics.contains(&name.topic)
     }
 
-    /// Finds the written topics that are neither internal nor known to be transactional. They
+    /// Returns the written topics that are neither internal nor known to be transactional. They
     /// include those of the partitions that have only `grown` earlier.
-    async fn inspect_topics(
+    async fn find_plain_topics(
         &mut self,
         admin: &Admin,
         view: &View,
         steady: &BTreeSet<TopicPartition>,
         grown: &[TopicPartition],
-    ) {
+    ) -> BTreeSet<SmallString> {
+        let mut topics = BTreeSet::new();
         let mut samples = Vec::new();
         for name in steady.iter().chain(self.written.keys()).chain(grown) {
             if samples.len() < MAX_INSPECTED_TOPICS
                 && !name.topic.starts_with("__")
-                && self.inspected_topics.insert(name.topic.clone())
+                && topics.insert(name.topic.clone())
             {
-                self.plain_topics.insert(name.topic.clone());
                 samples.push(name.clone());
             }
         }
 
-        for topic in transactional_topics(admin, view, &self.broker, samples).await {
-            self.plain_topics.remove(&topic);
-        }
+        let transactional = self.transactions.find(admin, view, &self.broker, samples);
+        &topics - &transactional.await
     }
 
     /// Returns another partition of the topic of `first` that has grown since the last call.

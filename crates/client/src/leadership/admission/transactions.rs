@@ -14,35 +14,51 @@ use crate::call::{Call, Effect};
 use crate::client::Route;
 use crate::{Admin, TopicPartition};
 
-/// Returns the transactional ones among the topics of `samples`, which has one partition of each.
-///
-/// The producer state of `replica` decides, but reading it needs READ on the topic. Otherwise, only
-/// a transaction that is open at this moment shows.
-pub(super) async fn transactional_topics(
-    admin: &Admin,
-    view: &View,
-    replica: &Replica,
-    samples: Vec<TopicPartition>,
-) -> BTreeSet<SmallString> {
-    let described = describe_producers(replica, &samples).await;
+/// What one search knows about its topics. It sends DescribeProducers only once for each, because a
+/// broker logs every denial.
+#[derive(Default)]
+pub(super) struct TransactionalTopics {
+    requested: BTreeSet<SmallString>,
+    /// Whether each topic with a readable producer state is transactional.
+    described: BTreeMap<SmallString, bool>,
+}
 
-    let mut found = BTreeSet::new();
-    let mut unknown = BTreeMap::<_, Vec<_>>::new();
-    for name in samples {
-        let partition = view.cluster.partition(&name.topic, name.partition.0);
-        if let Some(is_transactional) = described.get(&name.topic) {
-            found.extend(is_transactional.then_some(name.topic));
-        } else if let Some(leader) = partition.and_then(|partition| partition.leader) {
-            unknown.entry(leader).or_default().push(name);
+impl TransactionalTopics {
+    /// Returns the transactional ones among the topics of `samples`, which has one partition of
+    /// each.
+    ///
+    /// The producer state of `replica` decides, but reading it needs READ on the topic. Otherwise,
+    /// only a transaction that is open at this moment shows.
+    pub(super) async fn find(
+        &mut self,
+        admin: &Admin,
+        view: &View,
+        replica: &Replica,
+        samples: Vec<TopicPartition>,
+    ) -> BTreeSet<SmallString> {
+        let mut new = samples.clone();
+        new.retain(|name| self.requested.insert(name.topic.clone()));
+        self.described
+            .extend(describe_producers(replica, &new).await);
+
+        let mut found = BTreeSet::new();
+        let mut unknown = BTreeMap::<_, Vec<_>>::new();
+        for name in samples {
+            let partition = view.cluster.partition(&name.topic, name.partition.0);
+            if let Some(is_transactional) = self.described.get(&name.topic) {
+                found.extend(is_transactional.then_some(name.topic));
+            } else if let Some(leader) = partition.and_then(|partition| partition.leader) {
+                unknown.entry(leader).or_default().push(name);
+            }
         }
-    }
 
-    let reads = unknown.into_iter().filter_map(|(leader, names)| {
-        Some(open_transactions(Replica::new(admin, view, leader)?, names))
-    });
-    let open = reads.collect::<JoinSet<_>>().join_all().await;
-    found.extend(open.into_iter().flatten());
-    found
+        let reads = unknown.into_iter().filter_map(|(leader, names)| {
+            Some(open_transactions(Replica::new(admin, view, leader)?, names))
+        });
+        let open = reads.collect::<JoinSet<_>>().join_all().await;
+        found.extend(open.into_iter().flatten());
+        found
+    }
 }
 
 /// Returns whether each readable topic has a producer that has used a transaction.

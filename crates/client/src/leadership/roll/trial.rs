@@ -37,8 +37,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return;
         }
 
-        // A watch that began only with the trial would take a producer's pause for an idle broker.
-        self.traffic.retain(|_, watch| !watch.has_failed());
         for id in roll.select(|node| node.is_broker && node.phase() == RollPhase::Starting) {
             let start = || roll.start_traffic_watch(&self.view, id);
             self.traffic.entry(id).or_insert_with(start);
@@ -143,10 +141,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         };
 
         // The watch that began during the settling serves one trial.
-        let traffic = match self.traffic.remove(&id) {
+        let watch = self.traffic.remove(&id).filter(|watch| !watch.has_failed());
+
+        // A watch that begins only now could take a producer's pause for an idle broker.
+        let expects_traffic = watch.is_none();
+        let traffic = match watch {
             _ if options.is_hurried() => None,
-            Some(watch) if !watch.has_failed() => Some(watch),
-            _ => Some(self.roll.start_traffic_watch(&self.view, id)),
+            Some(watch) => Some(watch),
+            None => Some(self.roll.start_traffic_watch(&self.view, id)),
         };
 
         Candidate {
@@ -154,7 +156,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             partitions,
             policy: None,
             traffic,
-            expects_traffic: false,
+            expects_traffic,
             search_time: options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
             idle_test,
             doubt: must_pass.then_some(Doubt::FailedTrial),

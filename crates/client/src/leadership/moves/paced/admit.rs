@@ -144,6 +144,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
         // The broker may have restarted, so the second attempt includes its screening.
         if admission.is_interrupted && self.interrupted.insert(broker) {
+            self.terms.with_traffic.insert(broker);
             self.screened.clear();
             return Ok(());
         }
@@ -180,14 +181,10 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
         let elections = untested.remove(&broker).unwrap_or_default();
         let has_failed_before = self.terms.failed.contains(&broker);
-
-        // An interrupted search may have seen a producer that is now pausing.
-        let expects_traffic =
-            self.terms.with_traffic.contains(&broker) || self.interrupted.contains(&broker);
         let candidate = Candidate {
             broker,
             traffic: self.traffic.remove(&broker),
-            expects_traffic,
+            expects_traffic: self.terms.with_traffic.contains(&broker),
             partitions: elections.keys().cloned().collect(),
             policy: self.terms.policy.clone(),
             search_time: SEARCH_TIME,
@@ -235,7 +232,14 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
     /// The brokers are admitted in turn, but share the time that finding steady traffic takes.
     fn watch_traffic(&mut self, untested: &BTreeMap<BrokerId, Elections<'c, W::Change>>) {
-        self.traffic.retain(|_, watch| !watch.has_failed());
+        self.traffic.retain(|&broker, watch| {
+            let has_failed = watch.has_failed();
+            if has_failed {
+                self.terms.with_traffic.insert(broker);
+            }
+            !has_failed
+        });
+
         for (&broker, elections) in untested {
             self.traffic.entry(broker).or_insert_with(|| {
                 let names = elections.keys().cloned().collect();
