@@ -1,5 +1,5 @@
 # probe-patch.yaml as values for Bitnami's Kafka chart 32.4.4. See docs/guides/kubernetes.md.
-# EDIT: Helm replaces lists. If your values have one of the three below, add its items here.
+# Helm replaces lists. If your values have one of the three below, move yours to the top level.
 ---
 broker: &probed
   podManagementPolicy: Parallel
