@@ -37,6 +37,7 @@ mod format;
 mod gap;
 mod glob;
 mod hang;
+mod load;
 mod maintenance;
 mod merge;
 mod placement;
@@ -77,6 +78,7 @@ pub use gap::{LogLimits, TimedOffset};
 pub use glob::matches_glob;
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
+pub use load::{LoadSample, LoadUnit, Rate};
 pub use maintenance::{Correction, MaintenanceRisk};
 pub use merge::{Difference, Snapshots};
 pub use placement::{
