@@ -26,6 +26,7 @@ jobs:
           go-version-file: interop/clients/go/go.mod
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: Swatinem/rust-cache@v2
       - run: bash .ci/run
 
   # The drill and the workspace's tests. The other suites need Linux. macOS is untested,
@@ -39,6 +40,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: brew install openssl@3
+      - uses: Swatinem/rust-cache@v2
       - run: cargo run --locked -- drill
       - run: cargo test --workspace --all-targets --locked --no-fail-fast
 
@@ -52,13 +54,16 @@ jobs:
         suites:
           - advisories
           - msrv
-          - semver
+          - semver_latest
     steps:
       - uses: actions/checkout@v4
         with:
-          # semver builds the released commits.
+          # semver_latest builds the last released commit.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.suites }}
       - run: bash .ci/full ${{ matrix.suites }}
 
   privileged:
@@ -84,6 +89,9 @@ jobs:
           go-version-file: interop/clients/go/go.mod
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: release
       - run: bash .ci/full install ${{ matrix.suites }}
 
   # The frozen, long and random suites. .ci/full draws a seed, and prints how to replay it.
@@ -100,13 +108,17 @@ jobs:
       fail-fast: false
       matrix:
         suites:
-          - tests
+          - tests server_sim
           - workstation
           - codec controller twins
           - safety
           - lifecycle
           - toolkit
           - toolkit_sim
+          - admission advice
+          - reassignments
+          - build elections server_elections security authorization
+          - applications junit timers
           - quorum mixed
           - broker records
           - migration detection upgrade
@@ -121,6 +133,9 @@ jobs:
           go-version-file: interop/clients/go/go.mod
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: release
       - run: bash .ci/full install ${{ matrix.suites }}
 
   # Fresh seeds of the toolkit's simulator. The job's summary lists every failed run. The job fails
@@ -135,6 +150,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: Swatinem/rust-cache@v2
       - run: bash .ci/full toolkit_sim_fresh
       - if: always()
         run: |

@@ -1,6 +1,6 @@
 //! Every suite of `.ci/suites` runs in a workflow, or in the release steps of CONTRIBUTING.md.
-
-use std::collections::BTreeSet;
+//!
+//! Any test can have a long form, so only a run by `.ci/full` counts. The static suites are exempt.
 
 use super::Finding;
 use super::source::Source;
@@ -23,13 +23,13 @@ pub(super) fn check(sources: &[Source], findings: &mut Vec<Finding>) {
         find("no suite was found; list them as NAME_SUITES=(...)".to_owned());
     }
 
-    let selected: BTreeSet<_> = sources.iter().flat_map(selections).collect();
-    for Suite { name, group } in suites {
-        let runs_with_group = group.is_some_and(|group| selected.contains(group));
-        if !runs_with_group && !selected.contains(name) {
+    let selected: Vec<_> = sources.iter().flat_map(selections).collect();
+    for suite in suites {
+        if !selected.iter().any(|selection| selection.covers(&suite)) {
             find(format!(
-                "the suite {name} never runs; add it to a workflow, or to the release steps in \
-                 CONTRIBUTING.md"
+                "the suite {} never runs in full; pass it to .ci/full in a workflow, or in the \
+                 release steps in CONTRIBUTING.md",
+                suite.name
             ));
         }
     }
@@ -39,6 +39,22 @@ struct Suite<'a> {
     name: &'a str,
     /// The argument of `.ci/run` that selects the suite's whole list.
     group: Option<&'static str>,
+    has_long_form: bool,
+}
+
+/// An argument of `.ci/run` or `.ci/full`.
+#[derive(Clone, Copy)]
+struct Selection<'a> {
+    /// A suite or a group.
+    name: &'a str,
+    is_long: bool,
+}
+
+impl Selection<'_> {
+    fn covers(self, suite: &Suite<'_>) -> bool {
+        let is_named = self.name == suite.name || Some(self.name) == suite.group;
+        is_named && (self.is_long || !suite.has_long_form)
+    }
 }
 
 /// Reads the lists of suites, which are Bash arrays.
@@ -49,18 +65,23 @@ fn suites(script: &str) -> Vec<Suite<'_>> {
             continue;
         };
 
-        let group = match before.lines().next_back() {
+        let list = before.lines().next_back();
+        let group = match list {
             Some("BUILD" | "STATIC" | "INTEROP") => Some("default"),
             Some("FROZEN") => Some("frozen"),
             _ => None,
         };
-        suites.extend(names.split_whitespace().map(|name| Suite { name, group }));
+        suites.extend(names.split_whitespace().map(|name| Suite {
+            name,
+            group,
+            has_long_form: list != Some("STATIC"),
+        }));
     }
     suites
 }
 
 /// Returns the suites and groups that a file runs.
-fn selections(source: &Source) -> Vec<&str> {
+fn selections(source: &Source) -> Vec<Selection<'_>> {
     if source.path.starts_with(".github/workflows/") {
         workflow_selections(&source.text)
     } else if source.path == "CONTRIBUTING.md" {
@@ -70,7 +91,7 @@ fn selections(source: &Source) -> Vec<&str> {
     }
 }
 
-fn release_selections(page: &str) -> Vec<&str> {
+fn release_selections(page: &str) -> Vec<Selection<'_>> {
     page.split("\n## ")
         .filter(|section| section.starts_with("Release\n"))
         .flat_map(|section| section.split('`'))
@@ -79,7 +100,7 @@ fn release_selections(page: &str) -> Vec<&str> {
 }
 
 /// A job may take its suites from a matrix, as a list named `suites` with one item on each line.
-fn workflow_selections(workflow: &str) -> Vec<&str> {
+fn workflow_selections(workflow: &str) -> Vec<Selection<'_>> {
     let mut lines = workflow
         .lines()
         .map(|line| line.split_once('#').map_or(line, |(code, _)| code).trim())
@@ -95,24 +116,31 @@ fn workflow_selections(workflow: &str) -> Vec<&str> {
                 matrix.extend(item.split_whitespace().skip(1));
             }
         } else if let Some((_, command)) = line.split_once("run: ") {
-            let words = arguments(command);
-            if words.contains(&"matrix.suites") {
-                selected.append(&mut matrix);
+            for argument in arguments(command) {
+                if argument.name == "matrix.suites" {
+                    selected.extend(matrix.drain(..).map(|name| Selection { name, ..argument }));
+                } else {
+                    selected.push(argument);
+                }
             }
-            selected.extend(words);
         }
     }
     selected
 }
 
 /// Returns the arguments of a command that runs suites, and none for any other text.
-fn arguments(command: &str) -> Vec<&str> {
+fn arguments(command: &str) -> Vec<Selection<'_>> {
     let words: Vec<_> = command.split_whitespace().collect();
-    match words.as_slice() {
-        ["bash", ".ci/run"] => vec!["default"],
-        ["bash", ".ci/run" | ".ci/full", names @ ..] => names.to_vec(),
-        _ => Vec::new(),
-    }
+    let (names, is_long) = match words.as_slice() {
+        ["bash", ".ci/run"] => (&["default"][..], false),
+        ["bash", ".ci/run", names @ ..] => (names, false),
+        ["bash", ".ci/full", names @ ..] => (names, true),
+        _ => return Vec::new(),
+    };
+    names
+        .iter()
+        .map(|&name| Selection { name, is_long })
+        .collect()
 }
 
 #[cfg(test)]
@@ -123,25 +151,34 @@ mod tests {
     const WORKFLOW: &str = ".github/workflows/ci.yml";
     const MATRIX: &str = "suites:\n  - tests gaps\n  # - soak\n  - codec\nsteps:\n";
 
-    #[track_caller]
-    fn assert_reported(path: &str, text: &str, expected: &[&str]) {
+    /// Returns the suites of `lists` that the file at `path` does not run.
+    fn reported(lists: &str, path: &str, text: &str) -> Vec<String> {
         let sources = [
-            Source::new(DEFINITIONS.into(), LISTS.into()),
+            Source::new(DEFINITIONS.into(), lists.into()),
             Source::new(path.into(), text.into()),
         ];
         let mut findings = Vec::new();
         check(&sources, &mut findings);
 
-        let names: Vec<_> = findings
+        findings
             .iter()
             .filter_map(|finding| finding.text.split(' ').nth(2))
-            .collect();
-        assert_eq!(names, expected);
+            .map(str::to_owned)
+            .collect()
+    }
+
+    #[track_caller]
+    fn assert_reported(path: &str, text: &str, expected: &[&str]) {
+        assert_eq!(reported(LISTS, path, text), expected);
     }
 
     #[test]
     fn step_runs_its_suites_and_groups() {
-        assert_reported(WORKFLOW, "- run: bash .ci/run", &["codec", "gaps", "soak"]);
+        assert_reported(
+            WORKFLOW,
+            "- run: bash .ci/full tests",
+            &["codec", "gaps", "soak"],
+        );
         assert_reported(
             WORKFLOW,
             "- run: bash .ci/full frozen soak",
@@ -150,8 +187,15 @@ mod tests {
     }
 
     #[test]
+    fn short_form_is_enough_only_for_a_static_suite() {
+        let lists = "BUILD_SUITES=(tests)\nSTATIC_SUITES=(lint)\nINTEROP_SUITES=(advice)\n";
+        let job = "- run: bash .ci/run\n- run: bash .ci/run advice\n- run: bash .ci/full tests";
+        assert_eq!(reported(lists, WORKFLOW, job), ["advice"]);
+    }
+
+    #[test]
     fn job_names_and_comments_run_nothing() {
-        let job = "gaps:\n# - run: bash .ci/full soak\n- run: bash .ci/run tests # codec";
+        let job = "gaps:\n# - run: bash .ci/full soak\n- run: bash .ci/full tests # codec";
         assert_reported(WORKFLOW, job, &["codec", "gaps", "soak"]);
     }
 
@@ -164,7 +208,7 @@ mod tests {
 
     #[test]
     fn only_commands_in_the_release_steps_count() {
-        let page = "`bash .ci/run`\n## Release\n`bash .ci/full gaps`, not `codec`\n\
+        let page = "`bash .ci/full tests`\n## Release\n`bash .ci/full gaps`, not `codec`\n\
                     ## Other\n`bash .ci/full soak`";
         assert_reported("CONTRIBUTING.md", page, &["tests", "codec", "soak"]);
     }
