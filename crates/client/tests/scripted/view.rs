@@ -15,6 +15,7 @@ mod recovery;
 mod roll;
 mod states;
 mod unreachable;
+mod unread;
 mod unserved;
 mod waves;
 

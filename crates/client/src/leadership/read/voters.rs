@@ -11,18 +11,26 @@ use tokio::task::JoinSet;
 
 use super::listeners::probe_voter;
 use super::view::forwarder;
-use crate::{Admin, QuorumDescription};
+use crate::{Admin, ClientError, QuorumDescription};
 
 /// Names the voters that do not respond or have an expired certificate, if a majority depends on
-/// them once `stopping` are down. If no voter responds, a firewall is the likely cause.
+/// them once `stopping` are down. If no voter responds, a firewall is the likely cause. A failed
+/// read of the voters' endpoints is missing evidence too.
 pub async fn unreachable_voters(
     admin: &Admin,
     stopping: &BTreeSet<BrokerId>,
     is_checked: impl Fn(&str) -> bool,
 ) -> Vec<Unverified> {
-    // The view reports a quorum that cannot be read.
-    let Ok(described) = forwarder(admin).describe_quorum().await else {
-        return Vec::new();
+    let described = match forwarder(admin).describe_quorum().await {
+        Ok(described) => described,
+        // The view has met the same refusal, and reports it.
+        Err(ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. }) => {
+            return Vec::new();
+        }
+        Err(error) => {
+            let subject = "that the remaining controllers can vote";
+            return vec![Unverified::new(None, subject, error)];
+        }
     };
 
     let quorum = Quorum::from(&described);

@@ -81,16 +81,27 @@ impl Roll<'_> {
             return Ok(());
         }
 
+        let is_revert = options.expect == options.expect.reverted();
         for node in self.plan.in_state(RollState::Finished) {
-            let is_selected = options.nodes.is_empty() || options.nodes.contains(&node.id);
-            if is_selected && let Some(Ok(profile)) = current.get(&node.id) {
-                let changes = node.changes().unwrap_or_default();
-                options
-                    .expect
-                    .judge(profile, changes, node.is_broker)
-                    .map_err(|mismatch| {
-                        PlanError::FinishedWithout(node.id, mismatch.to_string())
-                    })?;
+            if !options.nodes.is_empty() && !options.nodes.contains(&node.id) {
+                continue;
+            }
+
+            match current.get(&node.id) {
+                Some(Ok(profile)) => {
+                    let changes = node.changes().unwrap_or_default();
+                    options
+                        .expect
+                        .judge(profile, changes, node.is_broker)
+                        .map_err(|mismatch| {
+                            PlanError::FinishedWithout(node.id, mismatch.to_string())
+                        })?;
+                }
+                // No run has compared this node. A revert must stay possible all the same.
+                Some(Err(reason)) if !node.has_declared_change() && !is_revert => {
+                    return Err(PlanError::Incomparable(node.id, reason.to_string()));
+                }
+                _ => {}
             }
         }
         Ok(())

@@ -160,7 +160,12 @@ impl Roll<'_> {
         let results = self.probe_brokers(view, brokers).await;
         results
             .into_iter()
-            .filter_map(|(id, result)| doubt(id, &result.ok()?))
+            .filter_map(|(id, result)| match result {
+                Ok(current) => doubt(id, &current),
+                // A failed request does not show that the listener was repaired.
+                Err(unlisted) if unlisted.is_transient => doubt(id, baseline.of(id)?),
+                Err(_) => None,
+            })
             .collect()
     }
 

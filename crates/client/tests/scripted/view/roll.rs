@@ -1,8 +1,8 @@
 //! A roll that continues after the restart of its first node.
 
-use klamm_client::leadership::plan::{RollNode, RollPhase, RollPlan};
+use klamm_client::leadership::plan::{self, PlanError, RollNode, RollPhase, RollPlan};
 use klamm_client::leadership::{
-    Roll, RollChoice, RollFile, RollOptions, RollPart, StopCause, WaitReason,
+    LeadershipError, Roll, RollChoice, RollFile, RollOptions, RollPart, StopCause, WaitReason,
 };
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -343,4 +343,74 @@ async fn only_a_transient_error_is_retried() {
         assert!(error.to_string().contains(&code.to_string()), "{error}");
         assert_eq!(started.elapsed() < WAIT / 10, is_permanent, "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_probe_keeps_the_doubt_about_a_successor() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 3).await;
+    f.node().enter(RollPhase::Verified);
+    for id in 1..=3 {
+        let mut listener = plan::Listener::default();
+        listener.address = format!("external-{id}:9094");
+        if id == 2 {
+            let fault = plan::ListenerFault::Unreachable;
+            listener.faults.insert(fault, "refused".to_owned());
+        }
+        let listeners = [("EXTERNAL".to_owned(), listener)].into();
+        f.plan.listeners.record(BrokerId(id), listeners);
+    }
+
+    // Broker 2 describes everything except its listeners.
+    cluster.broker(2).on(|_, request: DescribeConfigsRequest| {
+        let results = request.resources.into_iter().map(|resource| {
+            let mut keys = resource.configuration_keys.iter().flatten();
+            let fails = keys.any(|key| *key == *"listener.security.protocol.map");
+            let min_isr = DescribeConfigsResourceResult {
+                name: "min.insync.replicas".into(),
+                value: Some("1".into()),
+                ..Default::default()
+            };
+            DescribeConfigsResult {
+                error_code: i16::from(fails) * ErrorCode::INVALID_REQUEST.0,
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+                configs: vec![min_isr],
+                ..Default::default()
+            }
+        });
+        Reply::Answer(DescribeConfigsResponse {
+            results: results.collect(),
+            ..Default::default()
+        })
+    });
+
+    f.options.part = RollPart::Before(BrokerId(1));
+    assert_eq!(f.run().await, None);
+    let subject = "that broker 2 can take over leadership";
+    assert!(f.plan.unverified().any(|item| item.subject == subject));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_node_that_finished_without_expectations_meets_none() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 3).await;
+    f.options.nodes.insert(BrokerId(1));
+    f.plan = RollPlan::new(&view(&cluster).await, &f.options.nodes, false, None).unwrap();
+    let finished = f.node().id;
+    f.node().enter(RollPhase::Verified);
+    set_configs(
+        &cluster,
+        finished.0 as usize,
+        Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+    );
+
+    let expectation = "min.insync.replicas=1".parse::<plan::Expectation>();
+    f.options.expect = [expectation.unwrap()].into_iter().collect();
+    let roll = Roll::plan(&f.admin, f.options, |_| true, Some(&f.plan)).await;
+    let error = roll.map(drop).unwrap_err();
+    assert!(
+        matches!(error, LeadershipError::Plan(PlanError::Incomparable(id, _)) if id == finished),
+        "{error}"
+    );
 }

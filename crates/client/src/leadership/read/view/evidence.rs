@@ -69,7 +69,8 @@ impl ViewRead<'_> {
         measured
             .unapplied
             .retain(|id, _| options.health && !measured.faults.contains_key(id));
-        let rejected = unserved::confirm(admin, view, &measured.unapplied).await;
+        let (rejected, unread) = unserved::confirm(admin, view, &measured.unapplied).await;
+        measured.unverified.extend(unread);
 
         // An ISR may have shrunk during the wait, and a reorder from older metadata would revert a
         // reassignment that has completed since.

@@ -93,6 +93,10 @@ pub(super) async fn measure(
     .await;
 
     let mut unverified = unsampled_brokers(view);
+    for (id, reason) in sampler.unread_leaders {
+        unverified.push(not_verified(id, reason));
+    }
+
     let mut failures = BTreeMap::new();
     for (id, error) in sampler.failures {
         // Any other error came in a response, so it is no evidence that the broker has failed.
@@ -110,7 +114,9 @@ pub(super) async fn measure(
         total_lags,
         unapplied,
         unverified,
-        is_outdated: changes.has_obsolete_lag || started.elapsed() > LagTracker::MAX_DELAY,
+        is_outdated: changes.has_obsolete_lag
+            || sampler.has_waited
+            || started.elapsed() > LagTracker::MAX_DELAY,
         shrinks: changes.shrinks,
     }
 }

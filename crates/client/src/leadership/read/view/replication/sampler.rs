@@ -10,7 +10,9 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::Brokers;
 use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
-use crate::{ClientError, PartitionError, ReplicaOffset};
+use crate::leadership::Poller;
+use crate::leadership::read::view::unserved::{describe_failed_read, is_failed_read};
+use crate::{ClientError, PartitionError, ReplicaOffset, TopicPartition};
 
 /// The number of replicas in a batch, whose requests take about 400 kB together.
 pub(super) const BATCH_SIZE: usize = 12_000;
@@ -22,6 +24,11 @@ pub(super) type Replica<'a> = (&'a SmallString, i32, BrokerId);
 pub(super) struct Sampler<'a> {
     pub(super) brokers: Brokers<'a>,
     pub(super) failures: BTreeMap<BrokerId, ClientError>,
+    /// The leaders that have failed to read a partition for the whole evidence timeout, each with
+    /// the reason.
+    pub(super) unread_leaders: BTreeMap<BrokerId, String>,
+    /// Whether a sample has waited for a leader's failed read to succeed.
+    pub(super) has_waited: bool,
 }
 
 type EndOffset = Result<ReplicaOffset, PartitionError>;
@@ -49,6 +56,8 @@ impl<'a> Sampler<'a> {
         Self {
             brokers,
             failures: BTreeMap::new(),
+            unread_leaders: BTreeMap::new(),
+            has_waited: false,
         }
     }
 
@@ -69,7 +78,7 @@ impl<'a> Sampler<'a> {
                 );
             }
         }
-        let log_ends = self.read(&replicas, LogEnd).await;
+        let log_ends = self.read_log_ends(partitions, &replicas).await;
 
         // The reused list now holds only leaders.
         replicas.clear();
@@ -87,6 +96,27 @@ impl<'a> Sampler<'a> {
         PartitionSample {
             log_ends,
             high_watermarks,
+        }
+    }
+
+    /// Reads the `replicas` of `partitions`. No follower can show a lag without its leader's
+    /// offset, so a leader's failed read is repeated, and then recorded.
+    async fn read_log_ends(
+        &mut self,
+        partitions: &[(&SmallString, &Partition)],
+        replicas: &[Replica<'_>],
+    ) -> Sample {
+        let mut poller = Poller::new(self.brokers.timeout);
+        loop {
+            let log_ends = self.read(replicas, LogEnd).await;
+            let mut unread = log_ends.unread_leaders(partitions);
+            unread.retain(|id, _| !self.unread_leaders.contains_key(id));
+
+            if unread.is_empty() || !poller.tick().await {
+                self.unread_leaders.extend(unread);
+                return log_ends;
+            }
+            self.has_waited = true;
         }
     }
 
@@ -182,6 +212,26 @@ impl Sample {
     pub(super) fn offset(&self, topic: &SmallString, index: i32, broker: BrokerId) -> Option<i64> {
         let end = self.get(topic, index, broker)?.as_ref().ok()?;
         Some(end.offset.0)
+    }
+
+    /// Returns the leaders that have failed to read one of `partitions`, each with the reason.
+    fn unread_leaders(
+        &self,
+        partitions: &[(&SmallString, &Partition)],
+    ) -> BTreeMap<BrokerId, String> {
+        let mut unread = BTreeMap::new();
+        for &(name, partition) in partitions {
+            if let Some(leader) = partition.leader
+                && let Some(Err(error)) = self.get(name, partition.index, leader)
+                && is_failed_read(error)
+            {
+                let name = TopicPartition::new(name.clone(), partition.index);
+                unread
+                    .entry(leader)
+                    .or_insert_with(|| describe_failed_read(&name, error));
+            }
+        }
+        unread
     }
 }
 
