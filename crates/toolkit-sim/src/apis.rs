@@ -29,7 +29,7 @@ use klamm_protocol::{ApiKey, BrokerId, Bytes, Request, VersionRange, frame};
 
 use crate::checker::Checker;
 use crate::cluster::{Cluster, Node};
-use crate::fault::{Boundary, Fault};
+use crate::fault::{Boundary, Fault, Read, ReadScope};
 use crate::scenario::Change;
 use crate::steps::{StepKind, Steps};
 
@@ -71,6 +71,12 @@ impl Context<'_> {
             || route.is_forwarded && !self.cluster.reaches_controller(self.node)
             || route.is_forwarded && !self.steps.survives_save(self.cluster)
             || api.key == ApiKey::METADATA && self.is_listing(request);
+        if matches!(
+            api.key,
+            ApiKey::LIST_OFFSETS | ApiKey::DESCRIBE_CONFIGS | ApiKey::DESCRIBE_LOG_DIRS
+        ) {
+            self.steps.note_read(self.cluster);
+        }
         (!must_wait).then(|| (route.serve)(self, request))
     }
 
@@ -78,6 +84,21 @@ impl Context<'_> {
         self.cluster.now < self.sent_at + self.cluster.spec.listing_time
             && frame::decode_request::<MetadataRequest>(request)
                 .is_ok_and(|(_, body)| body.value.topics.is_none())
+    }
+
+    /// Whether the node fails `read` for the whole broker.
+    fn fails_all(&self, read: Read) -> bool {
+        self.node().has(Fault::Unreadable(read, ReadScope::Broker))
+    }
+
+    /// Whether the node fails `read` for a topic, or for one of its partitions.
+    fn fails(&self, read: Read, topic: &str, partition: Option<i32>) -> bool {
+        let has = |scope| self.node().has(Fault::Unreadable(read, scope));
+        let first_topic = self.cluster.spec.topics.first();
+        let is_first_topic = first_topic.is_some_and(|first| first.name == topic);
+        let is_in_scope =
+            has(ReadScope::Topic) || has(ReadScope::Partition) && partition == Some(0);
+        self.fails_all(read) || is_first_topic && is_in_scope
     }
 
     fn node(&self) -> &Node {

@@ -22,6 +22,7 @@ mod commits;
 mod diagnosis;
 mod elections;
 mod evidence;
+mod idleness;
 mod proven;
 mod recovery;
 mod refusals;

@@ -62,6 +62,30 @@ pub(crate) enum Fault {
     TopicDeletion,
     /// The logs lose their unflushed records. This accompanies a [`Self::Crash`].
     PowerLoss,
+    /// The broker fails one kind of read. Replication and the applications are not affected.
+    Unreadable(Read, ReadScope),
+}
+
+/// A request that [`Fault::Unreadable`] fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Read {
+    /// ListOffsets returns KAFKA_STORAGE_ERROR.
+    Offsets,
+    /// DescribeConfigs returns UNKNOWN_SERVER_ERROR.
+    Configs,
+    /// DescribeLogDirs omits the logs, or returns UNKNOWN_SERVER_ERROR for the whole broker.
+    LogDirs,
+}
+
+/// The resources for which a [`Read`] fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ReadScope {
+    /// Partition 0 of the scenario's first topic. A partition has no configs.
+    Partition,
+    /// The scenario's first topic.
+    Topic,
+    /// Every topic, and the broker itself.
+    Broker,
 }
 
 impl Fault {
@@ -93,6 +117,18 @@ impl Fault {
     /// partition have no single right result.
     pub(crate) const BESIDE_REASSIGNMENT: [Self; 3] =
         [Self::ConfigReset, Self::TopicCreation, Self::TopicDeletion];
+
+    /// Each read that can fail, in each of its scopes.
+    pub(crate) const UNREADABLE: [(Read, ReadScope); 8] = [
+        (Read::Offsets, ReadScope::Partition),
+        (Read::Offsets, ReadScope::Topic),
+        (Read::Offsets, ReadScope::Broker),
+        (Read::Configs, ReadScope::Topic),
+        (Read::Configs, ReadScope::Broker),
+        (Read::LogDirs, ReadScope::Partition),
+        (Read::LogDirs, ReadScope::Topic),
+        (Read::LogDirs, ReadScope::Broker),
+    ];
 
     /// Whether the broker, as a leader, fails its clients or followers, or appears to.
     pub(crate) fn impairs_leader(self) -> bool {

@@ -43,6 +43,7 @@ use crate::cluster::Cluster;
 use crate::operator::Operator;
 pub use crate::report::Report;
 use crate::scenario::Scenario;
+use crate::steps::Step;
 pub use crate::survey::{Producers, Survey};
 use crate::world::World;
 
@@ -84,7 +85,9 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
         report.steps = std::mem::take(&mut world.steps().taken);
         if is_listing {
             let steps = report.steps.iter().enumerate();
-            let lines = steps.map(|(index, step)| format!("step {index}: {step:?}"));
+            let lines = steps.map(|(index, Step { kind, at, node, .. })| {
+                format!("step {index}: {kind:?} at {at:?}, node {node:?}")
+            });
             report.trace.extend(lines);
         }
         report

@@ -218,6 +218,7 @@ impl Operator {
                 exit = Box::pin(async { command(&self.connect().await?).await }) => Some(exit),
             };
             if let Some(Ok(())) = exit {
+                self.world.check(Checker::check_no_rejecting_leader);
                 self.world.check(Checker::check_commits);
             }
             self.world.checker().running_since = None;
@@ -309,6 +310,8 @@ impl Operator {
     fn note_unverified(&self, items: &[Unverified]) {
         self.world
             .check(|checker, cluster| checker.note_unverified(cluster, items));
+        self.world
+            .check(|checker, cluster| checker.check_idle_notes(cluster, items));
     }
 
     fn note_admissions(&self, admissions: &[Admission]) {
@@ -316,6 +319,8 @@ impl Operator {
             self.trace(admission);
             self.world
                 .check(|checker, cluster| checker.check_admission(cluster, admission));
+            self.world
+                .check(|checker, cluster| checker.check_idle_admission(cluster, admission));
             self.reach(Milestone::Admission(admission.result.name()));
         }
     }

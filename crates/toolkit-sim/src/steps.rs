@@ -12,12 +12,14 @@ use tokio::sync::oneshot;
 use crate::cluster::Cluster;
 
 /// A point at which a command changes something, or begins to rely on what it has read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) kind: StepKind,
     pub(crate) at: Duration,
     /// The node that the step elects, promotes, restarts or verifies.
     pub(crate) node: Option<BrokerId>,
+    /// The ticks since the previous step in which klamm has read offsets, configs or log directories.
+    pub(crate) reads: Vec<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +44,8 @@ pub(crate) struct Steps {
     /// The watched files, and their last known content.
     files: Vec<(PathBuf, Option<Vec<u8>>)>,
     process: Option<Process>,
+    /// The [`Step::reads`] of the next step.
+    reads: Vec<Duration>,
 }
 
 struct Process {
@@ -76,8 +80,18 @@ impl Steps {
         if self.fatal_step == Some(self.taken.len()) {
             self.exit();
         }
-        let at = cluster.now;
-        self.taken.push(Step { kind, at, node });
+        self.taken.push(Step {
+            kind,
+            at: cluster.now,
+            node,
+            reads: std::mem::take(&mut self.reads),
+        });
+    }
+
+    pub(crate) fn note_read(&mut self, cluster: &Cluster) {
+        if self.reads.last() != Some(&cluster.now) {
+            self.reads.push(cluster.now);
+        }
     }
 
     /// Takes the step of a save, if there has been one. Returns whether the process still runs.

@@ -21,6 +21,10 @@
 //! Except for rolls, each base also has five variants, such as `drain+old`: `old` (Kafka 3.5),
 //! `proxies`, `large`, `combined` and `short-backoff`.
 //!
+//! The bases `unread-COMMAND` admit a broker that rejects producers, and `unread-COMMAND-healthy` a
+//! working one. Their only disruption is a read that fails, from each read before a step onwards:
+//! `Offsets-Partition-3s-7` fails ListOffsets for one partition, for 3 s from read 7.
+//!
 //! The cases `links/SET/VARIANT` cut each of the 64 sets of links among three brokers, with four
 //! kinds of traffic, two min ISRs, and before and after the ISRs shrink. The operator checks the
 //! stop of each broker, and then follows the advice of `check` until no fault is visible.
@@ -32,6 +36,7 @@ mod bases;
 mod disruptions;
 mod incidents;
 mod links;
+mod unread;
 
 use std::collections::BTreeMap;
 
@@ -109,7 +114,7 @@ impl Base {
         let mut groups = Vec::new();
         for (index, step) in steps.iter().enumerate() {
             node = step.node.unwrap_or(node);
-            for family in Family::ALL {
+            for &family in self.families {
                 let cases = disruptions(family, &self.scenario, index, step, node).into_iter();
                 let cases = Vec::from_iter(cases.map(|(name, scenario)| Case {
                     name: format!("{}/{index}/{name}", self.name),

@@ -13,7 +13,7 @@ use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigs
 
 use super::{Context, Handler};
 use crate::cluster::{Cluster, LISTENER, MIN_ISR};
-use crate::fault::BadChange;
+use crate::fault::{BadChange, Read};
 use crate::scenario::{Change, DeniedApi, NEW_SETTING, SECRET, SECRET_KEY};
 use crate::steps::StepKind;
 
@@ -104,6 +104,9 @@ impl Handler for DescribeConfigsRequest {
 fn topic_configs(context: &Context<'_>, name: &str) -> Configs {
     let topic = context.node().memory.metadata.image.topics().by_name(name);
     topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    if context.fails(Read::Configs, name, None) {
+        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+    }
     Ok(vec![
         (MIN_ISR, context.node().default_min_isr().to_string()),
         ("cleanup.policy", context.node().cleanup_policy().to_owned()),
@@ -119,6 +122,9 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
     }
     if name.parse() != Ok(node.id.0) {
         return Err(ErrorCode::INVALID_REQUEST);
+    }
+    if context.fails_all(Read::Configs) {
+        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
     let roles = if node.is_voter {
         "broker,controller"

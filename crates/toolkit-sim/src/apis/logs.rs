@@ -17,7 +17,7 @@ use klamm_protocol::{ErrorCode, LeaderEpoch, PartitionIndex};
 
 use super::{Context, Handler};
 use crate::cluster::{Cluster, Replica};
-use crate::fault::{Boundary, Fault};
+use crate::fault::{Boundary, Fault, Read};
 
 const DEBUGGING_REPLICA: i32 = -2;
 const EARLIEST_TIMESTAMP: i64 = -2;
@@ -64,6 +64,9 @@ fn find_offset(
     replica_id: i32,
 ) -> Result<(i64, i32), ErrorCode> {
     let replica = find_replica(context, topic, requested.partition_index)?;
+    if context.fails(Read::Offsets, topic, Some(requested.partition_index)) {
+        return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+    }
     if !replica.is_leader() && replica_id != DEBUGGING_REPLICA {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
@@ -105,12 +108,21 @@ fn find_replica<'a>(
 
 impl Handler for DescribeLogDirsRequest {
     fn handle(self, context: Context<'_>) -> DescribeLogDirsResponse {
+        if context.fails_all(Read::LogDirs) {
+            return DescribeLogDirsResponse {
+                error_code: ErrorCode::UNKNOWN_SERVER_ERROR.0,
+                ..Default::default()
+            };
+        }
+
         let is_requested = |name: &str| {
             let topics = self.topics.as_ref();
             topics.is_none_or(|all| all.iter().any(|it| it.topic.as_str() == name))
         };
         let disks = context.cluster.disks(context.node).into_iter();
-        let results = disks.map(|disk| {
+        let results = disks.map(|mut disk| {
+            disk.logs
+                .retain(|(log, _)| !context.fails(Read::LogDirs, &log.topic, Some(log.index)));
             let topics = disk.logs.chunk_by(|a, b| a.0.topic == b.0.topic);
             let topics = topics
                 .filter(|logs| is_requested(&logs[0].0.topic))

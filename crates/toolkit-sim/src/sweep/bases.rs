@@ -6,6 +6,8 @@ use std::time::Duration;
 use klamm_client::leadership::RollOptions;
 use klamm_protocol::BrokerId;
 
+use super::disruptions::Family;
+use super::unread::unread_bases;
 use crate::fault::{BadChange, CommandFailure, Fault};
 use crate::scenario::{
     Access, Change, Command, ElectSpec, LARGE_SCALE, Mistake, OFFSETS_TOPIC, Placement, Restart,
@@ -22,6 +24,7 @@ pub(crate) struct Base {
     pub(super) scenario: Scenario,
     /// Scales the base's share of a sample. From 1 upwards, that has a kill at every step.
     pub(super) density: f32,
+    pub(super) families: &'static [Family],
 }
 
 /// A property of a cluster under which a command must keep all its promises.
@@ -61,6 +64,7 @@ pub(crate) fn bases() -> Vec<Base> {
     }
     bases.extend(good_rolls());
     bases.extend(bad_rolls());
+    bases.extend(unread_bases());
     bases
 }
 
@@ -72,6 +76,7 @@ fn base(name: &str, density: f32, scenario: &Scenario, vary: impl FnOnce(&mut Sc
         name: name.to_owned(),
         scenario,
         density,
+        families: &Family::GENERAL,
     }
 }
 

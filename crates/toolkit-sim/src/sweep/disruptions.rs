@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
+use super::unread::failed_reads;
 use crate::fault::{Fault, ScheduledFault};
 use crate::scenario::{Command, Reaction, Rival, RivalCommand, Scenario};
 use crate::steps::{Step, StepKind};
@@ -31,10 +32,13 @@ pub(super) enum Family {
     Rival,
     /// During a reassignment, a topic is created or deleted, or klamm is killed and its journal lost.
     Churn,
+    /// The broker that the command admits fails a read.
+    Read,
 }
 
 impl Family {
-    pub(super) const ALL: [Self; 6] = [
+    /// The families that apply to every command.
+    pub(super) const GENERAL: [Self; 6] = [
         Self::Kill,
         Self::Undo,
         Self::Outage,
@@ -46,7 +50,7 @@ impl Family {
     /// The cases that a sample has at such a step, for a base of density 1.
     pub(super) fn weight(self, step: StepKind) -> f32 {
         match (self, step) {
-            (Self::Kill | Self::Undo | Self::Churn, _) => 1.0,
+            (Self::Kill | Self::Undo | Self::Churn | Self::Read, _) => 1.0,
             (Self::Outage, StepKind::Restart) => 4.0,
             (Self::Outage | Self::Fault, StepKind::Restart | StepKind::Prompt) => 2.0,
             (Self::Outage | Self::Fault, StepKind::Start | StepKind::Verification) => 1.0,
@@ -98,6 +102,7 @@ pub(super) fn disruptions(
         Family::Churn => Vec::new(),
         Family::Rival if matches!(base.command, Command::Check { .. }) => Vec::new(),
         Family::Rival => rivals(base, step, brokers),
+        Family::Read => failed_reads(base, step),
     }
 }
 
