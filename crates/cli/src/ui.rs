@@ -21,4 +21,5 @@ pub(crate) mod progress;
 pub(crate) mod properties;
 pub(crate) mod state;
 pub(crate) mod table;
+pub(crate) mod traffic;
 pub(crate) mod unverified;

@@ -1,8 +1,11 @@
 use std::time::Duration;
 
 use expect_test::expect;
+use klamm_client::{Bootstrap, ClientConfig, Producer, ProducerRecord, ServerAddress};
 use klamm_protocol::Request;
 use klamm_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
+use klamm_server::EmbeddedCluster;
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::support::{FakeCluster, file, finish, interrupt, klamm, part, start};
@@ -190,6 +193,75 @@ async fn leaders_command_rejects_bootstrap_controller() {
         --- exit 2
     "#]]
     .assert_eq(&finished.to_string());
+}
+
+/// Writes to partition 1 of `t` forever.
+async fn produce(servers: &str) -> ! {
+    let servers = ServerAddress::parse_list(servers).expect("addresses should parse");
+    let config = ClientConfig::new(Bootstrap::Brokers(servers));
+    let producer = Producer::connect(config, Default::default()).await;
+    let producer = producer.expect("producer should connect");
+    loop {
+        let record = ProducerRecord::new("t").partition(1).value("value");
+        let delivery = producer.send(record).await.expect("record should fit");
+        delivery.await.expect("record should be acknowledged");
+    }
+}
+
+#[tokio::test]
+async fn leaders_traffic_lists_the_written_partition_first_and_stops_at_ctrl_c() {
+    let cluster = EmbeddedCluster::builder().skip_fsync().start().await;
+    let cluster = cluster.expect("cluster should start");
+    let created = cluster.create_topic("t", 3, None).await;
+    created.expect("topic should be created");
+    let servers = cluster.bootstrap_servers();
+    let line = format!("leaders --traffic --topic t --bootstrap-server {servers}");
+
+    let mut child = start(&format!(
+        "{line} --partitions --sample 200ms --watch 100ms --output json"
+    ));
+    let mut lines = BufReader::new(child.stdout.as_mut().expect("stdout should be piped")).lines();
+    let report_with_traffic = async {
+        loop {
+            let line = lines.next_line().await.expect("stdout should be readable");
+            let line = line.expect("leaders --watch should print a report");
+            let report: Value = serde_json::from_str(&line).expect("report should be JSON");
+            if report["traffic"]["bytes_per_second"].as_u64() > Some(0) {
+                break report;
+            }
+        }
+    };
+    let report = tokio::select! {
+        report = tokio::time::timeout(Duration::from_secs(60), report_with_traffic) => report,
+        _ = produce(&servers) => unreachable!(),
+    };
+    let report = report.expect("a sample should find the traffic");
+
+    let [busiest, idle] = [0, 1].map(|position| &report["partitions"][position]);
+    assert_eq!(busiest["partition"], 1, "{report}");
+    assert_eq!(idle["bytes_per_second"], 0, "{report}");
+    for broker in report["brokers"].as_array().expect("brokers is an array") {
+        let is_busy = broker["broker"] == busiest["leader"];
+        assert_eq!(broker["share"], f64::from(is_busy), "{report}");
+    }
+    interrupt(&child);
+    let finished = finish(child).await;
+    assert_eq!(finished.stderr.matches("sampling").count(), 1, "{finished}");
+
+    let mut child = start(&format!("{line} --sample 1h"));
+    let mut talk = BufReader::new(child.stderr.as_mut().expect("stderr should be piped")).lines();
+    let progress = talk.next_line().await.expect("stderr should be readable");
+    assert_eq!(progress.as_deref(), Some("sampling log sizes for 1h"));
+    interrupt(&child);
+    let finished = finish(child).await;
+    assert_eq!((finished.code, &*finished.stdout), (Some(130), ""));
+}
+
+#[tokio::test]
+async fn leaders_sample_requires_traffic() {
+    let finished = klamm("leaders --bootstrap-server 127.0.0.1:1 --sample 5s").await;
+    assert_eq!(finished.code, Some(2));
+    assert!(finished.stderr.contains("--traffic"), "{finished}");
 }
 
 /// A busy machine can delay any refresh enough to cause this warning.

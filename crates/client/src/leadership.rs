@@ -61,6 +61,7 @@ mod request;
 mod roll;
 #[cfg(test)]
 pub(crate) mod testing;
+mod traffic;
 mod weights;
 
 use std::pin::Pin;
@@ -105,6 +106,7 @@ pub use roll::{
     RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollOptions, RollPart, RollWait,
     StopCause, WaitReason, Waiver,
 };
+pub use traffic::{TrafficSample, sample_traffic};
 pub use weights::{weigh_by_rate, weigh_by_size};
 
 use crate::{Admin, BrokerId, ClientError, ElectLeadersError, ElectionType, TopicPartition};

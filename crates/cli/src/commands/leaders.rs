@@ -1,8 +1,9 @@
-//! `klamm leaders`: [`run()`] fetches metadata, [`snapshot`] filters and counts it, and [`report`]
-//! renders it.
+//! `klamm leaders`: [`run()`] fetches metadata, [`snapshot`] filters and counts it, [`load`] adds
+//! up the traffic, and [`report`] renders it.
 
 mod args;
 mod frame;
+mod load;
 mod report;
 mod run;
 mod snapshot;

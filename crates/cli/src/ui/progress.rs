@@ -2,10 +2,12 @@
 //! waves, or are paced.
 
 use std::mem::{Discriminant, discriminant};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{Event, report_download};
+use tokio::time::timeout;
 
 use crate::ui::area::Area;
 use crate::ui::duration::Shown;
@@ -25,6 +27,34 @@ const SHORTEST_SHOWN: Duration = Duration::from_secs(2);
 pub(crate) async fn reading<T>(admin: &Admin, out: &Output, read: impl Future<Output = T>) -> T {
     let mut progress = Progress::new(out);
     report_download(admin, read, |event| progress.update(event)).await
+}
+
+/// Runs `work`, which takes about `duration`. A terminal shows the elapsed time as a bar after
+/// `label`, and a log gets one line.
+pub(crate) async fn timed<T>(
+    label: &str,
+    duration: Duration,
+    out: &Output,
+    work: impl Future<Output = T>,
+) -> T {
+    let line = format!("{label} for {}", Shown(duration));
+    if !out.can_redraw() {
+        out.talk(&line);
+        return work.await;
+    }
+
+    let mut progress = Progress::new(out);
+    let mut work = pin!(work);
+    let started = Instant::now();
+    loop {
+        let done = started.elapsed().div_duration_f64(duration).min(1.0);
+        let full = (done * BAR_WIDTH as f64) as usize;
+        progress.draw(&format!("{line} {}", blocks(full)));
+
+        if let Ok(result) = timeout(REDRAW_INTERVAL, &mut work).await {
+            return result;
+        }
+    }
 }
 
 /// Shows a progress bar on a terminal, and otherwise prints one line per wave (batch of leadership
@@ -208,12 +238,12 @@ fn bar(done: usize, total: usize, terminal_width: usize) -> String {
     if terminal_width < WIDTH_WITH_BAR {
         return format!("{done}/{total}");
     }
-    let full = done * BAR_WIDTH / total;
-    format!(
-        "{}{} {done}/{total} partitions",
-        "█".repeat(full),
-        "░".repeat(BAR_WIDTH - full)
-    )
+    let bar = blocks(done * BAR_WIDTH / total);
+    format!("{bar} {done}/{total} partitions")
+}
+
+fn blocks(full: usize) -> String {
+    "█".repeat(full) + &"░".repeat(BAR_WIDTH - full)
 }
 
 /// Formats the remaining time as a suffix of the progress line, unless it is too short to matter.

@@ -4,42 +4,51 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_plan::Cluster;
+use klamm_plan::{Cluster, LoadUnit, View};
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
-use klamm_protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
 use tokio::task::JoinSet;
 
-use super::LeadershipError;
+use super::read::view::list_brokers;
+use super::{LeadershipError, sample_traffic};
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
-use crate::types::by_topic;
-use crate::{Admin, ClientError, PartitionError, TopicPartition};
-
-/// The ListOffsets timestamp that stands for the end of the log.
-const LATEST: i64 = -1;
+use crate::{Admin, ClientError, TopicPartition};
 
 pub(super) type Samples = BTreeMap<TopicPartition, i64>;
 
 /// Sets each partition's weight to the size of its leader's log in bytes.
 pub async fn weigh_by_size(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
-    let sizes = sample_leaders(admin, cluster, log_sizes).await?;
+    let mut requests = JoinSet::new();
+    for (leader, partitions) in led_partitions(cluster) {
+        let mut call = Call::new(Route::Node(leader), Effect::Read, admin.deadline(None));
+        call.is_polled = true;
+        let admin = admin.clone();
+        requests.spawn(async move { log_sizes(&admin, call, &partitions).await });
+    }
+
+    let mut sizes = Samples::new();
+    for result in requests.join_all().await {
+        sizes.extend(result?);
+    }
     set_weights(cluster, |id| sizes.get(id).copied())
 }
 
 /// Sets each partition's weight to the number of records appended to it during `interval`.
+///
+/// Unlike [`sample_traffic`], this assumes that every leader works.
 pub async fn weigh_by_rate(
     admin: &Admin,
     cluster: &mut Cluster,
     interval: Duration,
 ) -> Result<(), LeadershipError> {
-    let first = sample_leaders(admin, cluster, end_offsets).await?;
-    tokio::time::sleep(interval).await;
-    let second = sample_leaders(admin, cluster, end_offsets).await?;
+    let view = View::new(list_brokers(admin).await?);
+    let sample = sample_traffic(admin, &view, cluster, LoadUnit::Records, interval).await?;
+    let load = sample.require_complete()?;
+
     set_weights(cluster, |id| {
-        Some(second.get(id)?.saturating_sub(*first.get(id)?))
+        let rate = load.rate(&id.topic, id.partition.0)?;
+        Some((rate.whole * interval.as_secs_f64()).round() as i64)
     })
 }
 
@@ -66,17 +75,9 @@ fn set_weights(
     Ok(())
 }
 
-/// Runs `query` concurrently on every broker that leads a partition. Each call receives the sorted
-/// list of partitions that the broker leads.
-async fn sample_leaders<F>(
-    admin: &Admin,
-    cluster: &Cluster,
-    query: impl Fn(Admin, Call, Vec<TopicPartition>) -> F,
-) -> Result<Samples, LeadershipError>
-where
-    F: Future<Output = Result<Samples, LeadershipError>> + Send + 'static,
-{
-    let mut led: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
+/// Returns the sorted partitions of each broker that leads any.
+pub(super) fn led_partitions(cluster: &Cluster) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
+    let mut led: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (name, _, partition) in cluster.partitions() {
         if let Some(leader) = partition.leader {
             led.entry(leader)
@@ -84,24 +85,15 @@ where
                 .push(TopicPartition::new(name.clone(), partition.index));
         }
     }
-
-    let queries = led.into_iter().map(|(leader, partitions)| {
-        let call = Call::new(Route::Node(leader), Effect::Read, admin.deadline(None));
-        query(admin.clone(), call, partitions)
-    });
-
-    let mut samples = Samples::new();
-    for result in queries.collect::<JoinSet<_>>().join_all().await {
-        samples.extend(result?);
-    }
-    Ok(samples)
+    led
 }
 
+/// Reads the sizes of the sorted partitions in `led`. A log that the broker lacks is left out.
 pub(super) async fn log_sizes(
-    admin: Admin,
+    admin: &Admin,
     call: Call,
-    led: Vec<TopicPartition>,
-) -> Result<Samples, LeadershipError> {
+    led: &[TopicPartition],
+) -> Result<Samples, ClientError> {
     let topics: Vec<_> = led
         .chunk_by(|a, b| a.topic == b.topic)
         .map(|names| DescribableLogDirTopic {
@@ -131,51 +123,4 @@ pub(super) async fn log_sizes(
         }
     }
     Ok(sizes)
-}
-
-async fn end_offsets(
-    admin: Admin,
-    call: Call,
-    led: Vec<TopicPartition>,
-) -> Result<Samples, LeadershipError> {
-    let request = |_version, timeout_ms| {
-        let lookup = |partition_index, timestamp| ListOffsetsPartition {
-            partition_index,
-            timestamp,
-            ..Default::default()
-        };
-        let topics = by_topic(led.iter().map(|id| (id, LATEST)), lookup)
-            .into_iter()
-            .map(|(name, partitions)| ListOffsetsTopic {
-                name,
-                partitions,
-                ..Default::default()
-            });
-        ListOffsetsRequest {
-            replica_id: -1,
-            topics: topics.collect(),
-            timeout_ms,
-            ..Default::default()
-        }
-    };
-
-    // A new leader returns retriable errors until its high watermark has caught up.
-    let reply = call.make(&admin.client, request, |_version, response| {
-        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-        results
-            .find(|result| result.error_code != 0)
-            .map_or(Verdict::Take, |result| Verdict::of(result.error_code))
-    });
-
-    let mut offsets = Samples::new();
-    for topic in reply.await?.response.topics {
-        for result in topic.partitions {
-            let id = TopicPartition::new(topic.name.clone(), result.partition_index);
-            PartitionError::check(result.error_code, None).map_err(|error| {
-                LeadershipError::unreadable(format!("the offsets of {id}"), error)
-            })?;
-            offsets.insert(id, result.offset);
-        }
-    }
-    Ok(offsets)
 }

@@ -14,6 +14,7 @@ mod records;
 mod recovery;
 mod roll;
 mod states;
+mod traffic;
 mod unreachable;
 mod unread;
 mod unserved;

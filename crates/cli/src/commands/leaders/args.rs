@@ -7,17 +7,25 @@ use crate::connect::ConnectionArgs;
 use crate::ui::duration;
 use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
+use crate::ui::traffic::DEFAULT_SAMPLE;
 
 /// Show partition leadership by broker.
 ///
 /// For each broker, shows the current and preferred leader counts, their difference, its replicas,
 /// and how many of those are out of sync. A broker that appears drained is marked. Offline brokers
-/// are included if they have assigned replicas.
+/// are included if they have assigned replicas. With --traffic, also shows which broker is busiest.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
 More examples:
   How leadership is spread over the brokers, every 5 seconds:
     klamm leaders --bootstrap-server kafka-1:9092 --watch 5
+
+  The bytes per second that each broker receives as a leader:
+    klamm leaders --bootstrap-server kafka-1:9092 --traffic
+
+  The ten busiest partitions, over a minute:
+    klamm leaders --bootstrap-server kafka-1:9092 --traffic --partitions \\
+        --sample 1m --output plain | head
 
   Partitions of some topics that are off their preferred leader:
     klamm leaders --bootstrap-server kafka-1:9092 --not-preferred \\
@@ -29,7 +37,7 @@ More examples:
 
 Exit status:
   0    success
-  1    failed to fetch metadata
+  1    failed to fetch metadata, or to sample the traffic
   2    invalid usage
   130  interrupted with Ctrl-C
   143  the same with SIGTERM (129 with SIGHUP)
@@ -65,10 +73,21 @@ pub(crate) struct LeadersArgs {
     #[arg(long)]
     pub(crate) partitions: bool,
 
+    /// Measure the bytes per second that each leader stores.
+    ///
+    /// Reads the log sizes about once a second, which needs DESCRIBE on the cluster. The result
+    /// omits the consumers' traffic. With --partitions, the busiest come first.
+    #[arg(long)]
+    traffic: bool,
+
+    /// How long --traffic measures; 10s by default.
+    #[arg(long, value_name = "DURATION", requires = "traffic", value_parser = duration::parse_positive)]
+    sample: Option<Duration>,
+
     /// Refresh at this interval: 5 (seconds), 500ms, 1m. The default is 2 seconds.
     ///
     /// On a terminal, redraws in place and shows the age of the data. Otherwise appends each
-    /// result.
+    /// result. With --traffic, this is the pause between two samples.
     #[arg(
         long,
         value_name = "INTERVAL",
@@ -110,6 +129,11 @@ impl LeadersArgs {
             leaderless: self.leaderless,
             under_replicated: self.under_replicated,
         }
+    }
+
+    /// Returns how long to sample the traffic, if it is to be shown.
+    pub(crate) fn sample(&self) -> Option<Duration> {
+        self.traffic.then(|| self.sample.unwrap_or(DEFAULT_SAMPLE))
     }
 
     /// Whether to list partitions.

@@ -6,7 +6,11 @@ use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
 
+use super::load::{self, Load};
 use super::snapshot::{BrokerRow, Snapshot, Totals, is_under_replicated};
+
+/// On a narrower terminal, the traffic replaces the columns about differences and replicas.
+const WIDTH_WITH_ALL_COLUMNS: usize = 110;
 
 /// Renders the broker view, or the partition view if `partitions` is set.
 pub(crate) fn render(snapshot: &Snapshot, partitions: bool, format: Format, look: Look) -> String {
@@ -18,7 +22,7 @@ pub(crate) fn render(snapshot: &Snapshot, partitions: bool, format: Format, look
         (Format::Plain, true) => snapshot
             .partitions
             .iter()
-            .map(|(tp, p)| plain_partition(tp, p))
+            .map(|(tp, p)| plain_partition(tp, p, snapshot.load_of(tp)))
             .collect(),
     }
 }
@@ -29,16 +33,37 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
     if racks {
         columns.push(("RACK", Align::Left));
     }
-    columns.extend([
-        ("LEADS", Align::Right),
-        ("PREFERRED", Align::Right),
-        ("DIFF", Align::Right),
-        ("REPLICAS", Align::Right),
-        ("OUT OF SYNC", Align::Right),
-    ]);
+    columns.extend([("LEADS", Align::Right), ("PREFERRED", Align::Right)]);
+
+    let is_narrow = look
+        .width
+        .is_some_and(|width| width < WIDTH_WITH_ALL_COLUMNS);
+    let shows_replicas = snapshot.traffic.is_none() || !is_narrow;
+    if shows_replicas {
+        columns.extend([
+            ("DIFF", Align::Right),
+            ("REPLICAS", Align::Right),
+            ("OUT OF SYNC", Align::Right),
+        ]);
+    }
+    if snapshot.traffic.is_some() {
+        columns.extend(load::COLUMNS);
+        columns.push(("", Align::Left));
+    }
+
+    let loads = snapshot.brokers.iter().filter_map(|row| row.load);
+    let highest = loads.map(|load| load.measured).max().unwrap_or_default();
     let mut table = Table::new(&columns);
     for row in &snapshot.brokers {
-        table.row(broker_cells(row, racks));
+        let mut cells = broker_cells(row, racks);
+        if shows_replicas {
+            cells.extend(replica_cells(row));
+        }
+        if let Some(load) = row.load {
+            cells.extend(load.cells());
+            cells.push(load.bar(highest).into());
+        }
+        table.row(cells);
     }
 
     let mut text = table.render(look);
@@ -46,7 +71,7 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
         let legend = "* appears drained: the replica order keeps leadership off this broker";
         text += &closing(legend, Style::Warn, look);
     }
-    format!("{text}\n{}", totals(&snapshot.totals, look))
+    format!("{text}\n{}", totals(snapshot, look))
 }
 
 fn broker_cells(row: &BrokerRow, shows_rack: bool) -> Vec<Cell> {
@@ -58,6 +83,16 @@ fn broker_cells(row: &BrokerRow, shows_rack: bool) -> Vec<Cell> {
         Some(address) => Cell::from(address),
         None => Cell::new("down", Style::Bad),
     };
+
+    let mut cells = vec![broker, address];
+    if shows_rack {
+        cells.push(row.rack.clone().unwrap_or_default().into());
+    }
+    cells.extend([row.leads.into(), row.preferred.into()]);
+    cells
+}
+
+fn replica_cells(row: &BrokerRow) -> [Cell; 3] {
     let difference = match row.difference {
         0 => Cell::new(0, Style::Dim),
         difference => Cell::new(format!("{difference:+}"), Style::Warn),
@@ -67,31 +102,25 @@ fn broker_cells(row: &BrokerRow, shows_rack: bool) -> Vec<Cell> {
         count => Cell::new(count, Style::Bad),
     };
 
-    let mut cells = vec![broker, address];
-    if shows_rack {
-        cells.push(row.rack.clone().unwrap_or_default().into());
-    }
-    cells.extend([
-        row.leads.into(),
-        row.preferred.into(),
-        difference,
-        row.replicas.into(),
-        out_of_sync,
-    ]);
-    cells
+    [difference, row.replicas.into(), out_of_sync]
 }
 
 fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
     let mut out = String::new();
     if !snapshot.partitions.is_empty() {
-        let mut table = Table::new(&[
+        let mut columns = vec![
             ("PARTITION", Align::Text),
             ("LEADER", Align::Right),
             ("PREFERRED", Align::Right),
             ("REPLICAS", Align::Left),
             ("ISR", Align::Left),
             ("ELR", Align::Left),
-        ]);
+        ];
+        if snapshot.traffic.is_some() {
+            columns.extend(load::COLUMNS);
+        }
+
+        let mut table = Table::new(&columns);
         for (tp, partition) in &snapshot.partitions {
             let leader = match partition.leader {
                 None => Cell::new("none", Style::Bad),
@@ -103,30 +132,32 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
             } else {
                 Style::Plain
             };
-            table.row(vec![
+            let mut cells = vec![
                 tp.into(),
                 leader,
                 id_or_none(partition.preferred_leader()).into(),
                 ids(&partition.replicas).into(),
                 Cell::new(ids(&partition.reported_isr), isr),
                 partition.elr.as_deref().map_or("-".to_owned(), ids).into(),
-            ]);
+            ];
+            cells.extend(snapshot.load_of(tp).into_iter().flat_map(Load::cells));
+            table.row(cells);
         }
         out.push_str(&table.render(look));
         out.push('\n');
     }
-    out.push_str(&totals(&snapshot.totals, look));
+    out.push_str(&totals(snapshot, look));
     out
 }
 
-fn totals(totals: &Totals, look: Look) -> String {
+fn totals(snapshot: &Snapshot, look: Look) -> String {
     let Totals {
         topics,
         partitions,
         not_preferred,
         leaderless,
         under_replicated,
-    } = *totals;
+    } = snapshot.totals;
     let scope = format!(
         "{} of {}:",
         plural(partitions, "partition"),
@@ -141,6 +172,9 @@ fn totals(totals: &Totals, look: Look) -> String {
     let mut text = format!("{scope} {counts}");
     if look.width.is_some_and(|width| text.len() > width) {
         text = format!("{scope}\n  {counts}");
+    }
+    if let Some((traffic, load)) = snapshot.traffic.as_ref().zip(snapshot.total_load()) {
+        text = format!("{text}\n{}", load.summary(traffic.duration));
     }
     closing(&text, Style::Bold, look)
 }
@@ -161,10 +195,10 @@ fn plain_broker(row: &BrokerRow) -> String {
         row.drained
             .map_or("-".to_owned(), |drained| drained.to_string()),
     );
-    format!("{}\n", printable(&line))
+    plain_line(&line, row.load)
 }
 
-fn plain_partition(tp: &TopicPartition, partition: &Partition) -> String {
+fn plain_partition(tp: &TopicPartition, partition: &Partition, load: Option<Load>) -> String {
     let line = format!(
         "topic={} partition={} leader={} preferred={} replicas={} isr={} elr={}",
         tp.topic,
@@ -175,7 +209,14 @@ fn plain_partition(tp: &TopicPartition, partition: &Partition) -> String {
         ids(&partition.reported_isr),
         partition.elr.as_deref().map_or("-".to_owned(), ids),
     );
-    format!("{}\n", printable(&line))
+    plain_line(&line, load)
+}
+
+fn plain_line(fields: &str, load: Option<Load>) -> String {
+    match load {
+        Some(load) => format!("{} {}\n", printable(fields), load.plain_fields()),
+        None => format!("{}\n", printable(fields)),
+    }
 }
 
 fn id_or_none(id: Option<BrokerId>) -> String {
@@ -198,9 +239,18 @@ struct Document<'a> {
     /// Always true, because a failed read has no report.
     ok: bool,
     counts: Totals,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traffic: Option<TrafficDocument>,
     brokers: &'a [BrokerRow],
     #[serde(skip_serializing_if = "Option::is_none")]
     partitions: Option<Vec<PartitionDocument<'a>>>,
+}
+
+#[derive(Serialize)]
+struct TrafficDocument {
+    sample_ms: u128,
+    #[serde(flatten)]
+    load: Option<Load>,
 }
 
 #[derive(Serialize)]
@@ -212,6 +262,8 @@ struct PartitionDocument<'a> {
     replicas: Vec<i32>,
     isr: Vec<i32>,
     elr: Option<Vec<i32>>,
+    #[serde(flatten)]
+    load: Option<Load>,
 }
 
 fn numbers(ids: &[BrokerId]) -> Vec<i32> {
@@ -231,11 +283,16 @@ fn json(snapshot: &Snapshot, partitions: bool) -> String {
                 replicas: numbers(&partition.replicas),
                 isr: numbers(&partition.reported_isr),
                 elr: partition.elr.as_deref().map(numbers),
+                load: snapshot.load_of(tp),
             })
     };
     let document = Document {
         ok: true,
         counts: snapshot.totals,
+        traffic: snapshot.traffic.as_ref().map(|traffic| TrafficDocument {
+            sample_ms: traffic.duration.as_millis(),
+            load: snapshot.total_load(),
+        }),
         brokers: &snapshot.brokers,
         partitions: partitions.then(|| rows().collect()),
     };

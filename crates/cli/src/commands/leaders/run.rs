@@ -2,20 +2,25 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_client::leadership::{observe_merged, observe_with_elr};
+use klamm_client::leadership::{
+    LeadershipError, ViewOptions, observe_merged, observe_with_elr, read_view, sample_traffic,
+};
 use klamm_client::{Admin, TopicSelection};
+use klamm_plan::LoadUnit;
 use tokio::time::{sleep, timeout};
 
-use crate::connect::{Target, client_problem};
+use crate::connect::{Target, client_problem, read_problem};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::{Format, Output, WriteError, show};
+use crate::ui::patterns::any_matches;
 use crate::ui::progress::reading;
-use crate::ui::unverified;
+use crate::ui::{traffic, unverified};
 
 use super::args::{Filter, LeadersArgs};
 use super::frame::{Frame, TICK};
+use super::load::Traffic;
 use super::report::render;
 use super::snapshot::Snapshot;
 
@@ -43,12 +48,13 @@ async fn leaders(args: &LeadersArgs, target: &Target, out: &Output) -> Result<Ex
         admin: &admin,
         filter: args.filter(),
         partitions: args.lists_partitions(),
+        sample: args.sample(),
         format: args.output,
         out,
-        warned: Cell::new(false),
+        is_first: Cell::new(true),
     };
     let first = interrupt
-        .race(reading(&admin, out, view.fetch_report()))
+        .race(view.fetch_report())
         .await
         .map_err(interrupted)??;
     match args.watch {
@@ -66,15 +72,62 @@ struct View<'a> {
     admin: &'a Admin,
     filter: Filter,
     partitions: bool,
+    /// How long to sample the traffic, with `--traffic`.
+    sample: Option<Duration>,
     format: Format,
     out: &'a Output,
-    /// Whether the warnings were printed. `--watch` prints them only once.
-    warned: Cell<bool>,
+    /// Only the first report has progress and warnings, which would disturb the `--watch` display.
+    is_first: Cell<bool>,
 }
 
 impl View<'_> {
-    /// Fetches metadata and renders the report.
+    /// Reads the cluster and renders the report.
     async fn fetch_report(&self) -> Result<String, Problem> {
+        let traffic = match self.sample {
+            Some(duration) => Some(self.measure(duration).await.map_err(read_problem)?),
+            None => None,
+        };
+
+        // The metadata follows the sample, so that a partition counts for its present leader.
+        let mut snapshot = self.read(self.fetch_snapshot()).await?;
+        if let Some(traffic) = traffic {
+            snapshot.add_traffic(traffic);
+        }
+
+        self.is_first.set(false);
+        let look = self.out.look();
+        Ok(render(&snapshot, self.partitions, self.format, look))
+    }
+
+    /// Awaits `read`, with its progress if this is the first report.
+    async fn read<T>(&self, read: impl Future<Output = T>) -> T {
+        if self.is_first.get() {
+            reading(self.admin, self.out, read).await
+        } else {
+            read.await
+        }
+    }
+
+    /// Samples all partitions of the selected topics, because the shares refer to their total.
+    async fn measure(&self, duration: Duration) -> Result<Traffic, LeadershipError> {
+        // Only a verified view shows the stale brokers, which must not be sampled.
+        let mut options = ViewOptions::METADATA;
+        options.for_changes = false;
+        let mut view = self.read(read_view(self.admin, options)).await?;
+        view.retain_topics(|name| any_matches(&self.filter.topics, name));
+
+        let (admin, selected, unit) = (self.admin, &view.cluster, LoadUnit::Bytes);
+        let sample = if self.is_first.get() {
+            let sample = traffic::sample(admin, &view, selected, unit, duration, self.out).await?;
+            unverified::warn(&sample.unverified, self.out);
+            sample
+        } else {
+            sample_traffic(admin, &view, selected, unit, duration).await?
+        };
+        Ok(Traffic::new(sample.load, selected, duration))
+    }
+
+    async fn fetch_snapshot(&self) -> Result<Snapshot, Problem> {
         let names: Option<Vec<&str>> = self
             .filter
             .topics
@@ -95,19 +148,13 @@ impl View<'_> {
             let described = observe_with_elr(self.admin, &topics).await;
             cluster = described.map_err(problem)?;
         }
-        if !self.warned.replace(true) {
+        if self.is_first.get() {
             unverified::warn(&unverified, self.out);
             for warning in self.filter.unmatched(&cluster) {
                 self.out.warn(&warning);
             }
         }
-        let snapshot = Snapshot::new(cluster, &self.filter);
-        Ok(render(
-            &snapshot,
-            self.partitions,
-            self.format,
-            self.out.look(),
-        ))
+        Ok(Snapshot::new(cluster, &self.filter))
     }
 
     /// Refreshes the report until a signal arrives.
@@ -117,7 +164,8 @@ impl View<'_> {
         interval: Duration,
         interrupt: &mut Interrupt,
     ) -> Result<Interrupted, WriteError> {
-        let mut frame = Frame::start(self.out, self.format, interval, first)?;
+        let period = interval + self.sample.unwrap_or_default();
+        let mut frame = Frame::start(self.out, self.format, period, first)?;
         loop {
             let mut refresh = pin!(async {
                 sleep(interval).await;

@@ -1,3 +1,4 @@
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use klamm_client::{BrokerId, TopicPartition};
@@ -7,6 +8,7 @@ use serde::Serialize;
 use crate::ui::patterns::{TopicArg, any_matches};
 
 use super::args::Filter;
+use super::load::{Load, Traffic};
 
 /// Leadership of the partitions that match a filter.
 #[derive(Clone, Debug)]
@@ -14,10 +16,11 @@ pub(crate) struct Snapshot {
     pub(crate) brokers: Vec<BrokerRow>,
     pub(crate) partitions: Vec<(TopicPartition, Partition)>,
     pub(crate) totals: Totals,
+    pub(crate) traffic: Option<Traffic>,
 }
 
 /// One broker's leader and replica counts over the partitions that match the filter.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct BrokerRow {
     pub(crate) broker: i32,
     /// The broker's `host:port`, or `None` if it is down.
@@ -35,6 +38,9 @@ pub(crate) struct BrokerRow {
     pub(crate) replicas: usize,
     /// Whether the broker appears drained. With `--topic`, that is unknown.
     pub(crate) drained: Option<bool>,
+    /// The traffic of the partitions that the broker leads, with `--traffic`.
+    #[serde(flatten)]
+    pub(crate) load: Option<Load>,
 }
 
 /// Totals over the matching partitions.
@@ -132,7 +138,37 @@ impl Snapshot {
             brokers,
             partitions,
             totals,
+            traffic: None,
         }
+    }
+
+    /// Adds each broker's load, and sorts the partitions by theirs. The unmeasured ones come last.
+    pub(crate) fn add_traffic(&mut self, traffic: Traffic) {
+        let mut led: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
+        for (id, partition) in &self.partitions {
+            if let Some(leader) = partition.leader {
+                led.entry(leader).or_default().push(id);
+            }
+        }
+        for row in &mut self.brokers {
+            let partitions = led.remove(&BrokerId(row.broker)).unwrap_or_default();
+            row.load = Some(traffic.load(partitions));
+        }
+
+        self.partitions
+            .sort_by_cached_key(|(id, _)| Reverse(traffic.load([id]).bytes_per_second));
+        self.traffic = Some(traffic);
+    }
+
+    /// Returns the load of one partition, with `--traffic`.
+    pub(crate) fn load_of(&self, id: &TopicPartition) -> Option<Load> {
+        Some(self.traffic.as_ref()?.load([id]))
+    }
+
+    /// Returns the load of all matching partitions, with `--traffic`.
+    pub(crate) fn total_load(&self) -> Option<Load> {
+        let partitions = self.partitions.iter().map(|(id, _)| id);
+        Some(self.traffic.as_ref()?.load(partitions))
     }
 }
 

@@ -1,9 +1,12 @@
+use std::time::Duration;
+
 use expect_test::{Expect, expect};
 
 use super::*;
 use crate::commands::leaders::args::Filter;
+use crate::commands::leaders::load::Traffic;
 use crate::connect::testing::cluster;
-use klamm_plan::Cluster;
+use klamm_plan::{Cluster, LoadSample, LoadUnit, Rate};
 
 /// Broker 3 is down; broker 1 has a rack in some tests.
 fn example() -> Cluster {
@@ -254,5 +257,108 @@ fn leaders_report_is_filtered_by_topic_broker_and_partition_state() {
             ..all()
         }),
         "2 | orders.eu-0 orders.eu-1 orders.eu-2"
+    );
+}
+
+/// Returns the [`example`] with the bytes per second of its first partitions.
+fn with_traffic(filter: &Filter, rates: &[f64]) -> Snapshot {
+    let mut cluster = example();
+    cluster.topics.remove("orders.us");
+
+    let mut sample = LoadSample::new(LoadUnit::Bytes);
+    for ((name, _, partition), &rate) in cluster.partitions().zip(rates) {
+        sample.insert(name, partition.index, Rate::new(rate, [rate; 2]));
+    }
+    let traffic = Traffic::new(sample, &cluster, Duration::from_secs(10));
+
+    let mut snapshot = Snapshot::new(cluster, filter);
+    snapshot.add_traffic(traffic);
+    snapshot
+}
+
+#[test]
+fn traffic_is_shown_by_broker_and_busiest_partition_first() {
+    let snapshot = with_traffic(&Filter::default(), &[0.0, 2.5e6, 5e5, 1e6]);
+    let narrow = Look {
+        colour: false,
+        width: Some(80),
+    };
+    let reports = [
+        render(&snapshot, false, Format::Table, Look::default()),
+        render(&snapshot, false, Format::Table, narrow),
+        render(&snapshot, true, Format::Table, Look::default()),
+        render(&snapshot, true, Format::Plain, Look::default()),
+    ];
+    expect![[r#"
+        BROKER  ADDRESS               LEADS  PREFERRED  DIFF  REPLICAS  OUT OF SYNC    TRAFFIC  SHARE
+             1  kafka-1.example:9092      3          1    +2         4            0  3.00 MB/s    75%  ████████████████████
+             2  kafka-2.example:9092      1          2    -1         4            0  1.00 MB/s    25%  ███████
+             3  down                      0          1    -1         3            3      0 B/s     0%
+
+        4 partitions of 2 topics: 2 off their preferred leader, 0 leaderless, 3 under-replicated
+        traffic over 10s: 4.00 MB/s
+
+        BROKER  ADDRESS         LEADS  PREFERRED    TRAFFIC  SHARE
+             1  kafka-1…e:9092      3          1  3.00 MB/s    75%  ████████████████████
+             2  kafka-2…e:9092      1          2  1.00 MB/s    25%  ███████
+             3  down                0          1      0 B/s     0%
+
+        4 partitions of 2 topics:
+          2 off their preferred leader, 0 leaderless, 3 under-replicated
+        traffic over 10s: 4.00 MB/s
+
+        PARTITION    LEADER  PREFERRED  REPLICAS  ISR  ELR     TRAFFIC  SHARE
+        orders.eu-1       1          2  2,3,1     1,2  none  2.50 MB/s    62%
+        payments-0        2          2  2,1       2,1  none  1.00 MB/s    25%
+        orders.eu-2       1          3  3,1,2     1,2  none   500 kB/s    12%
+        orders.eu-0       1          1  1,2,3     1,2  none      0 B/s     0%
+
+        4 partitions of 2 topics: 2 off their preferred leader, 0 leaderless, 3 under-replicated
+        traffic over 10s: 4.00 MB/s
+
+        topic=orders.eu partition=1 leader=1 preferred=2 replicas=2,3,1 isr=1,2 elr=none bytes_per_second=2500000 share=0.625 unmeasured=0
+        topic=payments partition=0 leader=2 preferred=2 replicas=2,1 isr=2,1 elr=none bytes_per_second=1000000 share=0.25 unmeasured=0
+        topic=orders.eu partition=2 leader=1 preferred=3 replicas=3,1,2 isr=1,2 elr=none bytes_per_second=500000 share=0.125 unmeasured=0
+        topic=orders.eu partition=0 leader=1 preferred=1 replicas=1,2,3 isr=1,2 elr=none bytes_per_second=0 share=0 unmeasured=0
+    "#]].assert_eq(&reports.join("\n"));
+}
+
+#[test]
+fn unmeasured_traffic_is_unknown_instead_of_zero() {
+    let snapshot = with_traffic(&Filter::default(), &[0.0, 2_000.0]);
+    let reports = [
+        render(&snapshot, false, Format::Table, Look::default()),
+        render(&snapshot, false, Format::Plain, Look::default()),
+        render(&snapshot, true, Format::Json, Look::default()),
+    ];
+    expect![[r#"
+        BROKER  ADDRESS               LEADS  PREFERRED  DIFF  REPLICAS  OUT OF SYNC             TRAFFIC  SHARE
+             1  kafka-1.example:9092      3          1    +2         4            0  at least 2.00 kB/s      -  ████████████████████
+             2  kafka-2.example:9092      1          2    -1         4            0             unknown      -
+             3  down                      0          1    -1         3            3               0 B/s     0%
+
+        4 partitions of 2 topics: 2 off their preferred leader, 0 leaderless, 3 under-replicated
+        traffic over 10s: at least 2.00 kB/s; 2 partitions not measured
+
+        broker=1 state=up address=kafka-1.example:9092 rack=- leads=3 preferred=1 difference=2 out_of_sync=0 replicas=4 drained=false bytes_per_second=- share=- unmeasured=1
+        broker=2 state=up address=kafka-2.example:9092 rack=- leads=1 preferred=2 difference=-1 out_of_sync=0 replicas=4 drained=false bytes_per_second=- share=- unmeasured=1
+        broker=3 state=down address=- rack=- leads=0 preferred=1 difference=-1 out_of_sync=3 replicas=3 drained=false bytes_per_second=0 share=0 unmeasured=0
+
+        {"ok":true,"counts":{"topics":2,"partitions":4,"not_preferred":2,"leaderless":0,"under_replicated":3},"traffic":{"sample_ms":10000,"bytes_per_second":null,"share":null,"unmeasured":2},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":3,"preferred":1,"difference":2,"out_of_sync":0,"replicas":4,"drained":false,"bytes_per_second":null,"share":null,"unmeasured":1},{"broker":2,"address":"kafka-2.example:9092","rack":null,"up":true,"leads":1,"preferred":2,"difference":-1,"out_of_sync":0,"replicas":4,"drained":false,"bytes_per_second":null,"share":null,"unmeasured":1},{"broker":3,"address":null,"rack":null,"up":false,"leads":0,"preferred":1,"difference":-1,"out_of_sync":3,"replicas":3,"drained":false,"bytes_per_second":0,"share":0.0,"unmeasured":0}],"partitions":[{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[],"bytes_per_second":2000,"share":1.0,"unmeasured":0},{"topic":"orders.eu","partition":0,"leader":1,"preferred":1,"replicas":[1,2,3],"isr":[1,2],"elr":[],"bytes_per_second":0,"share":0.0,"unmeasured":0},{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[],"bytes_per_second":null,"share":null,"unmeasured":1},{"topic":"payments","partition":0,"leader":2,"preferred":2,"replicas":[2,1],"isr":[2,1],"elr":[],"bytes_per_second":null,"share":null,"unmeasured":1}]}
+    "#]].assert_eq(&reports.join("\n"));
+}
+
+#[test]
+fn share_of_the_traffic_does_not_depend_on_the_partition_filters() {
+    let filter = Filter {
+        brokers: vec![BrokerId(1)],
+        not_preferred: true,
+        ..Filter::default()
+    };
+    let snapshot = with_traffic(&filter, &[100.0, 100.0, 200.0, 600.0]);
+    let line = render(&snapshot, false, Format::Plain, Look::default());
+    assert!(
+        line.ends_with(" bytes_per_second=300 share=0.3 unmeasured=0\n"),
+        "{line}"
     );
 }

@@ -153,8 +153,8 @@ impl Logs {
         }
 
         let admin = self.admin()?;
-        let names = partitions.keys().cloned().collect();
-        let sizes = log_sizes(admin.clone(), call(admin), names).await;
+        let names: Vec<_> = partitions.keys().cloned().collect();
+        let sizes = log_sizes(admin, call(admin), &names).await;
         let sizes = sizes.map_err(|error| self.failure("the log sizes", error))?;
 
         for name in partitions.keys().filter(|name| !sizes.contains_key(name)) {
