@@ -9,7 +9,7 @@ use klamm_protocol::{BrokerId, SmallString};
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::assign::Problem;
 use crate::planners::{prefer, prefer_eligible, require_other_broker};
-use crate::{Cluster, Goal, Move, Operation, Partition, Plan, PlanError, State, Topic};
+use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State, Topic};
 
 /// A broker appears drained if it is last in at least this percentage of its replica lists. Even
 /// placement gives at most 50; the margin to 100 is for partitions created since the drain.
@@ -61,7 +61,7 @@ pub fn drain_selected(
             prefer(candidates, |id| !already_drained.contains(id));
         }
     });
-    let leaders = problem.solve(Goal::BrokersThenTopics, None).leaders;
+    let leaders = problem.even_out_counts(true, usize::MAX).leaders;
 
     let mut moves = Vec::new();
     for ((name, topic, partition), leader) in cluster.partitions().zip(leaders) {
@@ -226,7 +226,7 @@ impl Cluster {
         let problem = Problem::new(self, |_, partition, candidates| {
             candidates.extend(&partition.replicas);
         });
-        let balanced = problem.solve(Goal::Brokers, None).leaders;
+        let balanced = problem.even_out_counts(false, usize::MAX).leaders;
 
         drained.retain(|&id| {
             let share = balanced

@@ -22,6 +22,9 @@ pub enum PlanError {
     /// The partition, given as `topic-index`, does not exist.
     #[error("partition {0} does not exist, or this user is not authorized to describe it")]
     UnknownPartition(String),
+    /// A balance by traffic lacks the rate of this partition, given as `topic-index`.
+    #[error("the load of partition {0} was not measured")]
+    Unmeasured(String),
     /// The requested leader is not a replica of the partition.
     #[error("broker {broker} is not a replica of this partition; choose one of {}", id_list(.replicas))]
     NotAReplica {

@@ -24,6 +24,7 @@
 #[doc(hidden)]
 pub mod advice;
 mod assign;
+mod balance;
 mod certificate;
 mod change;
 mod check;
@@ -55,6 +56,7 @@ mod standing;
 mod verdict;
 mod view;
 
+pub use balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, balance, plan_balance};
 pub use certificate::Certificate;
 pub use change::{
     Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
@@ -86,7 +88,7 @@ pub use placement::{
     place_replicas,
 };
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
-pub use planners::{BalanceOptions, Goal, balance, elect, transfer, transfer_partitions};
+pub use planners::{elect, transfer, transfer_partitions};
 pub use reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentGoal, ReassignmentJournal, ReassignmentPlan,
     ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
