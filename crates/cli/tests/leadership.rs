@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
+mod balance;
 mod check;
 mod degraded;
 #[cfg(target_os = "linux")]
@@ -551,7 +552,11 @@ async fn invalid_plan_files_and_arguments_leave_leaders_and_replica_order_unchan
             1,
             "does not exist",
         ),
-        ("balance --sample 1s", 2, "requires --weight rate"),
+        (
+            "balance --sample 1s",
+            2,
+            "requires --weight rate or --weight bytes",
+        ),
     ] {
         f.expect(command, status, text).await;
     }

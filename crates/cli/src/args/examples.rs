@@ -27,8 +27,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     klamm transfer --topic orders --partition 0 --to 2 --plan transfer.json \
         --pace --strict -b kafka-1:9092"),
     ("balance", r"
-  Even out the leaders (--dry-run previews it):
-    klamm balance --plan balance.json --pace --strict -b kafka-1:9092"),
+  Even out the brokers' traffic (--dry-run previews it):
+    klamm balance --weight bytes --plan balance.json --pace --strict \
+        -b kafka-1:9092"),
     ("apply", r"
   Execute the plan of a dry run:
     klamm apply balance.json --pace --strict -b kafka-1:9092"),

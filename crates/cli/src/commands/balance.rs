@@ -1,30 +1,34 @@
 //! `klamm balance`: evens out leadership.
 
+mod notes;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use klamm_client::leadership::{weigh_by_rate, weigh_by_size};
+use klamm_client::leadership::{TrafficSample, weigh_by_size};
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State};
+use klamm_plan::{
+    BalanceOptions, Cluster, Goal, LoadSample, LoadUnit, Move, Plan, State, View, plan_balance,
+};
 
 use crate::connect::read_problem;
 use crate::engines::leadership::{
-    CommonArgs, EPILOGUE, Session, Source, select, warn_if_unmatched,
+    CommonArgs, EPILOGUE, Planned, Session, Source, Weights, select, warn_if_unmatched,
 };
-use crate::ui::duration::{self, Shown};
+use crate::ui::duration;
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::patterns::{TopicArg, none_matches};
+use crate::ui::traffic::{self, DEFAULT_SAMPLE};
 
-const DEFAULT_RATE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Even out leadership per broker and per topic.
+/// Even out leadership by traffic or by counts.
 ///
-/// Evens out the leaders per broker, and then per topic, by reordering replica lists. No data is
-/// copied. A drained broker receives leadership again unless it is excluded.
+/// Evens out the bytes that the brokers receive as leaders (--weight bytes), or by default the
+/// leaders per broker and then per topic. Only replica lists are reordered; no data is copied. A
+/// drained broker receives leadership again unless it is excluded.
 #[derive(Debug, Args)]
 #[command(after_long_help = EPILOGUE)]
 pub(crate) struct BalanceArgs {
@@ -56,7 +60,10 @@ pub(crate) struct BalanceArgs {
     #[arg(long, default_value = "count")]
     weight: Weight,
 
-    /// How long to sample end offsets for --weight rate; 10s by default.
+    /// How long to measure the traffic for --weight bytes or rate; 10s by default.
+    ///
+    /// Nothing changes unless the busiest broker's load falls by 10% in both halves of the sample.
+    /// A sample cannot see a longer cycle, so let it cover the producers' bursts.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     sample: Option<Duration>,
 
@@ -74,19 +81,29 @@ enum Weight {
     Count,
     /// Log size in bytes; implies --brokers-only.
     Size,
-    /// Records produced per second; implies --brokers-only.
+    /// Records produced per second, whatever their sizes; implies --brokers-only.
     Rate,
+    /// Bytes stored per second (recommended); implies --brokers-only.
+    Bytes,
+}
+
+impl BalanceArgs {
+    fn sample_duration(&self) -> Duration {
+        self.sample.unwrap_or(DEFAULT_SAMPLE)
+    }
 }
 
 pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
-    if args.sample.is_some() && args.weight != Weight::Rate {
-        return Err(Problem::misuse("--sample requires --weight rate"));
+    if args.sample.is_some() && !matches!(args.weight, Weight::Rate | Weight::Bytes) {
+        return Err(Problem::misuse(
+            "--sample requires --weight rate or --weight bytes",
+        ));
     }
     let mut options = BalanceOptions::default();
     options.goal = match (args.weight, args.brokers_only) {
         (Weight::Count, false) => Goal::BrokersThenTopics,
         (Weight::Count, true) => Goal::Brokers,
-        (Weight::Size | Weight::Rate, _) => Goal::Weight,
+        (Weight::Size | Weight::Rate | Weight::Bytes, _) => Goal::Weight,
     };
     options.excluded.extend(&args.exclude_broker);
     options.preferred_racks.clone_from(&args.prefer_rack);
@@ -102,35 +119,44 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
         selected
             .topics
             .retain(|name, _| none_matches(&args.exclude_topic, name));
-        weigh(admin, &mut selected, args, out).await?;
-        klamm_plan::balance(&selected, &options).map_err(plan_problem)
+
+        let (weights, sample) = weigh(admin, view, &mut selected, args, out).await?;
+        if weights.as_ref().is_some_and(Weights::are_zero) {
+            out.warn("all partitions have weight 0; use --weight count to balance idle partitions");
+        }
+
+        let balance = plan_balance(&selected, sample.as_ref(), &options).map_err(plan_problem)?;
+        notes::explain(&balance, args, out);
+        Ok(Planned {
+            weights,
+            ..balance.plan.into()
+        })
     })
 }
 
+/// Measures the `selected` partitions. Returns their weights, and the sample if they are rates.
 async fn weigh(
     admin: &Admin,
-    cluster: &mut Cluster,
+    view: &View,
+    selected: &mut Cluster,
     args: &BalanceArgs,
     out: &Output,
-) -> Result<(), Problem> {
-    match args.weight {
-        Weight::Count => return Ok(()),
-        Weight::Size => weigh_by_size(admin, cluster).await.map_err(read_problem)?,
-        Weight::Rate => {
-            let interval = args.sample.unwrap_or(DEFAULT_RATE_INTERVAL);
-            out.talk(&format!("sampling end offsets for {}", Shown(interval)));
-            weigh_by_rate(admin, cluster, interval)
-                .await
-                .map_err(read_problem)?;
+) -> Result<(Option<Weights>, Option<LoadSample>), Problem> {
+    let unit = match args.weight {
+        Weight::Count => return Ok((None, None)),
+        Weight::Size => {
+            weigh_by_size(admin, selected).await.map_err(read_problem)?;
+            return Ok((Some(Weights::of_sizes(selected)), None));
         }
-    }
-    if cluster
-        .partitions()
-        .all(|(_, _, partition)| partition.weight == 0)
-    {
-        out.warn("all partitions have weight 0; use --weight count to balance idle partitions");
-    }
-    Ok(())
+        Weight::Rate => LoadUnit::Records,
+        Weight::Bytes => LoadUnit::Bytes,
+    };
+
+    let sample = traffic::sample(admin, view, selected, unit, args.sample_duration(), out)
+        .await
+        .and_then(TrafficSample::require_complete)
+        .map_err(read_problem)?;
+    Ok((Some(Weights::of_sample(selected, &sample)), Some(sample)))
 }
 
 /// Counts the plan's leader changes that have already taken effect in `cluster`.

@@ -85,7 +85,10 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
             .map_err(plan_problem)?;
         warn_about_refills(&view.cluster, &plan, stored, out);
         let scope = Some(scope);
-        Ok(Planned { plan, scope })
+        Ok(Planned {
+            scope,
+            ..plan.into()
+        })
     })
 }
 

@@ -4,6 +4,7 @@
 mod admission;
 mod args;
 mod journal;
+mod load;
 mod maintenance;
 mod pace;
 mod records;
@@ -21,6 +22,7 @@ pub(crate) use admission::{
 };
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
 pub(crate) use journal::{Journal, open_problem, save_problem};
+pub(crate) use load::Weights;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };

@@ -1,4 +1,4 @@
-//! Parses numeric flag values.
+//! Parses numeric flag values, and formats sizes.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -14,6 +14,18 @@ where
     move |text| match text.parse() {
         Ok(number) if min <= number && number <= max => Ok(number),
         _ => Err(format!("must be an integer from {min} to {max}")),
+    }
+}
+
+/// Formats a size in binary units, such as `1.5 GiB`.
+pub(crate) fn size(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => {
+            let tenths = bytes.saturating_mul(10) >> shift;
+            format!("{}.{} {unit}", tenths / 10, tenths % 10)
+        }
+        None => format!("{bytes} B"),
     }
 }
 

@@ -9,6 +9,7 @@ use super::cancel::CancelStatus;
 use super::progress::{NewReplica, Progress};
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
+use crate::ui::number::size;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::table::{
     Align, Cell, Look, Style, Table, abridged, closing, first_rows, plural, printable, word,
@@ -143,17 +144,6 @@ fn copied(new: &NewReplica, leader_bytes: Option<u64>) -> String {
         (_, None, _) => "-".to_owned(),
     };
     format!("{}: {amount}", new.broker)
-}
-
-pub(super) fn size(bytes: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
-        Some((shift, unit)) => {
-            let tenths = bytes.saturating_mul(10) >> shift;
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
-        }
-        None => format!("{bytes} B"),
-    }
 }
 
 fn plain(row: &Progress) -> String {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use klamm_plan::{Assignment, BrokerId, DiskSpace, View};
 
 use super::MAX_NAMED;
-use super::report::size;
 use crate::ui::errors::Problem;
+use crate::ui::number::size;
 use crate::ui::table::{Align, Look, Table, abridged};
 
 const MAX_ROWS: usize = 20;

@@ -9,6 +9,7 @@ use klamm_client::{BrokerId, ErrorCode};
 use klamm_plan::{Cluster, Move, Obstacle};
 use serde::Serialize;
 
+use super::load::LoadReport;
 use super::{AdmissionRow, Scope, caveats, proven_leaders, untested};
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
@@ -29,6 +30,8 @@ pub(super) struct Report<'a> {
     counts: Counts,
     partitions: Vec<Row<'a>>,
     brokers: Vec<BrokerRow>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) load: Option<LoadReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     still_leading: Vec<StillLeading>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -195,7 +198,7 @@ impl<'a> Report<'a> {
                 self.counts.skipped -= 1;
             }
         }
-        let mut text = format!("{}\n{}", chart(&self.brokers, look), self.reasons(look));
+        let mut text = chart(&self.brokers, look) + "\n" + &self.loads(look) + &self.reasons(look);
         for (detail, &count) in &awaited {
             let line = format!(
                 "{}: the command waits up to {} for it, and then changes {}",
@@ -219,7 +222,13 @@ impl<'a> Report<'a> {
         } else {
             Style::Bad
         };
-        self.reasons(look) + &closing(&format!("{prefix}{}", self.totals()), style, look)
+        let totals = closing(&format!("{prefix}{}", self.totals()), style, look);
+        self.loads(look) + &self.reasons(look) + &totals
+    }
+
+    fn loads(&self, look: Look) -> String {
+        let load = self.load.as_ref();
+        load.map(|load| load.render(look)).unwrap_or_default()
     }
 
     fn table(&self, look: Look) -> String {

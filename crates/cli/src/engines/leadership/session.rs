@@ -15,8 +15,8 @@ use super::journal::Journal;
 use super::maintenance::{advise_on_lost_plan, show_next_commands, verify_restore};
 use super::render::Report;
 use super::{
-    PaceArgs, Procedure, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
-    refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
+    PaceArgs, Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff,
+    note_untested, refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
 };
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
@@ -49,11 +49,17 @@ pub(crate) struct Planned {
     /// The partitions that the drained brokers must not lead in the end, whether or not the plan
     /// lists them.
     pub(crate) scope: Option<Scope>,
+    /// The loads that a weighted balance has measured.
+    pub(crate) weights: Option<Weights>,
 }
 
 impl From<Plan> for Planned {
     fn from(plan: Plan) -> Self {
-        Self { plan, scope: None }
+        Self {
+            plan,
+            scope: None,
+            weights: None,
+        }
     }
 }
 
@@ -65,6 +71,7 @@ pub(crate) struct Session<'a> {
     pace: PaceArgs,
     strict: StrictArgs,
     scope: Option<Scope>,
+    weights: Option<Weights>,
     /// The missing evidence that the user has already been warned about.
     warned: Vec<Unverified>,
     out: &'a Output,
@@ -85,6 +92,7 @@ impl<'a> Session<'a> {
             args: &args.execution,
             strict: args.strict,
             scope: None,
+            weights: None,
             warned: Vec::new(),
             out,
         })
@@ -123,9 +131,10 @@ impl<'a> Session<'a> {
                 let view = self.observe(&admin).await?;
                 let read_at = Instant::now();
                 let stored = self.journal.as_ref().and_then(Journal::stored);
-                let Planned { plan, scope } = planner(&admin, &view, stored).await?.into();
-                self.scope = scope;
-                self.prepare(&admin, plan, view, read_at).await
+                let planned: Planned = planner(&admin, &view, stored).await?.into();
+                self.scope = planned.scope;
+                self.weights = planned.weights;
+                self.prepare(&admin, planned.plan, view, read_at).await
             });
             match prepared.await.map_err(interrupted)?? {
                 Some(executor) => self.execute(executor, &mut interrupt).await,
@@ -203,7 +212,7 @@ impl<'a> Session<'a> {
         }
         if self.args.dry_run {
             let forecast = executor.forecast_with(self.options());
-            self.show(&Report::new(&forecast, self.scope.as_ref(), true))?;
+            self.show(&self.report(&forecast, true))?;
             self.advise(&forecast);
             if plan.is_restore() && forecast.is_complete(|_, _| true) {
                 self.verify_restore(&plan, &forecast.after)?;
@@ -240,7 +249,7 @@ impl<'a> Session<'a> {
     }
 
     async fn confirm(&self, forecast: &Execution) -> Result<(), Problem> {
-        let report = Report::new(forecast, self.scope.as_ref(), true);
+        let report = self.report(forecast, true);
         let Some(preview) = report.preview(self.options().wait, self.out.talk_look()) else {
             return Ok(());
         };
@@ -297,7 +306,7 @@ impl<'a> Session<'a> {
             scope.update(&execution.view);
         }
         self.warn_about(&execution);
-        let mut report = Report::new(&execution, self.scope.as_ref(), false);
+        let mut report = self.report(&execution, false);
         report.interrupted = result.is_err();
         if self.pace.pace {
             report.add_caveats(&execution);
@@ -378,6 +387,13 @@ impl<'a> Session<'a> {
         self.journal
             .as_mut()
             .map_or(Ok(()), |journal| journal.save(plan))
+    }
+
+    fn report<'e>(&self, execution: &'e Execution, dry_run: bool) -> Report<'e> {
+        let mut report = Report::new(execution, self.scope.as_ref(), dry_run);
+        let weights = self.weights.as_ref();
+        report.load = weights.map(|weights| weights.compare(&execution.before, &execution.after));
+        report
     }
 
     fn show(&self, report: &Report<'_>) -> Result<(), Problem> {

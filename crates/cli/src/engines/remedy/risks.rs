@@ -97,7 +97,8 @@ fn correct(corrections: &[Correction]) -> Remedy {
         }
         Correction::Reorder => {
             "preview a balance, with --exclude-broker for brokers that are being retired or must \
-             stay drained, and then replace --dry-run with --plan FILE"
+             stay drained, and then replace --dry-run with --plan FILE. It undoes a placement by \
+             load or by rack, which may be deliberate"
         }
         Correction::RemoveThrottle(_) => {
             "remove the throttle (a cluster-wide one with --broker-defaults), unless it is \

@@ -8,9 +8,10 @@ use klamm_plan::{Assignment, View};
 
 use super::NOT_STARTED;
 use crate::commands::reassignments::MAX_NAMED;
-use crate::commands::reassignments::report::{list, size};
+use crate::commands::reassignments::report::list;
 use crate::commands::reassignments::volume::Volume;
 use crate::ui::errors::Problem;
+use crate::ui::number::size;
 use crate::ui::output::Output;
 use crate::ui::table::{Align, Look, Table, abridged, first_rows, plural, printable, wrapped};
 

@@ -7,9 +7,9 @@ use klamm_client::leadership::{ReassignEvent, ReassignReport};
 use klamm_plan::ReassignmentState;
 
 use crate::commands::reassignments::by_cause;
-use crate::commands::reassignments::report::size;
 use crate::engines::leadership::Trials;
 use crate::ui::area::Area;
+use crate::ui::number::size;
 use crate::ui::output::Output;
 use crate::ui::progress::Progress;
 use crate::ui::table::plural;

@@ -1,0 +1,80 @@
+//! What `klamm balance` measures and reports.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn balance_by_bytes_evens_out_the_traffic_and_shows_it() {
+    let f = Fixture::new(SKEWED).await;
+    let producer = Producer::connect(f.config.clone(), Default::default())
+        .await
+        .unwrap();
+
+    // By records, these partitions are equal. By bytes, the first equals the other four.
+    let produce = async || {
+        for (partition, size) in (0..).zip([4_000, 1_000, 1_000, 1_000, 1_000]) {
+            let record = ProducerRecord::new("t").partition(partition);
+            let record = record.value("x".repeat(size));
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+
+    // On a slow machine, the halves of a sample can disagree, so repeat until one moves leaders.
+    let balance = tokio::time::timeout(PATIENCE, async {
+        loop {
+            let result = f.run("balance --weight bytes --sample 1s --json").await;
+            let result: Value = serde_json::from_str(&result).unwrap();
+            if result["counts"]["changed"] != 0 {
+                return result;
+            }
+        }
+    });
+    let result = tokio::select! {
+        result = balance => result.unwrap(),
+        () = async { loop { produce().await } } => unreachable!(),
+    };
+
+    let loads = |key: &str| {
+        let brokers = result["load"]["brokers"].as_array().unwrap();
+        Vec::from_iter(brokers.iter().map(|row| row[key].as_u64().unwrap()))
+    };
+    let (before, after) = (loads("before"), loads("after"));
+    assert_eq!(result["load"]["unit"], "bytes_per_second");
+    assert_eq!(before[1..], [0, 0], "{result}");
+    assert!(
+        after.iter().all(|load| load * 10 < before[0] * 7),
+        "{result}"
+    );
+
+    let idle = "balance --weight bytes --sample 10ms --dry-run";
+    f.expect(idle, 0, "BROKER  LOAD BEFORE  LOAD AFTER").await;
+    f.expect(
+        "balance --weight rate --sample 10ms",
+        0,
+        "ignores their sizes",
+    )
+    .await;
+    f.expect("balance --weight size --output plain", 0, "KiB")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn balance_by_counts_warns_of_a_skewed_topic_and_of_omitted_moves() {
+    let f = Fixture::new(EVEN).await;
+    f.create("old", &[&[1][..], &[2], &[1], &[2], &[1], &[2]])
+        .await;
+
+    let finished = klamm(&f.line("balance --max-moves 9 --plan @p --dry-run")).await;
+    let by_bytes =
+        f.line("klamm balance --weight bytes --plan @p --max-moves 9 --dry-run --pace --strict");
+    for text in ["on one broker: t (2 -> 4)", &by_bytes] {
+        assert!(finished.stderr.contains(text), "{finished}");
+    }
+
+    f.expect(
+        "balance --max-moves 1 --dry-run",
+        0,
+        "leaves out 1 leader change",
+    )
+    .await;
+}
