@@ -102,6 +102,8 @@ pub struct Roll<'a> {
     stop_cause: Option<StopCause>,
     /// The evidence for [`StopCause::IncompleteReplicas`].
     missing_records: Option<MissingRecords>,
+    /// See [`RollAdvice::not_restarted`].
+    not_restarted: BTreeSet<BrokerId>,
 }
 
 /// The topics that a phase of a step considers.
@@ -158,6 +160,7 @@ impl<'a> Roll<'a> {
             new_keys: Vec::new(),
             stop_cause: None,
             missing_records: None,
+            not_restarted: BTreeSet::new(),
         };
 
         roll.locate_nodes(&checked).await?;
@@ -292,6 +295,7 @@ impl<'a> Roll<'a> {
     {
         self.stop_cause = None;
         self.missing_records = None;
+        self.not_restarted.clear();
 
         // A user that may not return leadership must not find that out after a restart.
         let has_unfinished_broker = self

@@ -14,6 +14,9 @@ use crate::leadership::MissingRecords;
 pub struct RollAdvice {
     /// The nodes whose latest restart has failed. If there are none, the cause lies elsewhere.
     pub failed: BTreeSet<BrokerId>,
+    /// The failed brokers that provably still run their process from before the roll, although the
+    /// restart command has returned. That command is at fault, and they lack the change.
+    pub not_restarted: BTreeSet<BrokerId>,
     /// The alternatives, of which the operator chooses one.
     pub choices: Vec<RollChoice>,
     /// How to accept the cause of the stop, if it may be intended.
@@ -108,16 +111,15 @@ impl Roll<'_> {
         };
 
         // A broker that may have the change must pass the roll's checks before it leads.
-        let has_unverified_node = self
-            .nodes()
-            .iter()
-            .any(|node| node.is_touched() && node.phase() != RollPhase::Verified);
-        if !self.drained().is_empty() && !has_unverified_node {
+        let unverified =
+            self.select(|node| node.is_touched() && node.phase() != RollPhase::Verified);
+        if !self.drained().is_empty() && unverified.is_subset(&self.not_restarted) {
             choices.push(RollChoice::Restore);
         }
 
         RollAdvice {
             failed,
+            not_restarted: self.not_restarted.clone(),
             choices,
             waiver: self.waiver(),
             missing_records: self.missing_records.clone(),
@@ -141,7 +143,7 @@ impl Roll<'_> {
         }
 
         let changed = self.select(RollNode::is_touched);
-        if changed.is_empty() {
+        if changed.is_subset(&self.not_restarted) {
             return Vec::new();
         }
 

@@ -211,6 +211,17 @@ impl Watch {
         }
     }
 
+    /// Whether the broker still runs the process that has this fetch `session`.
+    pub(super) async fn finds_session(&mut self, session: i32) -> bool {
+        let Evidence::Broker(Some(probe), _) = &self.evidence else {
+            return false;
+        };
+
+        let mut probe = probe.clone();
+        probe.session = Some(session);
+        probe.poll().await == Mark::Found
+    }
+
     /// Ends the watch of a process that still runs.
     pub(super) async fn close(self) {
         if let Evidence::Broker(Some(probe), _) = self.evidence {

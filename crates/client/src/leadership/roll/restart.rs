@@ -4,7 +4,7 @@
 //! command has returned and the old process has ended. If the run ends between the two saves, the
 //! next run calls the command again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{ExternalRestart, RollNode, RollPhase, RollState};
@@ -28,6 +28,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     where
         F: Future<Output = Result<(), RestartError>> + Send + 'static,
     {
+        let original_sessions: BTreeMap<_, _> = watches
+            .iter()
+            .filter_map(|watch| Some((watch.node, original_session(self.node(watch.node), watch)?)))
+            .collect();
         let step = self.record_request(&watches);
         self.advance(&step, RollPhase::Stopping)?;
 
@@ -42,7 +46,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut restarts = JoinSet::new();
         for mut watch in watches {
             let command = restart(self.node(watch.node));
-            restarts.spawn(async move { (watch.supervise(command, wait).await, watch) });
+            restarts.spawn(async move {
+                let mut has_returned = false;
+                let command = async {
+                    let result = command.await;
+                    has_returned = true;
+                    result
+                };
+                (watch.supervise(command, wait).await, watch, has_returned)
+            });
         }
 
         let mut result = Ok(());
@@ -51,7 +63,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 self.report_running_restart();
                 continue;
             };
-            let (exit, watch) = match joined {
+            let (exit, mut watch, has_returned) = match joined {
                 Some(Ok(supervised)) => supervised,
                 Some(Err(_)) => return Err(ClientError::Stopped.into()),
                 None => return result,
@@ -61,7 +73,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 Ok(stop) => self.record_exit(&watch, stop),
                 Err(detail) => {
                     let error = self.fail(watch.node, StopCause::Restart, detail);
-                    watch.close().await;
+
+                    // A command that has not returned may still restart the node.
+                    if has_returned
+                        && let Some(&session) = original_sessions.get(&watch.node)
+                        && watch.finds_session(session).await
+                    {
+                        // The open session lets the next run prove the same.
+                        self.roll.not_restarted.insert(watch.node);
+                    } else {
+                        watch.close().await;
+                    }
                     Err(error)
                 }
             };
@@ -143,6 +165,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         Ok(())
     }
+}
+
+/// Returns the fetch session that marks the process which `node` ran before the roll. After a failed
+/// command, the recorded session is still open only if it marks that process.
+fn original_session(node: &RollNode, watch: &Watch) -> Option<i32> {
+    if !node.is_touched() {
+        return watch.session();
+    }
+
+    let has_only_failed = node.failure.is_some() && !node.is_repeated();
+    node.old_session.filter(|_| has_only_failed)
 }
 
 /// Returns when an earlier run requested a restart of `node` that may still take effect.
