@@ -6,7 +6,9 @@ use clap::{ArgMatches, Command, FromArgMatches};
 
 use crate::args::{self, Cli};
 use crate::commands::reassignments::translate_kafka_flags;
+use crate::ui::command::{Purpose, TopicFlags};
 use crate::ui::output::Format;
+use crate::ui::patterns::TopicArg;
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -14,6 +16,7 @@ pub(crate) struct Invocation {
     pub(crate) command: args::Command,
     /// Whether the result is a JSON object whose `ok` is known only at exit.
     pub(crate) defers_json: bool,
+    pub(crate) topics: TopicFlags,
 }
 
 /// Parses the process's arguments, which start with the program name.
@@ -25,6 +28,7 @@ pub(crate) fn parse(args: Vec<OsString>) -> Result<Invocation, clap::Error> {
     let Cli { command } = Cli::from_arg_matches(&matches)?;
     Ok(Invocation {
         defers_json: command.takes_ok_from_exit() && format(&matches) == Some(Format::Json),
+        topics: topic_flags(&matches).unwrap_or_default(),
         command,
     })
 }
@@ -32,6 +36,25 @@ pub(crate) fn parse(args: Vec<OsString>) -> Result<Invocation, clap::Error> {
 fn format(matches: &ArgMatches) -> Option<Format> {
     let (_, flags) = matches.subcommand()?;
     flags.get_one("output").copied()
+}
+
+fn topic_flags(matches: &ArgMatches) -> Option<TopicFlags> {
+    let (name, flags) = matches.subcommand()?;
+    let patterns = |id| {
+        let values = flags.try_get_many::<TopicArg>(id).unwrap_or_default();
+        values.into_iter().flatten().cloned().collect()
+    };
+
+    let purpose = match name {
+        "check" if !flags.contains_id("stop") => Purpose::Health,
+        "check" | "drain" | "roll" => Purpose::Stop,
+        _ => Purpose::Other,
+    };
+    Some(TopicFlags {
+        purpose,
+        selected: patterns("topic"),
+        excluded: patterns("exclude_topic"),
+    })
 }
 
 /// Rewrites arguments into spellings that clap accepts: `-flag` becomes `--flag`, `--json` becomes

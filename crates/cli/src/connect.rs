@@ -1,6 +1,7 @@
 //! Turns the connection flags, the environment and the client properties file into a client.
 
 mod args;
+mod fallback;
 pub(crate) mod metadata_log;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -8,7 +9,7 @@ pub(crate) mod testing;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::leadership::{LeadershipError, PlatformError};
+use klamm_client::leadership::{LeadershipError, PlatformError, Poller};
 use klamm_client::{Admin, Bootstrap, BuildError, ClientBuilder, ClientError, ServerAddress};
 use klamm_config::Properties;
 use klamm_net::{Cause, FrameError, OtherProtocol};
@@ -16,6 +17,7 @@ use klamm_protocol::ApiKey;
 use klamm_security::SecurityError;
 
 pub(crate) use args::ConnectionArgs;
+pub(crate) use fallback::add_fallback_server;
 
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -61,7 +63,14 @@ impl Target {
         args: &ConnectionArgs,
         out: &Output,
     ) -> Result<Self, Problem> {
-        Self::load(args, out, args.bootstrap_server.is_some())
+        Self::load(args, out, args.bootstrap_server.is_some()).map_err(|problem| {
+            if problem != no_bootstrap_problem() {
+                return problem;
+            }
+            problem.next(
+                "use --bootstrap-server host:port, or set bootstrap.servers in --command-config",
+            )
+        })
     }
 
     fn load(args: &ConnectionArgs, out: &Output, use_environment: bool) -> Result<Self, Problem> {
@@ -95,6 +104,7 @@ impl Target {
         }
         command::set_connection(command::Connection {
             servers,
+            added_servers: Vec::new(),
             is_controllers: target.is_controllers(),
             config,
             is_librdkafka: target.uses_librdkafka_keys(&properties),
@@ -136,12 +146,9 @@ impl Target {
         let bootstrap = bootstrap_override(args, properties, default_servers)?;
         let mut client =
             ClientBuilder::from_properties(properties, bootstrap).map_err(|error| match error {
-                BuildError::NoBootstrap => Problem::misuse("no bootstrap server specified").next(
-                    "use --bootstrap-server host:port, or set bootstrap.servers in --command-config",
-                ),
+                BuildError::NoBootstrap => no_bootstrap_problem(),
                 BuildError::InvalidBootstrap(message) => Problem::misuse(message),
-                error => Problem::misuse("invalid client configuration")
-                    .because(error.to_string()),
+                error => Problem::misuse("invalid client configuration").because(error.to_string()),
             })?;
         let config = &mut client.config;
         if properties.get("request.timeout.ms").is_none() {
@@ -190,6 +197,35 @@ impl Target {
         let admin = self.client.admin().await;
         admin.map_err(|error| connect_problem(&error))
     }
+
+    /// Like [`Self::connect`], for a server that may still be starting. Prints the first error that
+    /// it retries, and then the `announcement`.
+    pub(crate) async fn connect_with_retries(
+        &self,
+        retries: &mut Poller,
+        announcement: &str,
+        out: &Output,
+    ) -> Result<Admin, Problem> {
+        let mut is_announced = false;
+        loop {
+            match self.connect().await {
+                Err(problem) if retries.tick().await => {
+                    if !std::mem::replace(&mut is_announced, true) {
+                        out.problem(&problem);
+                        out.talk(announcement);
+                    }
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+fn no_bootstrap_problem() -> Problem {
+    Problem::misuse("no bootstrap server specified").next(format!(
+        "use --bootstrap-server host:port, export {BOOTSTRAP_VARIABLE}, or set bootstrap.servers in \
+         --command-config"
+    ))
 }
 
 pub(crate) fn connect_problem(error: &ClientError) -> Problem {

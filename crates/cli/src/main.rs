@@ -31,6 +31,7 @@ fn main() -> ExitCode {
         }
     };
     connect::apply_krb5_config();
+    ui::command::set_topics(cli.topics);
     let mut out = Output::detect();
     if cli.defers_json {
         out.defer_json();

@@ -69,7 +69,7 @@ async fn usage_errors_exit_with_code_2_and_print_nothing_to_stdout() {
 
         $ klamm elect --election-type preferred --all-topic-partitions
         error: no bootstrap server specified
-          next step: use --bootstrap-server host:port, or set bootstrap.servers in --command-config
+          next step: use --bootstrap-server host:port, export KLAMM_BOOTSTRAP_SERVER, or set bootstrap.servers in --command-config
 
         $ klamm elect --bootstrap-server 127.0.0.1:1
         error: no partitions are selected

@@ -82,10 +82,7 @@ impl Reassignment {
             return Some("no original replica is in sync, so cancelling could lose records".into());
         };
         if partition.is_offline() {
-            return Some(
-                "the partition is offline, so cancelling could lose records; run 'klamm recover'"
-                    .into(),
-            );
+            return Some("the partition is offline, so cancelling could lose records".into());
         }
 
         let working = faults.iter().filter(|fault| fault.is_none()).count();

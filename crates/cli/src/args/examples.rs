@@ -35,7 +35,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     klamm apply balance.json --pace --strict -b kafka-1:9092"),
     ("roll", r#"
   Restart all brokers, and stop if a setting changes (--dry-run previews it):
-    klamm roll --plan roll.json --expect none -b kafka-1:9092,kafka-2:9092 \
+    klamm roll --plan roll.json --expect none --strict -b kafka-1:9092 \
         --restart 'ssh "$KLAMM_NODE_HOST" sudo systemctl restart kafka'
   To roll out a setting, use --expect KEY=VALUE instead of --expect none."#),
     ("reassignments", r"

@@ -22,12 +22,14 @@ use klamm_plan::advice::confirm_stop;
 
 use report::Report;
 
-use crate::connect::{ConnectionArgs, Target, broker_target, connect_problem, read_problem};
+use crate::connect::{
+    ConnectionArgs, Target, add_fallback_server, broker_target, connect_problem, read_problem,
+};
 use crate::engines::leadership::require_matches;
 use crate::ui::command;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
-use crate::ui::escape::{json_line, quoted};
+use crate::ui::escape::json_line;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
@@ -224,15 +226,15 @@ impl CheckArgs {
     /// Returns this check of a stop with `--strict`.
     fn strict_command(&self) -> String {
         let nodes: Vec<_> = self.stop.iter().map(ToString::to_string).collect();
-        let mut args = format!("check --stop {} --strict", nodes.join(","));
-        for pattern in &self.exclude_topic {
-            args += &format!(" --exclude-topic={}", quoted(&pattern.to_string()));
-        }
-        command::klamm(&args)
+        command::klamm(&format!("check --stop {} --strict", nodes.join(",")))
     }
 }
 
 fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
+    // The advice may be to stop a faulty broker.
+    let faulty = outcome.unfiltered().faulty_brokers().map(|(id, _)| id);
+    add_fallback_server(outcome.unfiltered(), &faulty.collect());
+
     let mut report = Report::new(outcome, &args.stop);
     report.warnings.extend(successors::warnings(outcome));
     report.risks.caveat += &successors::caveat(outcome);

@@ -103,7 +103,6 @@ fn missing_plan(args: &DrainArgs, out: &Output) -> Problem {
 
     words.extend(flags("rack", &args.rack));
     words.extend(flags("topic", &args.topic));
-    words.extend(flags("exclude-topic", &args.exclude_topic));
     words.extend(flags(
         "log-dir",
         args.log_dir.iter().map(|dir| dir.display()),

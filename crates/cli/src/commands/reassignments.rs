@@ -14,13 +14,14 @@ mod throttle;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
 use klamm_client::leadership::{Cancellation, Poller, Reassigner, ViewOptions, read_view};
-use klamm_plan::{PartitionId, Reassignment, View};
+use klamm_plan::{PartitionId, Reassignment, ReassignmentState, View};
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
 use crate::engines::leadership::no_topic_matches;
@@ -389,8 +390,19 @@ async fn observe(
     Ok((report, cancellation))
 }
 
+/// Returns why a partition is stuck, if it is, and the flag that lets it continue.
+fn explain_stuck(state: &ReassignmentState) -> Option<String> {
+    match state {
+        ReassignmentState::Stuck(cause) if state.awaits_old_replicas() => {
+            Some(format!("{cause}; if they are lost, add --no-pace"))
+        }
+        ReassignmentState::Stuck(cause) => Some(cause.clone()),
+        _ => None,
+    }
+}
+
 /// Returns a line for each cause, with the subjects that have it.
-fn by_cause<'a>(subjects: impl Iterator<Item = (String, &'a String)>) -> Vec<String> {
+fn by_cause(subjects: impl Iterator<Item = (String, impl Display + Ord)>) -> Vec<String> {
     let mut causes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (subject, cause) in subjects {
         causes.entry(cause).or_default().push(subject);

@@ -13,6 +13,9 @@ use crate::ui::output::Output;
 /// order and elects the preferred leaders. Partitions whose assignment has changed since are
 /// reported and left alone.
 ///
+/// An explicit --wait also covers the first connection, because the bootstrap server may be the
+/// broker that is starting.
+///
 /// Warns if a broker of a drain still appears drained afterwards. With --strict, that is a failure
 /// if the plan is empty.
 #[derive(Debug, Args)]

@@ -26,7 +26,7 @@ use advice::Advisor;
 pub(crate) use args::RollArgs;
 use report::Report;
 
-use crate::connect::{Target, block_on, broker_target};
+use crate::connect::{Target, add_fallback_server, block_on, broker_target};
 use crate::engines::leadership::open_problem;
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -59,7 +59,8 @@ async fn roll(
 ) -> Result<Exit, Problem> {
     let mut interrupt = Interrupt::new();
     let mut retries = Poller::new(args.startup_wait(file.as_ref()));
-    let connected = planning::connect(target, &mut retries, out);
+    let connected =
+        target.connect_with_retries(&mut retries, "waiting for the restarted node", out);
     let admin = &interrupt.run(UNCHANGED, connected).await?;
 
     let resolved = args.resolve_racks(admin, file.as_ref());
@@ -69,7 +70,11 @@ async fn roll(
     let planned = planning::plan(&advisor, file.as_ref(), &mut retries, out);
     let mut roll = interrupt.run(UNCHANGED, planned).await?;
     warnings::print(args, &roll, out);
-    Advisor::add_bootstrap_servers(target, roll.view());
+
+    // Any broker may be down when a printed command is pasted.
+    for &id in roll.view().brokers.keys() {
+        add_fallback_server(roll.view(), &[id].into());
+    }
 
     if let (Some(at_ms), Some(path)) = (roll.finished_at_ms(), &args.plan) {
         let report = Report::new(roll.current_plan(), &[], args.dry_run);

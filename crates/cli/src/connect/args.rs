@@ -14,6 +14,7 @@ pub(crate) struct ConnectionArgs {
     /// One reachable broker is enough. Overrides bootstrap.servers in --command-config. Defaults to
     /// $KLAMM_BOOTSTRAP_SERVER, except for drill.
     #[arg(long, short, value_name = "HOST:PORT,...")]
+    #[arg(help = "Brokers to connect to first; the default is $KLAMM_BOOTSTRAP_SERVER")]
     pub(crate) bootstrap_server: Option<String>,
 
     /// Controllers to connect to, instead of brokers.

@@ -137,7 +137,7 @@ fn invalid_connection_settings_are_usage_errors() {
         "",
         &expect![[r#"
         error: no bootstrap server specified
-          next step: use --bootstrap-server host:port, or set bootstrap.servers in --command-config"#]],
+          next step: use --bootstrap-server host:port, export KLAMM_BOOTSTRAP_SERVER, or set bootstrap.servers in --command-config"#]],
     );
     refused(
         &server("kafka"),

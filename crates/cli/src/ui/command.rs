@@ -4,18 +4,26 @@
 //! Every printed command therefore has the flags of this run, even if they came from variables: the
 //! operator who reads the log of a scheduled run has other ones. Credentials stay in their file.
 //!
+//! A command also repeats the run's [topic flags](topics), and gets a [further
+//! address](require_server) if the given ones may be down when it is pasted.
+//!
 //! Planned work is printed only in its safe form, by [`planned`], [`planned_within`] and
 //! [`restore`].
 //!
 //! [`klamm`] and [`kafka`] build a command for a line of its own. Prose puts a klamm command in
 //! single quotes, and the functions that print prose pass it through [`complete`].
 
+mod topics;
+mod wrap;
+
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+pub(crate) use self::topics::{Purpose, TopicFlags};
+pub(crate) use self::wrap::wrapped;
 use crate::ui::duration::Shown;
 use crate::ui::escape::{printable, quoted};
 
@@ -37,11 +45,14 @@ const FOR_ANY_NODE: [&str; 3] = ["elect", "history", "quorum"];
 
 /// A process operates on at most one cluster.
 static CONNECTION: Mutex<Option<Connection>> = Mutex::new(None);
+static TOPICS: OnceLock<TopicFlags> = OnceLock::new();
 
 /// How this run reaches its cluster.
 pub(crate) struct Connection {
     /// The bootstrap addresses, separated by commas.
     pub(crate) servers: String,
+    /// The addresses that only the printed commands have.
+    pub(crate) added_servers: Vec<String>,
     pub(crate) is_controllers: bool,
     /// The client properties file.
     pub(crate) config: Option<PathBuf>,
@@ -54,10 +65,15 @@ pub(crate) fn set_connection(new: Connection) {
     *connection() = Some(new);
 }
 
-/// Replaces the bootstrap addresses with others of the same cluster.
-pub(crate) fn set_servers(servers: &str) {
+/// Records the topic flags for all later commands.
+pub(crate) fn set_topics(topics: TopicFlags) {
+    TOPICS.get_or_init(|| topics);
+}
+
+/// Adds the first of these broker addresses to all later commands, unless they have any of them.
+pub(crate) fn require_server(addresses: &[&str]) {
     if let Some(connection) = connection().as_mut() {
-        servers.clone_into(&mut connection.servers);
+        connection.require_server(addresses);
     }
 }
 
@@ -74,6 +90,11 @@ pub(crate) fn is_for_controllers() -> bool {
 /// Builds a klamm command that reads, is a step of an incident, accepts a risk, or repeats this
 /// run's flags. `args` start with the subcommand, and must be [`quoted`].
 pub(crate) fn klamm(args: &str) -> String {
+    for_all_topics(&format!("{args}{}", topic_flags(args)))
+}
+
+/// Like [`klamm`], but without this run's topic flags.
+pub(crate) fn for_all_topics(args: &str) -> String {
     format!("klamm {args}{}", flags(first_word(args)))
 }
 
@@ -125,7 +146,7 @@ pub(crate) fn kafka(tool: &str, args: &str) -> String {
     format!("{tool}{} {args}", flags(tool))
 }
 
-/// Adds the connection flags to each single-quoted klamm command in `prose` that lacks them. The
+/// Adds this run's flags to each single-quoted klamm command in `prose` that lacks them. The
 /// arguments of such a command must not contain quotes.
 pub(crate) fn complete(prose: &str) -> String {
     complete_and_locate(prose).0
@@ -140,9 +161,24 @@ pub(super) fn complete_and_locate(prose: &str) -> (String, Vec<Range<usize>>) {
 }
 
 impl Connection {
+    fn all_servers(&self) -> Vec<&str> {
+        let added = self.added_servers.iter().map(String::as_str);
+        self.servers.split(',').chain(added).collect()
+    }
+
+    fn require_server(&mut self, addresses: &[&str]) {
+        let servers = self.all_servers();
+        if let Some(&first) = addresses.first()
+            && !addresses.iter().any(|address| servers.contains(address))
+        {
+            self.added_servers.push(first.to_owned());
+        }
+    }
+
     /// Returns the flags for a subcommand or a tool, each with a leading space.
     fn flags(&self, command: &str) -> String {
-        let servers = quoted(&self.servers);
+        let servers = self.all_servers().join(",");
+        let servers = quoted(&servers);
         let mut flags = match self.is_controllers {
             false => format!(" --bootstrap-server {servers}"),
             true if FOR_ANY_NODE.contains(&command) => format!(" --bootstrap-controller {servers}"),
@@ -173,7 +209,9 @@ impl Connection {
             text += OPENING;
             let name = first_word(part);
             let connects = FOR_BROKERS.contains(&name) || FOR_ANY_NODE.contains(&name);
-            let ending = format!("{}'", printable(&self.flags(name)));
+            let before_quote = part.split('\'').next().unwrap_or_default();
+            let flags = topic_flags(before_quote) + &self.flags(name);
+            let ending = format!("{}'", printable(&flags));
             match part.split_once(&ending).or_else(|| part.split_once('\'')) {
                 Some((args, rest)) if connects && !args.contains("--bootstrap-") => {
                     text.extend([args, &ending]);
@@ -196,6 +234,11 @@ fn flags(command: &str) -> String {
     flags.unwrap_or_default()
 }
 
+fn topic_flags(args: &str) -> String {
+    let flags = TOPICS.get().map(|topics| topics.for_command(args));
+    flags.unwrap_or_default()
+}
+
 fn first_word(args: &str) -> &str {
     args.split([' ', '\'']).next().unwrap_or_default()
 }
@@ -208,6 +251,7 @@ mod tests {
     fn quoted_commands_get_the_flags_once() {
         let connection = Connection {
             servers: "[::1]:9092".into(),
+            added_servers: Vec::new(),
             is_controllers: false,
             config: Some("it's $HOME".into()),
             is_librdkafka: true,
@@ -232,6 +276,7 @@ mod tests {
         for (is_librdkafka, file) in [(false, "file"), (true, "JAVA_CLIENT_FILE")] {
             let connection = Connection {
                 servers: "b:9092".into(),
+                added_servers: Vec::new(),
                 is_controllers: false,
                 config: Some("file".into()),
                 is_librdkafka,
@@ -242,9 +287,25 @@ mod tests {
     }
 
     #[test]
+    fn address_is_added_only_if_none_stays_up() {
+        let mut connection = Connection {
+            servers: "a:1,b:1".into(),
+            added_servers: Vec::new(),
+            is_controllers: false,
+            config: None,
+            is_librdkafka: false,
+        };
+        for remaining in [&["c:1", "b:1"][..], &[], &["d:1", "c:1"], &["e:1", "d:1"]] {
+            connection.require_server(remaining);
+        }
+        assert_eq!(connection.flags("check"), " --bootstrap-server a:1,b:1,d:1");
+    }
+
+    #[test]
     fn controllers_are_not_passed_as_brokers() {
         let connection = Connection {
             servers: "c:9093".into(),
+            added_servers: Vec::new(),
             is_controllers: true,
             config: None,
             is_librdkafka: false,

@@ -54,7 +54,7 @@ impl Problem {
         self
     }
 
-    /// Adds the shell commands of the next step. They are printed unwrapped, for copying.
+    /// Adds the shell commands of the next step.
     pub(crate) fn commands(mut self, commands: Vec<String>) -> Self {
         self.commands = commands;
         self

@@ -7,7 +7,7 @@ use terminal_size::{Height, Width};
 
 use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::table::{Look, Style, command_lines, printable, reflowed};
+use crate::ui::table::{Look, Style, printable, reflowed};
 
 /// Size of the standard output buffer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -147,7 +147,15 @@ impl Output {
     /// Prints an error.
     pub(crate) fn problem(&self, problem: &Problem) {
         self.prose(&problem.to_string(), Style::Bad);
-        self.draw(&command_lines(&problem.commands));
+        self.commands(&problem.commands);
+    }
+
+    /// Prints indented shell commands, ready to be pasted.
+    pub(crate) fn commands(&self, commands: &[String]) {
+        let width = self.talk_look().width;
+        for line in commands {
+            self.draw(&command::wrapped(line, "    ", width));
+        }
     }
 
     /// Prints word-wrapped text, styling the label before the first colon.

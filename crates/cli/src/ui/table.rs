@@ -67,9 +67,9 @@ fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// Indents shell commands, one per line. They are not wrapped, so that they can be copied.
+/// Indents shell commands, one per line, for text whose destination is unknown.
 pub(crate) fn command_lines(commands: &[String]) -> String {
-    let line = |command: &String| ["    ", &printable(command), "\n"].concat();
+    let line = |line: &String| command::wrapped(line, "    ", None);
     commands.iter().map(line).collect()
 }
 

@@ -1,10 +1,11 @@
 //! The terminal session of each everyday job, as an operator sees it at 80 columns. Each job starts
-//! from the example in `-h`, and continues with the commands that klamm prints.
+//! from the example in `-h`, and continues with the commands that klamm prints. The only bootstrap
+//! server is broker 1, which is also the one that stops.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 
 use expect_test::expect_file;
-use klamm_plan::View;
 use tempfile::TempDir;
 
 use super::*;
@@ -20,9 +21,41 @@ async fn jobs_succeed_with_the_printed_commands() {
         record("Maintain a broker", 3, maintain),
         record("Roll", 3, roll),
         record("Add a broker", 4, add_broker),
+        record("Retire a broker", 4, retire_broker),
     );
-    let sessions: [String; 5] = sessions.into();
+    let sessions: [String; 6] = sessions.into();
     expect_file!["../snapshots/everyday.txt"].assert_eq(&sessions.join("\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_waits_for_the_bootstrap_broker() {
+    let mut session = Session::new(3).await;
+
+    // The printed command has a second address. A typed one may have only the first.
+    for (is_printed, wait) in [
+        (true, "waiting for replicas"),
+        (false, "waiting up to 10m for a connection"),
+    ] {
+        let drained = session.run("klamm drain 1 --plan p.json --yes").await;
+        session.stop(1).await;
+
+        let restore = match is_printed {
+            true => printed(&drained, "restore"),
+            false => "klamm restore p.json --wait 10m --pace --strict".to_owned(),
+        };
+        let mut terminal = session.start(&format!("{restore} --yes"));
+        terminal.expect(wait).await;
+        session.fixture.revive(1).await;
+
+        let (status, output) = terminal.end().await;
+        assert!(status.success(), "{output}");
+        assert_eq!(
+            output.contains("connection refused"),
+            !is_printed,
+            "{output}"
+        );
+        session.wait_for_leaders(&[2, 2, 2]).await;
+    }
 }
 
 async fn look(session: &mut Session) {
@@ -40,22 +73,27 @@ async fn elect(session: &mut Session) {
 }
 
 async fn maintain(session: &mut Session) {
-    let refusal = session.run("klamm drain 2").await;
-    let drained = session.confirm(printed(&refusal, "drain")).await;
-    session.wait_for_leaders(&[3, 0, 3]).await;
+    session.fixture.create("scratch", &[&[1]]).await;
+    let refusal = session.run("klamm drain 1 --exclude-topic 'scr*'").await;
+    let drain = printed(&refusal, "drain").replace("drain-1.json", "'drain 1.json'");
+    let drained = session.confirm(&drain).await;
+    session.wait_for_leaders(&[1, 3, 3]).await;
     session.run("klamm leaders").await;
 
-    session.run(printed(&drained, "check")).await;
-    session.restart(2).await;
-    session.confirm(printed(&drained, "restore")).await;
-    session.wait_for_leaders(&[2, 2, 2]).await;
+    session.run(&printed(&drained, "check")).await;
+    session.restart(1).await;
+    session.confirm(&printed(&drained, "restore")).await;
+    session.wait_for_leaders(&[3, 2, 2]).await;
 }
 
 async fn roll(session: &mut Session) {
-    let mut terminal = session.start(
-        "klamm roll --plan roll.json --expect none --settle 0s \\\n    \
-         --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'",
-    );
+    let mistyped = "klamm roll --plan 'a roll.json' --expect none --strict --settle 0s \\\n    \
+                    --restart 'shh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'";
+    let stopped = session.confirm(mistyped).await;
+    session.confirm(&printed(&stopped, "restore")).await;
+    session.wait_for_leaders(&[2, 2, 2]).await;
+
+    let mut terminal = session.start(&printed(&stopped, "roll").replace("'shh ", "'ssh "));
     accept_prompt(&mut terminal).await;
 
     let cluster = &mut session.fixture.cluster;
@@ -74,20 +112,42 @@ async fn add_broker(session: &mut Session) {
     let generated = session
         .run("klamm reassignments --generate --add-broker 4 > add-4.json")
         .await;
-    session.confirm(printed(&generated, "reassignments")).await;
+    session.confirm(&printed(&generated, "reassignments")).await;
     session.run("klamm leaders").await;
+}
+
+async fn retire_broker(session: &mut Session) {
+    session.fixture.create("scratch", &[&[2]]).await;
+    let generated = session
+        .run(
+            "klamm reassignments --generate --remove-broker 1 --exclude-topic 's*' \\\n    \
+             > 'a b.json'",
+        )
+        .await;
+    let executed = session.confirm(&printed(&generated, "reassignments")).await;
+    session.run(&printed(&executed, "check --stop")).await;
+    session.stop(1).await;
+
+    // This report depends on the machine's disks.
+    let (_, last_steps) = executed.split_once("# stop the broker").unwrap();
+    let check = session.start(&printed(last_steps, "check"));
+    let (status, output) = check.end().await;
+    assert!(status.success(), "{output}");
+    session.written += "...\r\n";
 }
 
 /// Runs a job on a cluster of its own, and returns the screen.
 async fn record(title: &str, brokers: u16, job: impl AsyncFnOnce(&mut Session)) -> String {
     let mut session = Box::pin(Session::new(brokers)).await;
     Box::pin(job(&mut session)).await;
-    format!("# {title}\n{}", session.screen().await)
+    format!("# {title}\n{}", session.screen())
 }
 
 struct Session {
     fixture: Fixture,
     home: TempDir,
+    cluster_id: String,
+    addresses: BTreeMap<BrokerId, String>,
     /// Everything that was written to the terminal.
     written: String,
 }
@@ -108,9 +168,15 @@ impl Session {
         // The test restarts the brokers itself.
         symlink("/bin/true", home.path().join("ssh")).unwrap();
 
+        symlink("/bin/false", home.path().join("shh")).unwrap();
+
+        let read = async || read_view(&fixture.admin, ViewOptions::METADATA).await;
+        let Cluster { id, addresses, .. } = eventually("the metadata", read).await.cluster;
         Self {
             fixture,
             home,
+            cluster_id: id,
+            addresses,
             written: String::new(),
         }
     }
@@ -129,12 +195,11 @@ impl Session {
     fn start(&mut self, command: &str) -> Terminal {
         self.written += &format!("\n$ {command}\n").replace('\n', "\r\n");
 
-        let servers = self.fixture.cluster.bootstrap_servers();
         let shell = Terminal::command("sh", "xterm")
             .args(["-c", &format!("PATH=$HOME:$PATH; exec {command}")])
             .current_dir(&self.home)
             .env("HOME", self.home.path())
-            .env("KLAMM_BOOTSTRAP_SERVER", servers.split(',').next().unwrap());
+            .env("KLAMM_BOOTSTRAP_SERVER", &self.addresses[&BrokerId(1)]);
         Terminal::spawn(shell, (COLUMNS, 24))
     }
 
@@ -148,13 +213,18 @@ impl Session {
         output
     }
 
-    async fn restart(&mut self, id: i32) {
-        self.written += &format!("\r\n[broker {id} restarts]\r\n");
+    async fn stop(&mut self, id: i32) {
+        self.written += &format!("\r\n[broker {id} stops]\r\n");
         self.fixture
             .cluster
             .stop_broker(BrokerId(id))
             .await
             .unwrap();
+    }
+
+    async fn restart(&mut self, id: i32) {
+        self.stop(id).await;
+        self.written += &format!("[broker {id} starts]\r\n");
         self.fixture.revive(id).await;
     }
 
@@ -165,15 +235,11 @@ impl Session {
     }
 
     /// Returns the screen, without what depends on the machine.
-    async fn screen(&self) -> String {
-        let read = async || read_view(&self.fixture.admin, ViewOptions::METADATA).await;
-        let view: View = eventually("the metadata", read).await;
-        let cluster = view.cluster;
-
+    fn screen(&self) -> String {
         let mut text = on_screen(&self.written, usize::MAX)
-            .replace(&cluster.id, "ExampleClusterId000000")
+            .replace(&self.cluster_id, "ExampleClusterId000000")
             .replace(self.home.path().to_str().unwrap(), "/srv/operations");
-        for (id, address) in &cluster.addresses {
+        for (id, address) in &self.addresses {
             text = text.replace(address, &format!("kafka-{id}.eu:9092"));
         }
 
@@ -192,12 +258,15 @@ async fn accept_prompt(terminal: &mut Terminal) {
     terminal.press(&format!("y{ENTER}")).await;
 }
 
-/// Returns the line of `output` that offers this klamm command.
-fn printed<'a>(output: &'a str, name: &str) -> &'a str {
-    let mut lines = output.lines().map(str::trim);
-    lines
-        .find(|line| line.starts_with(&format!("klamm {name} ")))
-        .expect(output)
+/// Returns the first command in `output` that begins with these arguments, with all its lines.
+fn printed(output: &str, args: &str) -> String {
+    let start = output.find(&format!("    klamm {args} ")).expect(output);
+    let lines = output[start..].trim_start().lines();
+    let continued = lines
+        .clone()
+        .take_while(|line| line.ends_with('\\'))
+        .count();
+    lines.take(continued + 1).collect::<Vec<_>>().join("\n")
 }
 
 /// Removes the risks from a check, and hides the free space in the row of a new broker.

@@ -60,7 +60,7 @@ async fn recommended_drain_keeps_the_selection() {
         --- stderr
         error: a drain requires --plan FILE, which records how to undo it
           next step: for planned maintenance, run:
-            klamm drain 1 2 --rack a --topic 't*' --exclude-topic u --exclude-broker 3 --plan drain-1-2.json --wait 1m --pace --strict --bootstrap-server 127.0.0.1:1
+            klamm drain 1 2 --rack a --topic 't*' --exclude-broker 3 --plan drain-1-2.json --wait 1m --pace --strict --exclude-topic u --bootstrap-server 127.0.0.1:1
         --- exit 2
     "#]].assert_eq(&finished.to_string());
 }

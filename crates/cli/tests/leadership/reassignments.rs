@@ -117,6 +117,17 @@ async fn reassignment_is_not_cancelled_if_the_isr_would_drop_below_min_isr() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cancellation_of_an_offline_partition_leads_to_recover() {
+    let mut f = Fixture::new(&[&[1]]).await;
+    f.kill(3).await;
+    f.reassign(0, &[1, 3]).await;
+    f.kill(1).await;
+    let advice = "could lose records; run 'klamm recover";
+    f.expect("reassignments --cancel --all --yes", 1, advice)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn generated_file_unblocks_a_stop() {
     let f = Fixture::new(&[&[1]]).await;
     let command = "reassignments --generate --replication-factor 3 --topic t";

@@ -53,6 +53,16 @@ pub enum ReassignmentState {
     Deleted,
 }
 
+pub(super) const OLD_REPLICAS_DOWN: &str = "the old replicas are down";
+
+impl ReassignmentState {
+    /// Whether the partition is stuck because its new leader cannot be tested until an old replica
+    /// returns. If those replicas are lost, only a run without pacing can finish.
+    pub fn awaits_old_replicas(&self) -> bool {
+        matches!(self, Self::Stuck(cause) if cause.ends_with(OLD_REPLICAS_DOWN))
+    }
+}
+
 impl ReassignmentPlan {
     /// Plans the reassignments to `targets`, or else returns all partitions that cannot be
     /// reassigned, by obstacle. `view` must have the min ISRs of the topics.

@@ -240,6 +240,8 @@ fn untested_leader_keeps_old_replicas_that_are_down() {
     run.set_replicas(0, &[4, 1]);
     run.view.cluster.brokers.remove(&BrokerId(1));
     assert!(run.removals().is_empty());
+    run.observe(1);
+    assert!(run.state(0).awaits_old_replicas());
     run.options.pace = false;
     assert_eq!(run.to(&[4]).removals(), [list(&[4])]);
 }

@@ -27,6 +27,7 @@ use crate::ui::{duration, number};
 #[derive(Clone, Debug, Args)]
 #[command(
     group = ArgGroup::new("external").args(["bootstrap_server", "command_config"]).multiple(true),
+    mut_arg("bootstrap_server", |arg| arg.help("Brokers of an existing cluster")),
     after_help = "\
 Examples:
   klamm drill

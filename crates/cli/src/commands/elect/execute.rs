@@ -1,13 +1,15 @@
 //! Runs a planned election, and reports how it has ended.
 
-use klamm_client::leadership::{Event, LeadershipError};
+use std::collections::BTreeSet;
+
+use klamm_client::leadership::{Event, LeadershipError, ViewOptions, read_view};
 use klamm_plan::Cluster;
 
 use super::advice::{CHECK_ZOOKEEPER, election_problem, recorded_problem};
 use super::report::{Report, report};
 use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
-use crate::connect::Target;
+use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
     Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_lag,
 };
@@ -49,6 +51,7 @@ impl PlannedElection<'_> {
         let is_interrupted = result.is_err();
         let after = self.observe_after(target, is_interrupted, interrupt).await;
         if let Some(latest) = after.as_ref().or(self.before.as_ref()) {
+            let _ = interrupt.race(self.prepare_for_repairs()).await;
             problems.extend(self.explain_refusals(latest));
         }
 
@@ -151,6 +154,18 @@ impl PlannedElection<'_> {
         };
 
         Some(self.request.scope.narrow(after?))
+    }
+
+    /// The repair of a refused broker may stop the bootstrap server.
+    async fn prepare_for_repairs(&self) {
+        let admissions = self.election.admissions().iter();
+        let refusals = admissions.filter(|admission| !admission.is_admitted());
+        let refused: BTreeSet<_> = refusals.map(|refusal| refusal.broker).collect();
+        if !refused.is_empty()
+            && let Ok(view) = read_view(self.admin, ViewOptions::METADATA).await
+        {
+            add_fallback_server(&view, &refused);
+        }
     }
 
     /// Returns an error for each broker that was not admitted as a leader.

@@ -9,7 +9,6 @@ use klamm_plan::Cluster;
 
 use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
 
@@ -238,9 +237,6 @@ fn missing_selection(args: &ElectArgs) -> Problem {
         return problem.next(SELECT_ONE);
     }
     let mut recommended = "elect --all-topic-partitions --plan elect.json".to_owned();
-    for pattern in &args.exclude_topic {
-        recommended += &format!(" --exclude-topic {}", quoted(&pattern.to_string()));
-    }
     if args.execution.dry_run {
         recommended += " --dry-run";
     }

@@ -29,6 +29,9 @@ pub(super) fn record(rows: &mut [Progress], cancellation: &Cancellation) {
     for row in rows {
         row.status = Some(match cancellation.results().get(&row.key()) {
             None | Some(CancelResult::Pending) => CancelStatus::Pending,
+            Some(CancelResult::Skipped(cause)) if row.is_offline => {
+                CancelStatus::Skipped(format!("{cause}; run 'klamm recover'"))
+            }
             Some(CancelResult::Skipped(cause)) => CancelStatus::Skipped(cause.clone()),
             Some(CancelResult::Failed(it)) if it.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
                 CancelStatus::Failed("the reassignment ended before the request arrived".to_owned())

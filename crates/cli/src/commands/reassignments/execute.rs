@@ -32,7 +32,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::table::{abridged, command_lines, plural};
+use crate::ui::table::{abridged, plural};
 use crate::ui::{command, unverified};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -173,11 +173,11 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         summary.add_evidence(rollback.as_deref(), reassigner.admissions(), &doubts);
         let stop = match executed {
             Err(error) if !error.causes_back_out() => {
-                return Err(problems::of_execution(error, &reassigner.view().cluster));
+                return Err(problems::of_execution(error, reassigner.view()));
             }
             executed => executed
                 .err()
-                .map(|it| problems::of_execution(it, &reassigner.view().cluster)),
+                .map(|it| problems::of_execution(it, reassigner.view())),
         };
         let report = reassigner.report();
         warn_of_deleted(&report, &prepared, out);
@@ -243,7 +243,7 @@ async fn confirm<'a>(
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;
             }
-            return Err(problems::of_preparation(error, &reassigner.view().cluster));
+            return Err(problems::of_preparation(error, reassigner.view()));
         }
         unverified::warn(reassigner.inconclusive(), out);
         let mut doubts = reassigner.unverified().to_vec();
@@ -311,13 +311,10 @@ fn show_rollback(path: &Path, mut steps: Vec<String>, args: &ReassignmentsArgs, 
         quoted(&path.to_string_lossy()),
         args.kept_flags()
     );
-    let commands = command_lines(&[command::klamm(&line)]);
     steps.push("run".to_owned());
     let action = steps.join(", then ");
-    out.talk(&format!(
-        "To undo this reassignment, {action}:\n{}",
-        commands.trim_end()
-    ));
+    out.talk(&format!("To undo this reassignment, {action}:"));
+    out.commands(&[command::klamm(&line)]);
 }
 
 fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem> {

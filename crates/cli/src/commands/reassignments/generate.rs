@@ -26,7 +26,7 @@ use crate::ui::output::{Output, show};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
 use crate::ui::progress::reading;
-use crate::ui::table::{abridged, command_lines, plural};
+use crate::ui::table::{abridged, plural};
 
 const NO_FILE: &str = "no reassignment was generated";
 /// The name in the printed command if standard output is not a file.
@@ -147,7 +147,7 @@ async fn generate(
         "{}\n{} to reassign; the cluster is unchanged. {}",
         volume.table(out.talk_look()),
         plural(assignments.len(), "partition"),
-        next_step(args)
+        next_step(args, out.talk_look().width)
     );
     Ok((file, text))
 }
@@ -169,7 +169,7 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
     goal
 }
 
-fn next_step(args: &ReassignmentsArgs) -> String {
+fn next_step(args: &ReassignmentsArgs, width: Option<usize>) -> String {
     let throttle = args.throttle_or_default();
     let mut flags = args.kept_flags();
     // The other goals are also steps of an incident, in which evidence may be missing.
@@ -187,7 +187,7 @@ fn next_step(args: &ReassignmentsArgs) -> String {
     let execute = command::klamm(&format!(
         "reassignments --execute {file} --throttle {throttle}{flags}"
     ));
-    format!("{advice}\n{}", command_lines(&[execute]))
+    format!("{advice}\n{}", command::wrapped(&execute, "    ", width))
 }
 
 /// Returns the file to which standard output is redirected. Only Linux reveals it.

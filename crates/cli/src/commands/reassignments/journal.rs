@@ -20,7 +20,7 @@ use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::progress::reading;
 use crate::ui::state::{default_journal, journal_problem};
-use crate::ui::table::{command_lines, plural};
+use crate::ui::table::plural;
 
 const COMMAND: &str = "reassignments";
 
@@ -65,7 +65,7 @@ pub(super) fn mention(args: &ReassignmentsArgs, cluster_id: &str, out: &Output) 
         return out.warn(&text);
     }
     out.warn(&format!("{text}:"));
-    out.draw(&command_lines(&[command_line(&command)]));
+    out.commands(&[command_line(&command)]);
 }
 
 /// Whether an `--execute` is running.

@@ -1,7 +1,7 @@
 //! How far a reassignment has come, and what it waits for.
 
 use klamm_client::TopicPartition;
-use klamm_plan::{BrokerId, PartitionId, Reassignment, View};
+use klamm_plan::{BrokerId, Partition, PartitionId, Reassignment, View};
 use serde::Serialize;
 
 use super::cancel::CancelStatus;
@@ -23,6 +23,8 @@ pub(super) struct Progress {
     /// Whether only the journal lists it, because its copy has finished.
     #[serde(skip)]
     pub(super) is_copied: bool,
+    #[serde(skip)]
+    pub(super) is_offline: bool,
     /// The result of cancelling it, if that was requested.
     #[serde(flatten)]
     pub(super) status: Option<CancelStatus>,
@@ -69,6 +71,7 @@ impl Progress {
             leader_bytes: partition.and_then(|p| size(p.leader?)),
             stuck: reassignment.obstacle(view, id),
             is_copied: !view.reassignments.contains_key(id),
+            is_offline: partition.is_some_and(Partition::is_offline),
             status: None,
         }
     }

@@ -9,7 +9,6 @@ use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
 
 use super::args::{RollArgs, expect_flags};
-use crate::connect::Target;
 use crate::engines::leadership::{Drain, Fault, Procedure};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
@@ -25,19 +24,6 @@ pub(super) struct Advisor<'a> {
 }
 
 impl Advisor<'_> {
-    /// Adds brokers to the printed commands, because a bad change may take the given ones down.
-    pub(super) fn add_bootstrap_servers(target: &Target, view: &View) {
-        const ENOUGH: usize = 3;
-        let given = target.client().config.bootstrap.servers().iter();
-        let mut servers = Vec::from_iter(given.map(ToString::to_string));
-        for address in view.cluster.addresses.values().rev() {
-            if servers.len() < ENOUGH && !servers.contains(address) {
-                servers.push(address.clone());
-            }
-        }
-        command::set_servers(&servers.join(","));
-    }
-
     /// Returns the next step for a node that could not stop even in a healthy cluster.
     pub(super) async fn infeasible(&self, node: BrokerId, cause: &Cause) -> Remedy {
         if *cause == Cause::TooFewReplicas
@@ -73,6 +59,14 @@ impl Advisor<'_> {
             format!(
                 "check the configuration and the installation of node {node}, and choose how to continue:"
             )
+        } else if advice.not_restarted.contains(&node) {
+            commands.clear();
+            "correct the restart command, and choose how to continue:".to_owned()
+        } else if self.has_failed_command(roll) {
+            format!(
+                "read the restart command's output and the log of node {node}. If that command is \
+                 at fault, correct --restart in the command that you choose:"
+            )
         } else if advice.failed.contains(&node) {
             format!("read the log of node {node}, check the cluster, and choose how to continue:")
         } else if roll.stop_cause() == Some(&StopCause::Expired(WaitReason::Coordinator)) {
@@ -100,6 +94,10 @@ impl Advisor<'_> {
             .commands(commands)
     }
 
+    fn has_failed_command(&self, roll: &Roll<'_>) -> bool {
+        roll.stop_cause() == Some(&StopCause::Restart) && self.args.part() == RollPart::Whole
+    }
+
     /// Returns the steps for a roll that has refused a broker for its settings or its logs.
     fn procedure<'r>(
         &self,
@@ -116,7 +114,6 @@ impl Advisor<'_> {
             ),
             _ => return None,
         };
-        procedure.stop_check = self.args.check_stop_command(broker) + " --strict";
         procedure.last_step = "continue the roll";
 
         let drained = roll.drained();
@@ -137,7 +134,7 @@ impl Advisor<'_> {
             lines.push(format!("# if node {id} has restarted and works, check it"));
             lines.push(self.args.command_for_part(RollPart::After(id)));
         }
-        lines.extend(self.lines(&RollChoice::Correct([id].into())));
+        lines.extend(self.lines(&RollChoice::Correct([id].into()), false));
         lines
     }
 
@@ -162,7 +159,7 @@ impl Advisor<'_> {
         let advice = roll.advice();
         let mut lines = Vec::new();
         for choice in &advice.choices {
-            lines.extend(self.lines(choice));
+            lines.extend(self.lines(choice, !advice.not_restarted.is_empty()));
             if let RollChoice::Recopy(id) = *choice
                 && roll.current_plan().refusals.may_be_compacted(id)
             {
@@ -206,9 +203,13 @@ impl Advisor<'_> {
     }
 
     /// Returns the command of a choice, below a comment that says when it applies.
-    fn lines(&self, choice: &RollChoice) -> Vec<String> {
+    fn lines(&self, choice: &RollChoice, is_command_wrong: bool) -> Vec<String> {
         let mut lines = Vec::new();
         let comment = match choice {
+            RollChoice::Continue if is_command_wrong => {
+                "correct --restart in this command before you run it".to_owned()
+            }
+            RollChoice::Restore if is_command_wrong => "or only undo the drain".to_owned(),
             RollChoice::Continue if !self.args.expect.is_empty() => {
                 "if the nodes are running and now match --expect, repair any fault and continue"
                     .to_owned()
@@ -334,14 +335,15 @@ pub(super) fn extent(roll: &Roll<'_>) -> String {
         it.is_repeated() && it.phase() == RollPhase::Waiting
     });
 
+    let stopping = select(nodes, |it| it.phase() == RollPhase::Stopping);
+    let untouched = select(nodes, |it| !it.is_touched());
+    let missed = roll.advice().not_restarted;
+
     let groups = [
         ("restarted", restarted),
-        (
-            "restart not confirmed",
-            select(nodes, |it| it.phase() == RollPhase::Stopping),
-        ),
+        ("restart not confirmed", &stopping - &missed),
         ("still with the earlier change", repeating),
-        ("not restarted", select(nodes, |it| !it.is_touched())),
+        ("not restarted", &untouched | &missed),
         ("still drained, until the roll continues", roll.drained()),
     ];
     let groups = groups.iter().filter(|(_, ids)| !ids.is_empty());

@@ -45,8 +45,8 @@ const WHOLE_ROLL: [&str; 8] = [
     mut_arg("strict", describe_strict),
     after_long_help = "\
 More examples:
-  klamm roll --expect none --dry-run --bootstrap-server kafka-1:9092
-  klamm roll --plan roll.json --expect message.max.bytes=4000000 \\
+  klamm roll --expect none --strict --dry-run --bootstrap-server kafka-1:9092
+  klamm roll --plan roll.json --expect message.max.bytes=4000000 --strict \\
       --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka' \\
       --bootstrap-server kafka-1:9092,kafka-2:9092
   klamm roll --plan roll.json --status
@@ -68,20 +68,19 @@ pub(crate) struct RollArgs {
     #[arg(long)]
     rack: Vec<String>,
 
-    /// Shell command that restarts one node; required for a whole roll.
+    /// Shell command that restarts node $KLAMM_NODE_ID on host $KLAMM_NODE_HOST.
     ///
-    /// It finds the node in KLAMM_NODE_ID, KLAMM_NODE_HOST, KLAMM_NODE_RACK and KLAMM_NODE_ROLES.
+    /// Required for a whole roll. KLAMM_NODE_RACK and KLAMM_NODE_ROLES are set too.
     #[arg(long, value_name = "COMMAND", required_unless_present_any = ["dry_run", "mode"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(super) restart: Option<String>,
 
-    /// Require this change, and stop at any other; may be repeated.
+    /// Require this change, and stop at any other; implies --drain; may be repeated.
     ///
     /// KEY=VALUE requires an effective value. KEY, or a pattern of keys (* and ?), lets settings
     /// change. release=4.4 requires a Kafka release, and lets defaults change. 'directory' allows
-    /// an empty log directory, and 'none' allows no change. This implies --drain, and refuses a
-    /// successor that would lose records. Without this flag, a script spreads any change, even a
-    /// shorter retention.
+    /// an empty log directory, and 'none' allows no change. This also refuses a successor that
+    /// would lose records. Without this flag, a script spreads any change, even a shorter retention.
     #[arg(long, value_name = "CHANGE")]
     pub(super) expect: Vec<Expectation>,
 
@@ -286,17 +285,6 @@ impl RollArgs {
             _ => return None,
         }
         Some(args)
-    }
-
-    /// Returns the command that checks the stop of a node as this roll does.
-    pub(super) fn check_stop_command(&self, id: BrokerId) -> String {
-        let mut words = vec![format!("check --stop {id}")];
-        words.extend(
-            self.exclude_topic
-                .iter()
-                .map(|it| flag("exclude-topic", &it.to_string())),
-        );
-        command::klamm(&words.join(" "))
     }
 
     /// Returns this command with the selection of nodes and the expectations in `options`.

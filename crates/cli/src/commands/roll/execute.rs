@@ -11,6 +11,7 @@ use super::progress::Progress;
 use super::report::Report;
 use super::shell::Shell;
 use super::{changes, lost_plan};
+use crate::connect::add_fallback_server;
 use crate::engines::leadership::{Trials, conclude, execution_problem, save_problem};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -29,7 +30,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Problem> {
     let args = advisor.args;
     let trials = Trials::new(out);
-    let mut progress = Progress::new(args, &trials, out);
+    let mut progress = Progress::new(&trials, out);
     let restarted = restart_nodes(args, roll, &mut file, &mut progress, out);
     let result = trials.race(interrupt, restarted).await;
 
@@ -39,6 +40,10 @@ pub(super) async fn run(
     report.completed = matches!(result, Ok(Ok(()))).then(|| args.part());
     let shown = show_report(&report, args.output, out);
     warn_about_changes(args, roll, out);
+
+    // A bad change may take down every node that has it.
+    let changed = roll.nodes().iter().filter(|node| node.is_touched());
+    add_fallback_server(roll.view(), &changed.map(|node| node.id).collect());
 
     let result = match result {
         Ok(Ok(())) => Ok(Exit::Done),

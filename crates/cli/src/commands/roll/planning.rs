@@ -8,29 +8,10 @@ use klamm_plan::{BrokerId, BrokerStatus, PlanError, RollPlan, RollState};
 
 use super::UNCHANGED;
 use super::advice::Advisor;
-use crate::connect::{Target, UNREACHABLE_ADVICE, read_problem};
+use crate::connect::{UNREACHABLE_ADVICE, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::output::Output;
 use crate::ui::progress::reading;
-
-pub(super) async fn connect(
-    target: &Target,
-    retries: &mut Poller,
-    out: &Output,
-) -> Result<Admin, Problem> {
-    let mut is_announced = false;
-    loop {
-        match target.connect().await {
-            Err(problem) if retries.tick().await => {
-                if !std::mem::replace(&mut is_announced, true) {
-                    out.problem(&problem);
-                    out.talk("waiting for the restarted node");
-                }
-            }
-            result => return result,
-        }
-    }
-}
 
 pub(super) async fn plan<'a>(
     advisor: &Advisor<'a>,

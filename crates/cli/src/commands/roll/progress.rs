@@ -8,7 +8,6 @@ use klamm_client::leadership::{Admission, RollEvent, RollWait, WaitReason, Waive
 use klamm_plan::{BrokerId, RollPhase, RollProgress};
 
 use super::advice::named;
-use super::args::RollArgs;
 use super::changes::Printed;
 use crate::engines::leadership::Trials;
 use crate::ui::command::{self, flag};
@@ -26,7 +25,6 @@ const SLOW_START: Duration = Duration::from_secs(60);
 
 /// Prints a line for each event. Nothing is redrawn, because the restart command prints too.
 pub(super) struct Progress<'a> {
-    args: &'a RollArgs,
     out: &'a Output,
     trials: &'a Trials<'a>,
     /// The brokers that have received leadership despite their settings.
@@ -46,9 +44,8 @@ pub(super) struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(args: &'a RollArgs, trials: &'a Trials<'a>, out: &'a Output) -> Self {
+    pub(super) fn new(trials: &'a Trials<'a>, out: &'a Output) -> Self {
         Self {
-            args,
             out,
             trials,
             differing: Vec::new(),
@@ -173,6 +170,7 @@ impl<'a> Progress<'a> {
 
     /// Says once what ends a wait for a stop.
     fn print_remedy(&mut self, wait: &RollWait) {
+        let check_stop = command::klamm(&format!("check --stop {}", wait.node));
         let remedy = match (&wait.waiver, wait.reason) {
             (Some(Waiver::ExcludeTopics(topics)), _) => {
                 let flags = Vec::from_iter(topics.iter().map(|it| flag("exclude-topic", it)));
@@ -182,13 +180,13 @@ impl<'a> Progress<'a> {
                         flags.join(" ")
                     ),
                     "to add replicas instead, follow this check:".to_owned(),
-                    format!("  {}", self.args.check_stop_command(wait.node)),
+                    format!("  {check_stop}"),
                 ]
             }
             (_, WaitReason::UnsafeStop) => vec![
                 "if this lasts, follow these checks; the roll then continues by itself:".to_owned(),
                 format!("  {}", command::klamm("check")),
-                format!("  {}", self.args.check_stop_command(wait.node)),
+                format!("  {check_stop}"),
             ],
             (_, WaitReason::Unverified) => {
                 vec!["to accept this, press Ctrl-C and continue without --strict".to_owned()]

@@ -10,7 +10,6 @@ use super::ExecutionArgs;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::command_lines;
 
 /// The file in which a leadership plan is saved. Wraps [`PlanFile`] to add the path and advice for
 /// the user to each error.
@@ -75,7 +74,7 @@ impl<'a> Journal<'a> {
             self.save(plan)?;
             let apply = args.planned_command(format!("apply {}", command::operand(self.path)));
             out.talk("saved the plan; execute it with:");
-            out.draw(&command_lines(&[apply]));
+            out.commands(&[apply]);
         } else {
             out.warn(&format!(
                 "{path} holds a plan that has been started, so this dry run is not saved"

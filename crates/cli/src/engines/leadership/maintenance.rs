@@ -6,10 +6,11 @@ use std::path::Path;
 use klamm_client::leadership::Execution;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan};
 
+use crate::connect::add_fallback_server;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::{command_lines, id_list, named_brokers};
+use crate::ui::table::{id_list, named_brokers};
 
 const LOST_PLAN_ADVICE: &str = "restore the plan file of the drain that is in effect. If that file is \
     lost, preview a balance, with --exclude-broker for each broker that must stay drained:";
@@ -21,18 +22,20 @@ pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Outpu
         return;
     }
 
+    add_fallback_server(&execution.view, &drained);
+
     let mut running = drained.clone();
     running.retain(|id| execution.view.brokers.contains_key(id));
     if !running.is_empty() {
         let check = command::klamm(&format!("check --stop {} --strict", id_list(&running)));
         out.talk(&format!("before you stop {}:", named_brokers(&running)));
-        out.draw(&command_lines(&[check]));
+        out.commands(&[check]);
     }
 
     if !execution.plan.moves().is_empty() {
         let restore = format!("restore {} --wait 10m", command::operand(path));
         out.talk("after the maintenance, or to undo the drain:");
-        out.draw(&command_lines(&[command::planned(&restore)]));
+        out.commands(&[command::planned(&restore)]);
     } else if !unrestored_brokers(&execution.plan, &execution.after).is_empty() {
         out.warn(&format!(
             "{} records no change, so it cannot undo an earlier drain; keep the plan file of that \
@@ -67,7 +70,7 @@ pub(super) fn verify_restore(
     out.warn(&format!(
         "{finding}. Unless that is intended, {LOST_PLAN_ADVICE}"
     ));
-    out.draw(&command_lines(&[preview_balance()]));
+    out.commands(&[preview_balance()]);
     Ok(())
 }
 

@@ -52,19 +52,15 @@ pub(crate) fn note_backoff(pacing: Pacing, out: &Output) {
         return;
     }
     let millis = pacing.backoff.as_millis();
-    let finding = if pacing.is_assumed {
-        format!(
-            "klamm assumes replica.fetch.backoff.ms={millis}, because reading it needs \
-             DESCRIBE_CONFIGS on the cluster and a connection to every broker"
-        )
-    } else {
-        format!("at least one broker has replica.fetch.backoff.ms={millis}")
-    };
-    out.note(&format!(
-        "{finding}. Leaders therefore move in large rounds, each of which can stall writes for \
-         more than {millis} ms. With replica.fetch.backoff.ms=50 on all brokers, they move a few \
-         at a time, and applications barely notice. See docs/guides/moving-leadership.md."
-    ));
+    let mut note = format!(
+        "each round of elections can stall writes for over {millis} ms; with \
+         replica.fetch.backoff.ms=50 on all brokers, applications barely notice"
+    );
+    if pacing.is_assumed {
+        note += ". The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the \
+                 cluster and a connection to every broker";
+    }
+    out.note(&note);
 }
 
 /// Prints how long a paced run would take to change the leaders of `before` to those of `after`.

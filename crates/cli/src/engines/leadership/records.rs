@@ -43,7 +43,7 @@ pub(crate) struct Procedure<'a> {
     pub(crate) drain: Drain<'a>,
     /// The command that checks the broker's stop. It is strict, because a successor may lack
     /// records too.
-    pub(crate) stop_check: String,
+    stop_check: String,
     /// What the operator does in the end.
     pub(crate) last_step: &'static str,
     /// The command that makes the refused elections without a check.

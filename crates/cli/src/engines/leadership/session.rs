@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{
-    ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, read_view,
+    ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, Poller, read_view,
 };
 use klamm_plan::{Cluster, Operation, Plan, State, Unverified, View};
 
@@ -18,7 +18,8 @@ use super::{
     PaceArgs, Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff,
     note_untested, refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
 };
-use crate::connect::{Target, broker_target, read_problem};
+use crate::connect::{Target, add_fallback_server, broker_target, read_problem};
+use crate::ui::duration::Shown;
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
@@ -123,10 +124,7 @@ impl<'a> Session<'a> {
         crate::connect::block_on(async {
             let mut interrupt = Interrupt::new();
             let interrupted = |by| Problem::interrupted(by, UNCHANGED);
-            let admin = interrupt
-                .race(self.target.connect())
-                .await
-                .map_err(interrupted)??;
+            let admin = interrupt.run(UNCHANGED, self.connect()).await?;
             let prepared = interrupt.race(async {
                 let view = self.observe(&admin).await?;
                 let read_at = Instant::now();
@@ -141,6 +139,16 @@ impl<'a> Session<'a> {
                 None => Ok(Exit::Done),
             }
         })
+    }
+
+    /// A restore's `--wait` covers this too, because the server may be the broker that is starting.
+    async fn connect(&self) -> Result<Admin, Problem> {
+        let may_wait = self.source == Source::Reversed && !self.args.dry_run;
+        let wait = self.args.wait.filter(|_| may_wait).unwrap_or_default();
+        let announcement = format!("waiting up to {} for a connection", Shown(wait));
+        self.target
+            .connect_with_retries(&mut Poller::new(wait), &announcement, self.out)
+            .await
     }
 
     /// Reads the view to plan with, and warns about faulty brokers and missing evidence.
@@ -352,6 +360,7 @@ impl<'a> Session<'a> {
             .iter()
             .filter(|admission| !admission.is_admitted())
         {
+            add_fallback_server(&execution.view, &[refusal.broker].into());
             let mut problem = refusal_problem(refusal, &execution.after);
             if let Some(journal) = &self.journal
                 && let Some(procedure) = Procedure::of(refusal, &execution.after)

@@ -252,7 +252,8 @@ fn with_commands(mut advice: String, step: &Step) -> Remedy {
     }
 
     let commands = match &step.action {
-        Action::RestoreVoters | Action::CheckAllTopics => vec![command::klamm("check")],
+        Action::RestoreVoters => vec![command::klamm("check")],
+        Action::CheckAllTopics => vec![command::for_all_topics("check")],
         Action::WatchReassignments => vec![command::klamm("reassignments --wait 1m")],
         Action::Wait => vec![command::klamm("check --wait 2m")],
         Action::ListReassignments => vec![command::klamm("reassignments")],

@@ -11,6 +11,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use super::{ReassignmentSchedule, ScheduleOptions};
+use crate::reassignment::execution::OLD_REPLICAS_DOWN;
 use crate::reassignment::fault;
 use crate::reassignment::meter::is_internal;
 use crate::reassignment::relocation::{Relocation, Stage};
@@ -405,8 +406,7 @@ fn hand_back(
         return None;
     }
     Some(Action::Wait(format!(
-        "broker {leader} is untested, and the old replicas are down; if they are lost, add \
-         --no-pace"
+        "broker {leader} is untested, and {OLD_REPLICAS_DOWN}"
     )))
 }
 

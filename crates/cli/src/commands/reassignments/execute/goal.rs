@@ -6,11 +6,12 @@ use klamm_client::leadership::ReassignReport;
 use klamm_plan::{BrokerId, Controllers, ReassignmentGoal, View};
 
 use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
+use crate::connect::add_fallback_server;
 use crate::engines::remedy::goals::{generate_args, level_factors};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::{abridged, command_lines, plural};
+use crate::ui::table::{abridged, plural};
 
 const NEXT_FILE: &str = "remaining.json";
 
@@ -86,8 +87,10 @@ pub(super) fn show_last_steps(
             "the topics have changed since the file was generated, and a new file would move {}:",
             plural(count, "partition")
         ));
-        out.draw(&command_lines(&[generate_again(goal, args)]));
+        out.commands(&[generate_again(goal, args)]);
     }
+
+    add_fallback_server(view, &goal.remove_brokers);
     let mut everywhere = ReassignmentGoal::default();
     everywhere.remove_brokers.clone_from(&goal.remove_brokers);
     let hosted = everywhere.remaining_replicas(view);
@@ -97,10 +100,10 @@ pub(super) fn show_last_steps(
                 "broker {id} is not empty: it keeps {} outside the file's selection",
                 plural(partitions.len(), "replica")
             )),
-            None => out.talk(&format!(
-                "broker {id} has no replicas. To retire it:\n{}",
-                command_lines(&retirement(view, id)).trim_end()
-            )),
+            None => {
+                out.talk(&format!("broker {id} has no replicas. To retire it:"));
+                out.commands(&retirement(view, id));
+            }
         }
     }
 }
@@ -117,7 +120,7 @@ fn warn_of_uneven_topics(view: &View, report: &ReassignReport, flags: &str, out:
              during a move. To repair that, generate a file, and execute it:",
             abridged(&uneven, MAX_NAMED)
         ));
-        out.draw(&command_lines(&remedy.commands));
+        out.commands(&remedy.commands);
     }
 }
 

@@ -7,12 +7,12 @@ use klamm_client::leadership::{
     AdmissionStep, Incompatibility, LeadershipError, PlanFileError, ReassignError, ReassignReport,
 };
 use klamm_client::{ElectLeadersError, ErrorCode};
-use klamm_plan::{Cluster, ReassignmentState};
+use klamm_plan::{Cluster, ReassignmentState, View};
 
 use super::NOT_STARTED;
-use crate::commands::reassignments::by_cause;
 use crate::commands::reassignments::generate::refusal;
-use crate::connect::read_problem;
+use crate::commands::reassignments::{by_cause, explain_stuck};
+use crate::connect::{add_fallback_server, read_problem};
 use crate::engines::leadership::{
     Fault, Procedure, not_serving_advice, refusal_problem, stall_advice,
 };
@@ -31,14 +31,12 @@ const DENIED: [ErrorCode; 2] = [
     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
 ];
 
-pub(super) fn of_preparation(error: ReassignError, cluster: &Cluster) -> Problem {
+pub(super) fn of_preparation(error: ReassignError, view: &View) -> Problem {
     match error {
         ReassignError::Refused(obstacles) => {
             refusal(NOT_STARTED, &obstacles, "or generate the file again")
         }
-        ReassignError::Incompatible(differences) => {
-            incompatible(NOT_STARTED, &differences, cluster)
-        }
+        ReassignError::Incompatible(differences) => incompatible(NOT_STARTED, &differences, view),
         ReassignError::Leadership(LeadershipError::Election(
             ElectLeadersError::NotAuthorized { code, .. },
         )) => Problem::failure(NOT_STARTED)
@@ -59,13 +57,14 @@ pub(super) fn of_preparation(error: ReassignError, cluster: &Cluster) -> Problem
     }
 }
 
-pub(super) fn of_execution(error: ReassignError, cluster: &Cluster) -> Problem {
+pub(super) fn of_execution(error: ReassignError, view: &View) -> Problem {
     let (what, next) = match &error {
         ReassignError::Incompatible(differences) => {
-            return incompatible(STOPPED, differences, cluster);
+            return incompatible(STOPPED, differences, view);
         }
         ReassignError::Leadership(LeadershipError::NotAdmitted(admission)) => {
-            return refusal_problem(admission, cluster);
+            add_fallback_server(view, &[admission.broker].into());
+            return refusal_problem(admission, &view.cluster);
         }
         ReassignError::Leadership(LeadershipError::NotServing { broker, .. }) => {
             (STOPPED, not_serving_advice(*broker))
@@ -105,9 +104,9 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
     let causes = by_cause(partitions.filter_map(|((name, index), state)| {
         let cause = match state {
             ReassignmentState::Completed | ReassignmentState::Deleted => return None,
-            ReassignmentState::Stuck(cause) | ReassignmentState::Failed(cause) => cause,
-            ReassignmentState::Waiting => &waiting,
-            _ => &running,
+            ReassignmentState::Failed(cause) => cause.clone(),
+            ReassignmentState::Waiting => waiting.clone(),
+            _ => explain_stuck(state).unwrap_or_else(|| running.clone()),
         };
         Some((format!("{name}-{index}"), cause))
     }));
@@ -126,7 +125,10 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
         .next(next))
 }
 
-fn incompatible(what: &str, differences: &[Incompatibility], cluster: &Cluster) -> Problem {
+fn incompatible(what: &str, differences: &[Incompatibility], view: &View) -> Problem {
+    let to_repair = differences.iter().map(|found| found.broker);
+    add_fallback_server(view, &to_repair.collect());
+
     let details: Vec<_> = differences
         .iter()
         .map(|found| found.detail.as_str())
@@ -139,7 +141,7 @@ fn incompatible(what: &str, differences: &[Incompatibility], cluster: &Cluster) 
         })
         .collect();
 
-    let procedures = procedures(differences, cluster);
+    let procedures = procedures(differences, &view.cluster);
     let next = match procedures.first() {
         Some(procedure) => procedure.advice(),
         None => "correct the broker's listeners, restart it, and repeat this command".to_owned(),

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use klamm_client::leadership::{ReassignEvent, ReassignReport};
-use klamm_plan::ReassignmentState;
 
-use crate::commands::reassignments::by_cause;
+use crate::commands::reassignments::{by_cause, explain_stuck};
 use crate::engines::leadership::Trials;
 use crate::ui::area::Area;
 use crate::ui::number::size;
@@ -190,9 +189,8 @@ fn clock(seconds: u64) -> String {
 
 fn stuck(report: &ReassignReport) -> Vec<String> {
     let partitions = report.partitions.iter();
-    let stuck = partitions.filter_map(|((name, index), state)| match state {
-        ReassignmentState::Stuck(cause) => Some((format!("{name}-{index}"), cause)),
-        _ => None,
+    let stuck = partitions.filter_map(|((name, index), state)| {
+        Some((format!("{name}-{index}"), explain_stuck(state)?))
     });
     let lines = by_cause(stuck).into_iter();
     lines.map(|line| format!("stuck, because {line}")).collect()

@@ -1,0 +1,83 @@
+//! Decides which of a run's `--topic` and `--exclude-topic` flags a printed command repeats.
+//!
+//! An exclusion means something else to each command. A drain's accepts an outage of the topic,
+//! whereas an election's only leaves its leaders alone. No printed command may accept an outage
+//! that the operator has not accepted.
+
+use super::{first_word, flag};
+use crate::ui::patterns::TopicArg;
+
+/// The topic flags of this run.
+#[derive(Debug, Default)]
+pub(crate) struct TopicFlags {
+    pub(crate) purpose: Purpose,
+    pub(crate) selected: Vec<TopicArg>,
+    pub(crate) excluded: Vec<TopicArg>,
+}
+
+/// What a run selects its topics for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// They must stay available while a node stops.
+    Stop,
+    /// They must be healthy.
+    Health,
+    /// They are to be changed or shown.
+    #[default]
+    Other,
+}
+
+impl TopicFlags {
+    /// Returns the flags for the klamm command with these `args`, each with a leading space.
+    pub(super) fn for_command(&self, args: &str) -> String {
+        let (selects, excludes) = match (first_word(args), self.purpose) {
+            ("check", purpose) if args.contains(" --stop") => (false, purpose == Purpose::Stop),
+            ("check", Purpose::Health) | ("balance", _) => (true, true),
+            ("check", Purpose::Stop) | ("drain", Purpose::Stop | Purpose::Health) => (false, true),
+            ("elect", _) => (false, true),
+            _ => (false, false),
+        };
+
+        let mut flags = String::new();
+        for (is_kept, name, patterns) in [
+            (selects, "topic", &self.selected),
+            (excludes, "exclude-topic", &self.excluded),
+        ] {
+            for pattern in patterns.iter().filter(|_| is_kept) {
+                flags.extend([" ", &flag(name, &pattern.to_string())]);
+            }
+        }
+        flags
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stop_passes_its_exclusions_to_the_check_of_a_stop() {
+        const EXCLUDED: &str = " --exclude-topic 'tmp*'";
+        const BOTH: &str = " --topic=-a --exclude-topic 'tmp*'";
+
+        for (args, expected) in [
+            ("check --stop 1 --strict", [EXCLUDED, "", ""]),
+            ("check --wait 2m", [EXCLUDED, BOTH, ""]),
+            ("drain 1 --plan p", [EXCLUDED, EXCLUDED, ""]),
+            ("elect --all", [EXCLUDED; 3]),
+            ("balance --dry-run", [BOTH; 3]),
+            ("restore p", [""; 3]),
+            ("recover", [""; 3]),
+        ] {
+            let found = [Purpose::Stop, Purpose::Health, Purpose::Other].map(|purpose| {
+                let topics = TopicFlags {
+                    purpose,
+                    selected: vec!["-a".parse().unwrap()],
+                    excluded: vec!["tmp*".parse().unwrap()],
+                };
+                topics.for_command(args)
+            });
+            assert_eq!(found, expected, "{args}");
+        }
+    }
+}
