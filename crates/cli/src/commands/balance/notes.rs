@@ -6,7 +6,7 @@ use super::{BalanceArgs, Weight};
 use crate::ui::command;
 use crate::ui::duration::Shown;
 use crate::ui::output::Output;
-use crate::ui::table::{abridged, command_lines, named_brokers, plural};
+use crate::ui::table::{abridged, named_brokers, plural};
 
 const MAX_NAMED_TOPICS: usize = 5;
 
@@ -53,7 +53,7 @@ fn warn_about_brokers(balance: &Balance, out: &Output) {
     if !balance.waiting.is_empty() {
         let elect = command::planned("elect --all-topic-partitions --dry-run");
         out.talk("once the broker has recovered, preview their election:");
-        out.draw(&command_lines(&[elect]));
+        out.commands(&[elect]);
     }
 
     if !balance.demoted.is_empty() {
@@ -78,7 +78,7 @@ fn warn_about_skew(topics: &[SkewedTopic], args: &BalanceArgs, out: &Output) {
         abridged(rises, MAX_NAMED_TOPICS)
     ));
     out.talk("counts say nothing about load; to even out the traffic instead:");
-    out.draw(&command_lines(&[balance_by_bytes(args)]));
+    out.commands(&[balance_by_bytes(args)]);
 }
 
 /// Builds this run's command with `--weight bytes`.
