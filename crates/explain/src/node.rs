@@ -10,6 +10,9 @@ use crate::about;
 /// The [`Node::encoding`] of a value whose length is stored as an unsigned varint, plus one.
 pub(crate) const COMPACT: &str = "compact, n+1";
 
+/// The start of the [`Problem`] that reports the node limit.
+pub(crate) const NODE_LIMIT: &str = "the rest is not shown: the limit is";
+
 /// The section of a message that a byte belongs to. Each has its own colour in hex dumps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
@@ -298,6 +301,12 @@ impl Tree {
     pub fn is_sound(&self) -> bool {
         let mut problems = self.problems.iter();
         problems.all(|problem| problem.severity == Severity::Notice)
+    }
+
+    /// Whether decoding stopped at [`Limits::nodes`](crate::Limits::nodes). The input may be valid.
+    pub fn exceeds_node_limit(&self) -> bool {
+        let mut problems = self.problems.iter();
+        problems.any(|problem| problem.what.starts_with(NODE_LIMIT))
     }
 
     /// The sorted byte ranges that contain secrets and must be masked in output.

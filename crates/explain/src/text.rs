@@ -35,7 +35,7 @@ pub(crate) use errors::find_error;
 #[doc(hidden)]
 pub use value::needs_escape;
 pub(crate) use value::{
-    base64_url, bytes_shown, compact_length, hex, printable, shown, shown_value,
+    base64_url, bytes_shown, compact_length, hex, printable, shown_up_to, shown_value,
 };
 
 use crate::Part;

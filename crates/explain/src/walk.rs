@@ -21,7 +21,7 @@ use klamm_protocol::ApiVersion;
 use klamm_schema::{Schema, Struct};
 
 use crate::Contents;
-use crate::node::{Node, Part, Place, Problem, Role, Severity, Value};
+use crate::node::{NODE_LIMIT, Node, Part, Place, Problem, Role, Severity, Value};
 use crate::words::{are, bytes, count};
 
 pub use options::{Limits, Options};
@@ -251,10 +251,7 @@ impl Walk {
         Err(Halt {
             offset,
             path: self.path_text(),
-            what: format!(
-                "the rest is not shown: the limit is {}",
-                count(limit, "node")
-            ),
+            what: format!("{NODE_LIMIT} {}", count(limit, "node")),
             is_limit: true,
         })
     }
@@ -272,6 +269,8 @@ impl Walk {
         node.offset = self.at;
         let result = body(self, &mut children);
         node.len = self.at - node.offset;
+        // Spare capacity would multiply the memory that the node limit allows.
+        children.shrink_to_fit();
         node.children = children;
         // Omit a group that failed before its first child.
         if result.is_ok() || !node.children.is_empty() {

@@ -1,11 +1,13 @@
 use super::element::Html;
 use super::part_class;
-use crate::text::{compact_length, shown};
+use crate::text::{compact_length, shown_up_to};
 use crate::words::count;
 use crate::{Node, Role};
 
 /// The maximum indentation level.
 pub(super) const MAX_DEPTH: usize = 20;
+/// The maximum number of characters shown of a string, which wraps in its cell.
+const MAX_STRING_CHARS: usize = 4_096;
 
 /// Renders decoded fields as HTML tables, and limits the total number of rows on a page.
 pub(super) struct Rows {
@@ -109,7 +111,7 @@ fn row(node: &Node, depth: usize, region: usize, html: &mut Html) {
             }
         });
         html.element("td", &[], |html| {
-            let value = shown(node);
+            let value = shown_up_to(node, MAX_STRING_CHARS);
             if !value.is_empty() {
                 html.leaf("b", &[], &value);
             }

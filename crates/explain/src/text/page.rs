@@ -1,5 +1,6 @@
 use klamm_protocol::ApiVersion;
 
+use super::tree::append_tree;
 use super::{Look, layout, schema_text, tree, wrap};
 use crate::decode::{request, response};
 use crate::smallest::frame_note;
@@ -117,7 +118,7 @@ pub fn decoded(explained: &Tree, look: Look) -> String {
     let mut out = format!("{}\n\n", look.bold(&title(explained)));
     out.push_str(&layout(explained, look));
     out.push('\n');
-    out.push_str(&tree(explained, look));
+    append_tree(explained, look, &mut out);
     if !explained.problems.is_empty() {
         out.push('\n');
     }

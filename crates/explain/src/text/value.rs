@@ -6,12 +6,17 @@ use crate::node::COMPACT;
 use crate::words::count;
 use crate::{Node, Value};
 
-/// The maximum number of characters shown per value.
+/// The maximum number of characters of a value that must fit on a line.
 const MAX_CHARS: usize = 60;
 
 /// Formats a decoded value followed by its interpretation, such as an error name or a date.
 pub(crate) fn shown(node: &Node) -> String {
-    let value = plain(node);
+    shown_up_to(node, MAX_CHARS)
+}
+
+/// Like [`shown`], with at most `max_chars` characters of a string.
+pub(crate) fn shown_up_to(node: &Node, max_chars: usize) -> String {
+    let value = plain(node, max_chars);
     match &node.note {
         Some(note) if value.is_empty() => note.to_string(),
         Some(note) => format!("{value} ({note})"),
@@ -21,7 +26,7 @@ pub(crate) fn shown(node: &Node) -> String {
 
 /// Formats only a node's decoded value, omitting annotations such as the name of an error code.
 pub(crate) fn shown_value(node: &Node) -> String {
-    plain(node).into_owned()
+    plain(node, MAX_CHARS).into_owned()
 }
 
 /// Explains the compact length that a node starts with: its meaning, and its value on the wire.
@@ -41,7 +46,7 @@ pub(crate) fn compact_length(node: &Node) -> Option<String> {
     Some(format!("Compact length {len} is stored as {}.", len + 1))
 }
 
-fn plain(node: &Node) -> Cow<'static, str> {
+fn plain(node: &Node, max_chars: usize) -> Cow<'static, str> {
     match &node.value {
         Value::None => "".into(),
         Value::Null => "null".into(),
@@ -49,7 +54,7 @@ fn plain(node: &Node) -> Cow<'static, str> {
         Value::Int(value) => value.to_string().into(),
         Value::Float(value) => value.to_string().into(),
         Value::Uuid(id) => base64_url(id).into(),
-        Value::Text(text) => quoted(text).into(),
+        Value::Text(text) => quoted(text, max_chars).into(),
         Value::Bytes(bytes) => bytes_shown(bytes).into(),
         Value::Opened(bytes) => count(bytes.len(), "byte").into(),
         Value::Count(elements) if node.ty == "tagged fields" => {
@@ -64,10 +69,10 @@ fn plain(node: &Node) -> Cow<'static, str> {
     }
 }
 
-fn quoted(text: &str) -> String {
+fn quoted(text: &str, max_chars: usize) -> String {
     let mut out = String::from("\"");
     for (index, c) in text.chars().enumerate() {
-        if index == MAX_CHARS {
+        if index == max_chars {
             out.push_str(&format!("\"… ({})", count(text.len(), "byte")));
             return out;
         }
@@ -106,7 +111,7 @@ pub fn needs_escape(c: char) -> bool {
 pub(crate) fn bytes_shown(bytes: &[u8]) -> String {
     let is_text = |text: &str| !text.is_empty() && !text.chars().any(char::is_control);
     match std::str::from_utf8(bytes) {
-        Ok(text) if is_text(text) => quoted(text),
+        Ok(text) if is_text(text) => quoted(text, MAX_CHARS),
         _ if bytes.is_empty() => "empty".to_owned(),
         _ if bytes.len() > MAX_CHARS / 3 => {
             format!(
@@ -146,7 +151,10 @@ mod tests {
             ("Grüße \"ß\"", "Grüße \"ß\""),
         ] {
             assert_eq!(printable(text), shown);
-            assert_eq!(quoted(text), format!("\"{}\"", shown.replace('"', "\\\"")));
+            assert_eq!(
+                quoted(text, MAX_CHARS),
+                format!("\"{}\"", shown.replace('"', "\\\""))
+            );
         }
     }
 }

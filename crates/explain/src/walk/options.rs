@@ -11,10 +11,10 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Allows 200,000 tree nodes, 1,000 recorded problems and 64 MiB of decompressed data.
+    /// Allows 2,000,000 tree nodes, 1,000 recorded problems and 64 MiB of decompressed data.
     fn default() -> Self {
         Self {
-            nodes: 200_000,
+            nodes: 2_000_000,
             problems: 1_000,
             decompressed_bytes: 64 << 20,
         }

@@ -4,6 +4,7 @@
 //! - `captures`: synthetic and recorded pcap and pcapng files
 //! - `model`: trees of random messages cover every byte and have the right values
 //! - `hostile`: truncated and corrupt frames, and limits
+//! - `large`: messages with many partitions or long strings
 //! - `notations`: hex dumps and byte arrays
 //! - `pages`: HTML pages, which `markup` parses
 //! - `logs`: log segments, coordinator records and consumer protocol payloads
@@ -17,6 +18,7 @@
 mod about;
 mod captures;
 mod hostile;
+mod large;
 mod logs;
 mod markup;
 mod model;

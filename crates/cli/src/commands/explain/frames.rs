@@ -27,22 +27,15 @@ impl Explain<'_> {
         let stream = Stream::new(bytes, api, &options);
         let is_single = stream.is_single();
         let mut exit = Exit::Done;
-        let mut has_leftover = false;
+        let mut may_be_response = false;
         for (offset, tree) in stream {
             let place = (!is_single).then_some(offset);
             if self.show(&tree, place)? != Exit::Done {
                 exit = Exit::Failed;
             }
-            has_leftover |= tree
-                .root
-                .children
-                .iter()
-                .any(|node| node.role == Role::Rest);
+            may_be_response |= may_be_misread(&tree);
         }
 
-        // A response's small correlation id reads as API key 0 and a version. The result is often a
-        // valid Produce request that ends before its frame does.
-        let may_be_response = exit == Exit::Failed || has_leftover;
         if may_be_response && !args.response {
             self.out
                 .talk("If the input is a response, add --response and --api NAME.");
@@ -122,5 +115,43 @@ impl Explain<'_> {
         } else {
             Exit::Failed
         })
+    }
+}
+
+/// Whether a frame that was decoded as a request may be a response instead.
+///
+/// A response's small correlation id reads as API key 0 and a version. The result is often a valid
+/// Produce request that ends before its frame does.
+fn may_be_misread(tree: &Tree) -> bool {
+    // The node limit stops the decoding of a valid request too.
+    if tree.exceeds_node_limit() {
+        return false;
+    }
+
+    let mut parts = tree.root.children.iter();
+    !tree.is_sound() || parts.any(|node| node.role == Role::Rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_explain::{Options, smallest_frame};
+    use klamm_protocol::ApiKey;
+
+    use super::*;
+
+    #[test]
+    fn request_above_the_node_limit_is_not_taken_for_a_response() {
+        let api = ApiVersion {
+            key: ApiKey::ELECT_LEADERS,
+            version: 2,
+        };
+        let frame = smallest_frame(api, Direction::Request).unwrap();
+        let mut options = Options::default();
+        options.limits.nodes = 10;
+
+        let tree = decode::request(frame, &options);
+
+        assert!(!tree.is_sound());
+        assert!(!may_be_misread(&tree));
     }
 }
