@@ -27,7 +27,7 @@ pub(crate) mod replicas;
 pub(crate) mod status;
 mod transactions;
 
-pub(crate) use apis::{ApiContext, AutoCreation, BrokerService, ClientFaults};
+pub(crate) use apis::{ApiContext, AutoCreation, BrokerService, ClientFaults, MetadataBarrier};
 pub use apis::{
     ClientFault, ClientFaultError, FaultHit, FaultSelector, FaultTarget, InjectedFault,
 };

@@ -38,6 +38,7 @@ use controllers::Controller;
 use data_dir::DataDir;
 use hosts::Hosts;
 use links::Links;
+use metadata::ConnectedBrokers;
 use security::Credentials;
 use warnings::Warnings;
 
@@ -356,6 +357,10 @@ impl EmbeddedCluster {
             connector: self.links.connector(id, Network::TCP),
             is_paused: Some(broker.is_paused.subscribe()),
             client_faults: Some(Arc::clone(&broker.client_faults)),
+            barrier: Some(Arc::new(ConnectedBrokers {
+                metadata: self.metadata.clone(),
+                links: self.links.clone(),
+            })),
             has_startup_errors: self.has_startup_errors,
         };
         let _reservation = ports::take_for_start(&mut broker.reservation);

@@ -9,6 +9,7 @@ mod quorum;
 mod released;
 mod reopening;
 mod secured;
+mod visibility;
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;

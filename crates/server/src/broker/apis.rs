@@ -5,6 +5,7 @@
 
 mod alter_configs;
 mod auto_creation;
+mod barrier;
 mod call;
 mod client_faults;
 mod cluster_view;
@@ -43,6 +44,7 @@ use crate::rpc::{
 use crate::settings::{BrokerSettings, StoreValidator};
 use alter_configs::validated;
 pub(crate) use auto_creation::AutoCreation;
+pub(crate) use barrier::MetadataBarrier;
 use call::{Call, local, on_cluster};
 pub(crate) use client_faults::ClientFaults;
 pub use client_faults::{
@@ -78,8 +80,8 @@ const ROUTES: &[Route<Call>] = &[
     local::<api::write_txn_markers::WriteTxnMarkersRequest>(InHandler),
     groups::route::<api::txn_offset_commit::TxnOffsetCommitRequest>(),
     on_cluster::<api::describe_acls::DescribeAclsRequest>(Describe),
-    forwarded::<api::create_acls::CreateAclsRequest>(),
-    forwarded::<api::delete_acls::DeleteAclsRequest>(),
+    forwarded_and_awaited::<api::create_acls::CreateAclsRequest>(),
+    forwarded_and_awaited::<api::delete_acls::DeleteAclsRequest>(),
     local::<api::describe_configs::DescribeConfigsRequest>(InHandler),
     validated::<api::alter_configs::AlterConfigsRequest>(),
     on_cluster::<api::alter_replica_log_dirs::AlterReplicaLogDirsRequest>(Alter),
@@ -97,11 +99,11 @@ const ROUTES: &[Route<Call>] = &[
     forwarded::<api::list_partition_reassignments::ListPartitionReassignmentsRequest>(),
     groups::route::<api::offset_delete::OffsetDeleteRequest>(),
     on_cluster::<api::describe_client_quotas::DescribeClientQuotasRequest>(DescribeConfigs),
-    forwarded::<api::alter_client_quotas::AlterClientQuotasRequest>(),
+    forwarded_and_awaited::<api::alter_client_quotas::AlterClientQuotasRequest>(),
     on_cluster::<api::describe_user_scram_credentials::DescribeUserScramCredentialsRequest>(
         Describe,
     ),
-    forwarded::<api::alter_user_scram_credentials::AlterUserScramCredentialsRequest>(),
+    forwarded_and_awaited::<api::alter_user_scram_credentials::AlterUserScramCredentialsRequest>(),
     forwarded::<api::describe_quorum::DescribeQuorumRequest>(),
     forwarded::<api::update_features::UpdateFeaturesRequest>(),
     local::<api::describe_cluster::DescribeClusterRequest>(Open),
@@ -137,6 +139,8 @@ pub(crate) struct ApiContext {
     pub(crate) forwarding: ControllerChannel,
     /// `None` outside an embedded cluster.
     pub(crate) client_faults: Option<Arc<ClientFaults>>,
+    /// `None` outside an embedded cluster.
+    pub(crate) barrier: Option<Arc<dyn MetadataBarrier>>,
     /// Whether requests fail instead of waiting for an auto-created topic or a new coordinator.
     pub(crate) has_startup_errors: bool,
 }

@@ -13,6 +13,7 @@ use klamm_protocol::messages::assign_replicas_to_dirs::AssignReplicasToDirsReque
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_registration::BrokerRegistrationRequest;
 use klamm_protocol::messages::create_topics::CreateTopicsRequest;
+use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::envelope::EnvelopeRequest;
 use klamm_protocol::{ApiKey, ErrorCode, Request, VersionRange};
@@ -51,6 +52,7 @@ to_controller! {
     AssignReplicasToDirsRequest,
     BrokerHeartbeatRequest,
     BrokerRegistrationRequest,
+    DescribeQuorumRequest,
     ElectLeadersRequest,
     EnvelopeRequest,
 }

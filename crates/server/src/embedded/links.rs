@@ -109,6 +109,12 @@ impl Links {
         self.0.borrow().are_connected((a, b))
     }
 
+    pub(super) async fn wait_until_disconnected(&self, a: BrokerId, b: BrokerId) {
+        let mut state = self.0.subscribe();
+        // `self` owns the sender, so this cannot fail.
+        let _ = state.wait_for(|state| !state.are_connected((a, b))).await;
+    }
+
     pub(super) fn pause(&self, id: BrokerId, is_paused: bool) {
         self.change(|state| {
             if is_paused {

@@ -1,15 +1,17 @@
 //! Reads an embedded cluster's metadata without a client, so that no fault gets in the way.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use klamm_metadata::Image;
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::EmbeddedCluster;
-use crate::broker::{ControllerChannel, Published};
+use super::links::Links;
+use crate::broker::{ControllerChannel, MetadataBarrier, Published};
 use crate::node::BrokerNode;
 
 /// A live view of an embedded cluster's committed metadata. It does not borrow the cluster, so it
@@ -51,6 +53,32 @@ impl MetadataView {
             }
         }
         sources
+    }
+}
+
+/// The brokers that a response to an admin request waits for.
+#[derive(Debug)]
+pub(super) struct ConnectedBrokers {
+    pub(super) metadata: MetadataView,
+    pub(super) links: Links,
+}
+
+impl MetadataBarrier for ConnectedBrokers {
+    fn wait(
+        &self,
+        controller: BrokerId,
+        end: Offset,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        let brokers = self.metadata.refresh().brokers.clone();
+        Box::pin(async move {
+            for (id, mut published) in brokers {
+                tokio::select! {
+                    // An error means that the broker has stopped.
+                    _ = published.wait_for(|published| published.end >= end) => {}
+                    () = self.links.wait_until_disconnected(id, controller) => {}
+                }
+            }
+        })
     }
 }
 

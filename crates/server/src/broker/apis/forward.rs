@@ -7,16 +7,20 @@ use bytes::{BufMut, Bytes, BytesMut};
 use klamm_metadata::Image;
 use klamm_protocol::data::clients::DefaultPrincipalData;
 use klamm_protocol::frame::decode_response;
+use klamm_protocol::messages::alter_client_quotas::AlterClientQuotasRequest;
+use klamm_protocol::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+use klamm_protocol::messages::create_acls::CreateAclsRequest;
 use klamm_protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse,
 };
 use klamm_protocol::messages::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
+use klamm_protocol::messages::delete_acls::DeleteAclsRequest;
 use klamm_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use klamm_protocol::messages::envelope::EnvelopeRequest;
 use klamm_protocol::{EncodeError, ErrorCode, Segments, Uuid, encode as encode_message};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use super::call::Call;
 use crate::rpc::{
@@ -24,8 +28,8 @@ use crate::rpc::{
     is_forwardable, respond,
 };
 
-/// The longest wait for a committed change to reach this broker, which normally takes milliseconds.
-const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest wait for a committed change to become visible, which normally takes milliseconds.
+pub(super) const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The only version of the principal format.
 const PRINCIPAL_VERSION: i16 = 0;
 
@@ -45,9 +49,9 @@ pub(super) async fn forward<R: ErrorResponse>(call: Call, frame: Bytes) -> Reque
     }
 }
 
-/// Like [`forwarded`], but delays the response until the change appears in this broker's metadata.
-/// Some clients look up a topic right after creating it. If the topic is missing, they assume that
-/// it was deleted.
+/// Like [`forwarded`], but delays the response until the change is visible: on this broker as far
+/// as [`Change::is_visible`] checks it, and in an embedded cluster on all brokers. Some clients
+/// look up a topic right after creating it. If it is missing, they assume that it was deleted.
 pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {
@@ -57,6 +61,7 @@ pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
                 Forwarded::Response(bytes) => bytes,
                 Forwarded::Failed(response) => return respond::<R>(&header, &response),
             };
+            let deadline = Instant::now() + VISIBILITY_TIMEOUT;
             let mut throttle_time_ms = 0;
             if let Ok((_, response)) = decode_response::<R>(&bytes, call.version) {
                 throttle_time_ms = R::throttle_time_ms(&response.value);
@@ -64,8 +69,9 @@ pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
                 let visible = published
                     .wait_for(|now| request.is_visible(&response.value, &before, &now.image));
                 // The change is committed even if this times out.
-                let _ = timeout(VISIBILITY_TIMEOUT, visible).await;
+                let _ = timeout_at(deadline, visible).await;
             }
+            call.broker.wait_for_embedded_brokers(deadline).await;
             // The controller cannot throttle its connection, which all clients share.
             let response = relay::<R>(&call, &bytes)?;
             Ok(response.map(|response| response.with_throttle(throttle_time_ms)))
@@ -123,16 +129,27 @@ fn relay<R: ErrorResponse>(call: &Call, response: &Bytes) -> RequestResult {
         .map_err(|error| RequestError::Encode { api, error })
 }
 
-/// A forwarded request that changes metadata. Clients expect this broker to show the change as soon
-/// as they receive the response.
+/// A forwarded request that changes metadata. Clients expect to see the change as soon as they
+/// receive the response.
 pub(super) trait Change: ErrorResponse {
     /// Whether the metadata in `image` already includes every change that `response` reports as
     /// successful. `before` is the metadata as it was before the request was forwarded.
-    fn is_visible(&self, response: &Self::Response, before: &Image, image: &Image) -> bool;
+    ///
+    /// By default a broker outside an embedded cluster does not wait, as in Apache Kafka.
+    fn is_visible(&self, _response: &Self::Response, _before: &Image, _image: &Image) -> bool {
+        true
+    }
 
     /// How long `controller_mutation_rate` throttles the client.
-    fn throttle_time_ms(response: &Self::Response) -> i32;
+    fn throttle_time_ms(_response: &Self::Response) -> i32 {
+        0
+    }
 }
+
+impl Change for AlterClientQuotasRequest {}
+impl Change for AlterUserScramCredentialsRequest {}
+impl Change for CreateAclsRequest {}
+impl Change for DeleteAclsRequest {}
 
 impl Change for CreateTopicsRequest {
     fn throttle_time_ms(response: &CreateTopicsResponse) -> i32 {

@@ -23,8 +23,8 @@ use crate::broker::publisher::Publisher;
 use crate::broker::replicas::{ControllerRequest, LogDir, Replicas, ReplicasConfig};
 use crate::broker::status::Status;
 use crate::broker::{
-    ApiContext, AutoCreation, BrokerService, ClientFaults, Controllers, Peers, Published,
-    Transactions, controller_requests, start_groups,
+    ApiContext, AutoCreation, BrokerService, ClientFaults, Controllers, MetadataBarrier, Peers,
+    Published, Transactions, controller_requests, start_groups,
 };
 use crate::node::dirs::{LockedDir, LockedDirs};
 use crate::node::endpoint::Endpoint as HttpEndpoint;
@@ -79,6 +79,7 @@ pub(crate) struct Network {
     /// While true, the broker neither handles requests nor writes responses.
     pub(crate) is_paused: Option<watch::Receiver<bool>>,
     pub(crate) client_faults: Option<Arc<ClientFaults>>,
+    pub(crate) barrier: Option<Arc<dyn MetadataBarrier>>,
     pub(crate) has_startup_errors: bool,
 }
 
@@ -95,6 +96,7 @@ impl Default for Network {
             connector: Arc::new(Self::TCP),
             is_paused: None,
             client_faults: None,
+            barrier: None,
             has_startup_errors: false,
         }
     }
@@ -218,6 +220,7 @@ pub(super) async fn start(
             transactions,
             forwarding: controllers.channel(),
             client_faults: network.client_faults,
+            barrier: network.barrier,
             has_startup_errors: network.has_startup_errors,
         })),
         published,
