@@ -140,15 +140,17 @@ impl Monitor {
     pub(super) fn inspect(&self, node: &RollNode, view: &View) {
         let id = node.id;
         let isolation = isolation(id, view);
-        let is_hung = view
+        let hung = view
             .brokers
             .get(&id)
-            .is_some_and(|broker| broker.status == BrokerStatus::Hung && !broker.is_unconfirmed);
-        let is_not_replicating = isolation.is_some() || is_hung;
+            .filter(|broker| broker.status == BrokerStatus::Hung && !broker.is_unconfirmed);
+        let is_not_replicating = isolation.is_some() || hung.is_some();
 
-        // An interrupted run or the automatic rebalancer may have elected the broker already.
-        let was_in_sync =
-            self.running.contains(&id) || (is_not_replicating && leads_followers(id, view));
+        // An interrupted run or the automatic rebalancer may have elected the broker already. If it
+        // is hung as a leader, its followers may have left its ISRs since.
+        let has_failed_as_leader = hung.is_some_and(|broker| broker.serves_no_follower)
+            || (is_not_replicating && leads_followers(id, view));
+        let was_in_sync = self.running.contains(&id) || has_failed_as_leader;
 
         let fault = match (node.fault(view, was_in_sync), isolation) {
             (Some(fault), _) => fault,

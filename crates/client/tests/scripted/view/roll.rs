@@ -147,6 +147,29 @@ async fn fault_during_the_last_verification_stops_the_roll() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn verification_that_outlasts_the_wait_stops_the_roll() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 3).await;
+    let started = Instant::now();
+
+    let run = tokio::time::timeout(2 * WAIT, f.run_verified(std::future::pending));
+    assert_eq!(run.await, Ok(Some(StopCause::Verification)));
+    assert!(started.elapsed() >= WAIT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_leader_that_is_alone_in_its_isr_fails_before_the_wait_expires() {
+    use super::evidence::End::{Level, Stuck};
+
+    let cluster = evidence::replicating(&[(1, &[1], [Level, Stuck, Stuck])]);
+    let mut f = Fixture::new(&cluster, 1).await;
+    let started = Instant::now();
+
+    assert_eq!(f.run().await, Some(StopCause::NotReplicating));
+    assert!(started.elapsed() < WAIT);
+}
+
+#[tokio::test(start_paused = true)]
 async fn isr_that_flaps_within_one_view_never_settles() {
     // Broker 2 has restarted itself, or is a bystander. A pause within the ISR is harmless.
     for (restarted, leaves_isr) in [(2, true), (3, true), (2, false), (3, false)] {
