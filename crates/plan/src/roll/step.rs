@@ -127,15 +127,27 @@ impl RollPlan {
 /// Returns the first of the `pending` nodes to be restarted again.
 ///
 /// A faulty broker keeps the others from stopping, even if the roll has stopped at one of them. So
-/// can one that is out of sync, for which an interrupted run records no failure.
+/// can one that is out of sync, for which an interrupted run records no failure. Among equals, a node
+/// that cannot stop may be waiting for the repair of one that can, or of a stalled link's leader.
 fn most_urgent_repeat(pending: &[&RollNode], view: &View) -> Option<BrokerId> {
     let repeated = pending.iter().filter(|node| node.is_touched());
     let most_urgent = repeated.min_by_key(|node| {
         let is_faulty = view.fault(node.id).is_some();
         let has_failed = node.failure.is_some();
         let is_out_of_sync = node.lag(view).is_some();
+        let can_stop = node
+            .check_repeated_stop(view, &view.cluster)
+            .problems
+            .is_empty();
+        let leads_stalled_link = view.stalled_links.iter().any(|link| link.leader == node.id);
 
-        Reverse((is_faulty, has_failed, is_out_of_sync))
+        Reverse((
+            is_faulty,
+            has_failed,
+            is_out_of_sync,
+            can_stop,
+            leads_stalled_link,
+        ))
     })?;
 
     Some(most_urgent.id)

@@ -2,8 +2,8 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerId, BrokerStatus, Controllers, DrainReason, Plan, PlanError, Quorum, RollPhase, RollPlan,
-    RollState, View,
+    BrokerId, BrokerStatus, Controllers, DrainReason, Partition, Plan, PlanError, Quorum,
+    RollPhase, RollPlan, RollState, StalledLink, View,
 };
 
 use crate::{cluster, ids};
@@ -327,6 +327,34 @@ fn correction_begins_with_the_node_that_is_out_of_sync() {
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 3]);
     let mut plan = finished(&view);
     (1..=2).for_each(|id| plan.repeat(BrokerId(id)).unwrap());
+    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[2]));
+}
+
+#[test]
+fn correction_begins_with_a_node_that_can_stop() {
+    let mut view = view();
+    let mut plan = finished(&view);
+    (1..=2).for_each(|id| plan.repeat(BrokerId(id)).unwrap());
+    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[1]));
+
+    // Only broker 1 is needed for the min ISR of this partition.
+    view.cluster.partition_mut("t", 3).unwrap().isr = ids(&[1, 5]);
+    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[2]));
+}
+
+#[test]
+fn correction_begins_with_the_leader_of_a_link_that_blocks_another_stop() {
+    let mut view = view();
+    let mut plan = finished(&view);
+    (1..=2).for_each(|id| plan.repeat(BrokerId(id)).unwrap());
+
+    // Broker 2 would take over from broker 1, and is needed for the min ISR of a partition.
+    let cut = view.cluster.partition_mut("t", 1).unwrap();
+    *cut = Partition::new(1, [2, 3, 4].map(BrokerId).into());
+    cut.isr = ids(&[2, 4]);
+    let link = StalledLink::new(BrokerId(2), Some(BrokerId(3)), "it stays outside the ISR");
+    view.stalled_links.push(link);
+
     assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[2]));
 }
 
