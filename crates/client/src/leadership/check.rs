@@ -12,7 +12,9 @@ use tokio::time::{Instant, sleep};
 
 use super::read::coordinators::{Coordinators, find_dead_coordinators};
 use super::read::profile::survey;
-use super::read::view::{Query, Scope, evidence_timeout, forwarder, reread_brokers};
+use super::read::view::{
+    Query, Scope, evidence_timeout, forwarder, partitions_where, reread_brokers,
+};
 use super::{
     Admission, Event, LeadershipError, Poller, ViewOptions, ViewPoller, boxed, compare_followers,
     observe_with_elr, report_download, unreachable_voters,
@@ -244,8 +246,10 @@ impl<'a> Check<'a> {
 
             // A stop must not be allowed on a view from before another broker's failure. One
             // repetition at most keeps the check from running forever.
-            let allows_stop = outcome.passed && !self.options.stop.is_empty();
-            if allows_stop && !is_repeated && is_outdated(admin, &outcome.view, started).await {
+            let stop = &self.options.stop;
+            let allows_stop = outcome.passed && !stop.is_empty();
+            if allows_stop && !is_repeated && is_outdated(admin, &outcome.view, stop, started).await
+            {
                 is_repeated = true;
                 self.views.reset();
                 continue;
@@ -423,13 +427,22 @@ async fn read_elrs(admin: &Admin, outcome: &mut CheckOutcome) {
     }
 }
 
-/// Whether a broker has failed while the read of `view` waited for another node.
-async fn is_outdated(admin: &Admin, view: &View, read_at: Instant) -> bool {
+/// Whether a broker has failed, or a partition of the nodes to `stop` has lost an in-sync replica,
+/// while the read of `view` waited for another node.
+async fn is_outdated(
+    admin: &Admin,
+    view: &View,
+    stop: &BTreeSet<BrokerId>,
+    read_at: Instant,
+) -> bool {
     if read_at.elapsed() < evidence_timeout(admin) {
         return false;
     }
 
-    match reread_brokers(admin, &Scope::Partitions(BTreeSet::new()), view).await {
+    let hosted = partitions_where(&view.cluster, |_, partition| {
+        partition.replicas.iter().any(|id| stop.contains(id))
+    });
+    match reread_brokers(admin, &Scope::Partitions(hosted), view).await {
         Ok(latest) => latest.regression(view, &BTreeSet::new()).is_some(),
         Err(_) => true,
     }

@@ -13,6 +13,7 @@ mod readiness;
 mod records;
 mod recovery;
 mod roll;
+mod slow_reads;
 mod states;
 mod traffic;
 mod unreachable;

@@ -312,6 +312,26 @@ impl LagTracker {
     pub fn retain_behind(&mut self) {
         self.lags.retain(ReplicaLag::is_behind);
     }
+
+    /// Like [`Self::retain_behind`], but also drops the replicas that `earlier` has found to be late.
+    /// This method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn retain_newly_behind(&mut self, earlier: &Self) {
+        self.lags.retain(|lag| {
+            let was_late = |id| {
+                earlier
+                    .late_replicas
+                    .contains_key(&(id, lag.partition.clone()))
+            };
+            lag.is_behind() && !lag.follower.is_some_and(was_late)
+        });
+    }
+
+    /// Adds the replicas that `other` has found to be late. This method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn add_late_replicas(&mut self, other: Self) {
+        self.late_replicas.extend(other.late_replicas);
+    }
 }
 
 impl View {

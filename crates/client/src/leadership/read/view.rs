@@ -292,19 +292,13 @@ impl<'a> ViewRead<'a> {
             read_reassignments(admin, &mut view).await?;
         }
 
-        if has_lost_broker {
-            return Ok(Attempt::Outdated(view));
-        }
-
         // A request may have waited for a failed node, before another one served it.
-        let may_span_failure = quorum_epoch.is_some()
-            && started.elapsed() > MIN_FAILOVER_TIME
+        let may_span_failure = started.elapsed() > MIN_FAILOVER_TIME
             && !matches!(view.controllers, Controllers::Unavailable(_));
-        if may_span_failure && let Ok(latest) = forwarder(admin).describe_quorum().await {
-            let has_failed_over = Some(latest.leader_epoch) > quorum_epoch;
-            if has_failed_over || has_silent_broker(&view, &latest, evidence_timeout(admin)) {
-                return Ok(Attempt::Outdated(view));
-            }
+        if has_lost_broker
+            || (may_span_failure && has_node_failed(admin, &view, quorum_epoch).await)
+        {
+            return Ok(Attempt::Outdated(view));
         }
 
         Ok(Attempt::Current(view))
@@ -367,6 +361,34 @@ impl<'a> ViewRead<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether the active controller or a broker has failed since the read of `view` and `quorum_epoch`.
+async fn has_node_failed(admin: &Admin, view: &View, quorum_epoch: Option<i32>) -> bool {
+    if let Some(epoch) = quorum_epoch
+        && let Ok(latest) = forwarder(admin).describe_quorum().await
+    {
+        let has_failed_over = latest.leader_epoch > epoch;
+        return has_failed_over || has_silent_broker(view, &latest, evidence_timeout(admin));
+    }
+
+    // Without the quorum, each broker must respond again, and still list the others. Repeating every
+    // slow read instead would double the load on a large cluster in ZooKeeper mode.
+    let is_responding = |id| view.status(id) == Some(BrokerStatus::Responding);
+    let brokers = Brokers::of(admin, &view.cluster, is_responding);
+    let requests = brokers.spawn(|_, broker| async move { list_brokers(&broker).await });
+
+    requests
+        .join_all()
+        .await
+        .iter()
+        .any(|(_, listing)| match listing {
+            Ok(cluster) => brokers
+                .addresses
+                .keys()
+                .any(|id| !cluster.brokers.contains_key(id)),
+            Err(_) => true,
+        })
 }
 
 /// Whether a broker that responds in `view` has not fetched the metadata log for `timeout`.

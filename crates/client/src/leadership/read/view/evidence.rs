@@ -54,10 +54,8 @@ impl ViewRead<'_> {
         let admin = self.admin;
         let options = self.query.options;
 
-        // Without the topics' lists, a leftover throttle rate would explain every stalled follower.
-        let topic_configs = options.reads_topic_configs(view);
         let mut measured =
-            replication::measure(admin, view, self.previous, self.scope, topic_configs).await;
+            replication::measure(admin, view, self.previous, self.scope, options).await;
 
         // If an address now leads to another broker, that broker's offsets may have hidden a lag.
         if identities.connections.is_any_replaced(admin) {

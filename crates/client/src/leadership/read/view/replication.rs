@@ -19,6 +19,7 @@ pub use self::followers::compare_followers;
 
 use self::sampler::{PartitionSample, Sample, Sampler};
 use self::shrinks::IsrShrinks;
+use super::ViewOptions;
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::scope::Scope;
@@ -29,6 +30,8 @@ use crate::{Admin, ClientError, ReplicaOffset, TopicPartition, TopicSelection};
 /// The time after which each sample begins with a read of the metadata. A replica that still lags
 /// then may have joined the ISR or been removed.
 const METADATA_DELAY: Duration = Duration::from_millis(100);
+/// The time of the first sample that can show a replica to be late.
+const LATE_AFTER: Duration = LagTracker::MAX_DELAY.saturating_add(Duration::from_millis(1));
 /// Keeps the download of a long measurement near 400 kB/s.
 const PAUSE_PER_REPLICA: Duration = Duration::from_micros(250);
 
@@ -62,8 +65,11 @@ pub(super) async fn measure(
     view: &View,
     previous: Option<&View>,
     scope: &Scope,
-    topic_configs: bool,
+    options: ViewOptions,
 ) -> Measurement {
+    // Without the topics' lists, a leftover throttle rate would explain every stalled follower.
+    let topic_configs = options.reads_topic_configs(view);
+
     let mut sampler = Sampler::new(Brokers::responding(admin, view));
     let partitions = scope.select(&view.cluster);
     let first = sampler.read_partitions(&partitions).await;
@@ -84,7 +90,12 @@ pub(super) async fn measure(
 
     let window = view.stall_window(sampler.brokers.timeout);
     let changes = sample_until_decided(&mut sampler, view, &mut tracker, window).await;
-    compare_siblings(&mut sampler, &mut tracker, partitions, &first).await;
+    compare_siblings(&mut sampler, &mut tracker, &partitions, &first).await;
+
+    // A move must not elect a replica that has fallen behind during the wait for another one.
+    if !options.health && started.elapsed() > LagTracker::MAX_DELAY {
+        find_newly_late(&mut sampler, view, &mut tracker, &partitions).await;
+    }
 
     // In-sync replicas are often behind for a moment, so their throttles are read only in the end.
     explanations::apply(&sampler.brokers, &mut tracker, topic_configs, |lag| {
@@ -156,7 +167,7 @@ async fn sample_until_decided(
     // The last sample must begin after the limit, even if the one before it ended there.
     while tracker.undecided().next().is_some() && elapsed < limit {
         // A longer pause could skip the only sample that shows a follower to be lagging.
-        let late_at = started + LagTracker::MAX_DELAY + Duration::from_millis(1);
+        let late_at = started + LATE_AFTER;
         tokio::select! {
             biased;
             () = sleep_until(late_at), if elapsed <= LagTracker::MAX_DELAY => {}
@@ -215,7 +226,7 @@ async fn review_metadata(
 async fn compare_siblings(
     sampler: &mut Sampler<'_>,
     tracker: &mut LagTracker,
-    mut partitions: Vec<(&SmallString, &Partition)>,
+    partitions: &[(&SmallString, &Partition)],
     first: &PartitionSample,
 ) {
     let leaders = tracker.stalled_leaders();
@@ -223,9 +234,29 @@ async fn compare_siblings(
         return;
     }
 
-    partitions.retain(|(_, partition)| partition.leader.is_some_and(|id| leaders.contains(&id)));
-    let last = sampler.read_partitions(&partitions).await;
-    tracker.compare_siblings(&partitions, first, &last);
+    let led: Vec<_> = partitions
+        .iter()
+        .copied()
+        .filter(|(_, partition)| partition.leader.is_some_and(|id| leaders.contains(&id)))
+        .collect();
+    let last = sampler.read_partitions(&led).await;
+    tracker.compare_siblings(&led, first, &last);
+}
+
+/// Samples all `partitions` again, and adds the in-sync replicas that are late now to `tracker`. The
+/// next view decides whether they have stalled.
+async fn find_newly_late(
+    sampler: &mut Sampler<'_>,
+    view: &View,
+    tracker: &mut LagTracker,
+    partitions: &[(&SmallString, &Partition)],
+) {
+    let sample = sampler.read_partitions(partitions).await;
+    let mut recent = LagTracker::new(view, partitions, &sample, sampler.brokers.timeout);
+    recent.retain_newly_behind(tracker);
+
+    sample_until_decided(sampler, view, &mut recent, LATE_AFTER).await;
+    tracker.add_late_replicas(recent);
 }
 
 /// Returns by how many offsets each broker's replicas are behind their leaders in total.
