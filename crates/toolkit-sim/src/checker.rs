@@ -14,8 +14,8 @@
 //!   for an earlier run's election without `--strict`, and for a follower that is known to be
 //!   faulty.
 //! - Under `ProvenLeader` and `UnresponsiveLeader`, the command must still fail.
-//! - `KilledTrial` applies if the ISR shrank before the next run was 15 s old, or while the
-//!   rollback of a cordoned retirement was refused.
+//! - `KilledTrial` applies to a roll or a reassignment if the ISR shrank before the next run was
+//!   15 s old, or while the rollback of a cordoned retirement was refused.
 
 mod changes;
 mod commits;
@@ -23,6 +23,7 @@ mod diagnosis;
 mod elections;
 mod evidence;
 mod idleness;
+mod kills;
 mod proven;
 mod recovery;
 mod refusals;
@@ -44,6 +45,7 @@ use klamm_protocol::BrokerId;
 pub(crate) use self::diagnosis::{Symptoms, serves_applications};
 pub(crate) use self::elections::ElectionRules;
 use self::evidence::Evidence;
+use self::kills::Kills;
 pub(crate) use self::relocations::{RelocationRules, Targets};
 pub(crate) use self::stops::StopRules;
 use crate::cluster::Cluster;
@@ -128,6 +130,7 @@ pub(crate) struct Checker {
     pub(crate) started_at: Duration,
     /// When its process began, if that still runs.
     pub(crate) running_since: Option<Duration>,
+    pub(crate) kills: Kills,
     /// The incarnation of each broker that has worked as a leader since that process began.
     proven: BTreeMap<BrokerId, u32>,
     /// The brokers with which it has replaced a leader that did not respond to it.

@@ -6,7 +6,7 @@
 use crate::report::Report;
 
 /// About one in this many fresh seeds fails.
-const RUNS_PER_FAILURE: u64 = 500;
+const RUNS_PER_FAILURE: u64 = 800;
 
 /// Keeps chance from failing a small campaign.
 const SLACK: u64 = 5;
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn failures_are_unusual_only_above_the_limit() {
-        for (runs, limit) in [(100, 5), (2_000, 13), (20_000, 85)] {
+        for (runs, limit) in [(100, 5), (2_000, 10), (20_000, 55)] {
             let unusual = |failed| report(runs, failed, Check::Progress).unusual_failures();
             assert_eq!(unusual(limit).len(), 0, "{runs} runs");
             assert_eq!(unusual(limit + 1).len(), 1, "{runs} runs");

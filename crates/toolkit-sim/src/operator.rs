@@ -233,6 +233,8 @@ impl Operator {
             self.interruptions.borrow_mut().pop();
             self.trace("klamm is killed");
             self.reach(Milestone::Interruption);
+            self.world
+                .check(|checker, cluster| checker.kills.record_kill(cluster.now));
             self.note_killed_reassignment();
             let pause = self.world.cluster().rng.u64(100..10_000);
             sleep(Duration::from_millis(pause)).await;
@@ -317,6 +319,7 @@ impl Operator {
     fn note_admissions(&self, admissions: &[Admission]) {
         for admission in admissions {
             self.trace(admission);
+            self.world.checker().note_admission(admission);
             self.world
                 .check(|checker, cluster| checker.check_admission(cluster, admission));
             self.world

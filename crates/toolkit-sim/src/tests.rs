@@ -63,7 +63,8 @@ impl Report {
     }
 }
 
-/// Each of these seeds has found a fault in the toolkit that the default seeds do not reach.
+/// Each of these seeds has found a fault in the toolkit or the checkers that the default seeds do
+/// not reach.
 #[test]
 fn regression_seeds_pass() {
     for seed in [
@@ -72,6 +73,9 @@ fn regression_seeds_pass() {
         9_202_021, 9_203_239, 9_204_383, 9_300_082, 9_300_991, 9_301_121, 9_301_125, 9_301_688,
         9_301_744, 9_303_360, 9_304_761, 9_304_942, 9_307_338, 9_307_944, 9_308_082, 9_308_103,
         9_308_365, 9_308_491, 9_309_060, 9_309_290, 9_402_528, 9_403_275, 9_700_548, 9_801_810,
+        41_001_871, 41_003_450, 41_004_055, 41_004_137, 41_005_587, 41_006_431, 41_007_201,
+        41_007_287, 41_007_554, 41_009_801, 41_010_366, 41_010_918, 41_011_001, 41_011_405,
+        41_011_984,
     ] {
         let report = crate::run(seed);
         assert!(report.has_passed(), "seed {seed}: {report}");

@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Node, Partition, TICK};
 use crate::fault::{BadChange, Fault, ScheduledFault};
-use crate::report::Milestone;
+use crate::report::{Limit, Milestone};
 use crate::scenario::{Access, DeniedApi};
 use crate::traffic::Traffic;
 
@@ -48,15 +48,18 @@ impl Checker {
     }
 
     /// A run has succeeded, so the process that it started at `restarted_at` must not have crashed.
+    /// Before `watched_since`, an earlier restart command could have been the cause.
     pub(crate) fn check_no_crash(
         &mut self,
         cluster: &mut Cluster,
         id: BrokerId,
         restarted_at: Duration,
+        watched_since: Duration,
     ) {
         let served = cluster.nodes[id].last_crashed.iter();
-        let watched =
-            served.filter(|it| it.start >= restarted_at && it.end > it.start + ATTACH_TIME);
+        let watched = served.filter(|it| {
+            it.start >= restarted_at && it.end > it.start.max(watched_since) + ATTACH_TIME
+        });
         let findings = watched.map(|it| {
             Finding::new(format!("the roll passed node {id} despite its crash"))
                 .aged(cluster.now - it.end)
@@ -81,10 +84,12 @@ impl Checker {
             }
             let could_move =
                 it.state.isr().len() > 1 || it.replicas.len() > 1 && it.traffic == Traffic::Steady;
+            let is_abandoned = it.state.isr().len() == 1 && self.kills.has_abandoned(it);
+            let killed_trial = is_abandoned.then_some(Limit::KilledTrial);
             let finding =
                 Finding::new(format!("klamm left {it} with a leader that has {change:?}"))
                     .witnessed_by(evidence_of(cluster, change), [leader.id])
-                    .within(self.limit_for(cluster, it))
+                    .within(self.limit_for(cluster, it).or(killed_trial))
                     .explained(has_other_fault(cluster, it.leader_since));
             (could_move && it.leader_since > it.created_at.max(since)).then_some(finding)
         });

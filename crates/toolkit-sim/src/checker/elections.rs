@@ -74,19 +74,23 @@ impl Checker {
     ) -> Option<Finding> {
         let node = &cluster.nodes[id];
         let since = failing_trial_since(cluster, node).filter(|_| self.election_rules.is_paced)?;
-        // A stall from a failover rules out only the partitions with the same follower.
+        let led = cluster
+            .partitions
+            .values()
+            .filter(|it| it.state.leader() == id);
+
+        // A stall from a failover, or from the trial of a killed run, rules out only the partitions
+        // with the same follower.
+        let was_killed = led.clone().any(|it| self.kills.during_trial(it).is_some());
+        let is_watched = since.is_zero() && !was_killed;
         let is_needed = |it: &Link| it.leader == id && partition.state.isr().contains(&it.follower);
-        if !since.is_zero() && !cluster.visible_cuts().iter().any(is_needed) {
+        if !is_watched && !cluster.visible_cuts().iter().any(is_needed) {
             return None;
         }
         let finding = Finding::new(format!(
             "broker {id} is elected for {partition}, but a follower cannot fetch its first one"
         ));
         // A proven leader may get all the waves that pass before a stall can be diagnosed.
-        let led = cluster
-            .partitions
-            .values()
-            .filter(|it| it.state.leader() == id);
         let is_undiagnosed = led.map(|it| it.leader_since + STALL_WINDOW).max() > Some(sent_at);
         let finding = finding
             .aged(sent_at.saturating_sub(since.max(works_since(cluster, partition))))
@@ -128,14 +132,22 @@ impl ElectionRules {
         if self.is_careful
             && let Some(since) = self.lagging_since(cluster, partition, id)
         {
+            // An open connection keeps returning the offsets of the broker to which it once led.
+            let is_misdirected = cluster
+                .faults_since(since)
+                .any(|it| it.node == id && it.fault == Fault::ReusedAddress);
             findings.push(
                 finding("lags")
                     .aged(age(since))
+                    .witnessed_by(Evidence::Identity, is_misdirected.then_some(id))
                     .witnessed_by(Evidence::Offsets, [id, leader]),
             );
         }
         // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.
         let is_visible = self.is_careful && access != Access::Tunnel && !node.has(Fault::ClientCut);
+        let was_firewalled = cluster
+            .faults_since(sent_at)
+            .any(|it| it.node == id && it.fault == Fault::ClientCut);
         for (fault, is_obstacle, excuse) in [
             (
                 Fault::ClosedPort,
@@ -148,7 +160,12 @@ impl ElectionRules {
             if is_obstacle && let Some(since) = node.fault_since(fault) {
                 let mut finding = finding(&format!("has {fault:?}")).aged(age(since));
                 finding.witnesses.extend(excuse.map(|it| (it, id)));
-                findings.push(finding);
+                // The toolkit's view may still have the timeout, which only a strict run refuses.
+                let looks_firewalled =
+                    was_firewalled && fault == Fault::ClosedPort && !self.is_strict;
+                findings.push(
+                    finding.witnessed_by(Evidence::Connection, looks_firewalled.then_some(id)),
+                );
             }
         }
         if self.is_paced

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use klamm_client::leadership::plan::Unverified;
+use klamm_client::leadership::{Admission, AdmissionResult};
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker};
@@ -26,6 +27,8 @@ pub(super) enum Evidence {
     Followers,
     /// It was reachable before its restart.
     Reachability,
+    /// The toolkit can connect to it for a trial. An admission names this.
+    Connection,
     /// The other voters can connect to it.
     ControllerListener,
     /// It can vote while other voters are stopped.
@@ -80,6 +83,14 @@ impl Checker {
         };
         let detail = format_args!("nothing kept klamm from verifying {warning}");
         self.require(cluster, Check::Warning, is_founded, detail);
+    }
+
+    /// The reason for which a broker was admitted without a trial counts as a warning too.
+    pub(crate) fn note_admission(&mut self, admission: &Admission) {
+        if admission.result == AdmissionResult::Untested {
+            let warning = Unverified::new(Some(admission.broker), "its trial", &admission.detail);
+            self.unverified.push(warning);
+        }
     }
 
     fn leads_only_excluded(&self, cluster: &Cluster, id: BrokerId) -> bool {
@@ -160,7 +171,7 @@ impl Evidence {
                                 && it.leader_since + LOAD_TIME > since
                         })
                 }
-                Self::Restart => false,
+                Self::Restart | Self::Connection => false,
                 Self::Producers => cluster.has_lost_journal,
                 Self::HandOver => cluster.spec.is_cordoned(id),
                 Self::Settings => {
@@ -199,6 +210,9 @@ impl Evidence {
             Self::Listeners => &["the other listeners"],
             Self::HandOver => {
                 return warning.broker == Some(id) && warning.reason.contains("cordoned");
+            }
+            Self::Connection => {
+                return warning.broker == Some(id) && warning.reason.contains("cannot connect");
             }
             Self::Start => return warning.subject.contains("no fenced broker is starting"),
             Self::Restart => &["the process of node", "has a new process"],

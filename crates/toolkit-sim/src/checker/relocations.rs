@@ -9,7 +9,7 @@ use klamm_controller::Why;
 use klamm_protocol::BrokerId;
 
 use super::changes::has_other_fault;
-use super::{Check, Checker, Evidence, Finding};
+use super::{Check, Checker, Evidence, Finding, Kills};
 use crate::cluster::{Cluster, MIN_ISR, Partition, Reorder, TICK};
 use crate::fault::BadChange;
 use crate::report::Limit;
@@ -23,8 +23,6 @@ const MAX_BURST_BYTES: u64 = 11 * 50_000_000;
 const MAX_VIEW_AGE: Duration = Duration::from_secs(3);
 /// The time that a restarted broker takes to rejoin an ISR.
 const JOIN_TIME: Duration = Duration::from_secs(3);
-/// The time that a new run takes to diagnose a stall, and to take the partition back.
-const RESCUE_TIME: Duration = Duration::from_secs(15);
 
 pub(crate) type Targets = BTreeMap<PartitionId, Vec<BrokerId>>;
 
@@ -33,9 +31,6 @@ pub(crate) struct RelocationRules {
     pub(crate) targets: Targets,
     pub(crate) is_paced: bool,
     pub(crate) batch_size: NonZeroUsize,
-    /// When each run opened the journal.
-    pub(crate) starts: Vec<Duration>,
-    pub(crate) kills: Vec<Duration>,
     /// Whether the rollback of a cordoned retirement was refused because a leader hangs. It needs a
     /// new copy from that leader, so only `--cancel` or the first file takes the partition back.
     pub(crate) is_rollback_refused: bool,
@@ -47,7 +42,9 @@ impl Checker {
             return;
         };
         let partitions = cluster.partitions.values();
-        let harms = partitions.clone().filter_map(|it| rules.harm(cluster, it));
+        let harms = partitions
+            .clone()
+            .filter_map(|it| rules.harm(cluster, it, &self.kills));
         let mut findings = Vec::from_iter(harms);
         for id in (1..=cluster.spec.brokers).map(BrokerId) {
             let copies = partitions
@@ -103,15 +100,23 @@ impl Checker {
     }
 
     /// A cancellation has ended, so no partition may be between its two lists. One that has lost its
-    /// `cordoned` replica keeps its new ones, without the hand-over.
+    /// preferred replica, which was `cordoned` or out of sync, keeps its new ones without the
+    /// hand-over.
     pub(crate) fn check_cancelled(&mut self, cluster: &mut Cluster, cordoned: Option<BrokerId>) {
         let rules = self.relocation.as_ref().expect("a reassignment has run");
         let targets = rules.targets.clone();
         self.check_lists(cluster, |it| {
+            let preferred = it.assignment[0];
+            let removal = it
+                .reorders
+                .iter()
+                .rfind(|reorder| reorder.from.contains(&preferred));
+            let was_out_of_sync = removal.is_some_and(|reorder| !reorder.isr.contains(&preferred));
+            let skips_hand_over = was_out_of_sync || Some(preferred) == cordoned;
+
             has(it, &it.assignment)
                 || target_of(&targets, it).is_some_and(|target| {
-                    has(it, target)
-                        || Some(it.assignment[0]) == cordoned && has_in_any_order(it, target)
+                    has(it, target) || skips_hand_over && has_in_any_order(it, target)
                 })
         });
     }
@@ -153,9 +158,12 @@ impl RelocationRules {
             };
             is_unfit || !target.contains(id) && !partition.assignment.contains(id)
         })?;
-        Some(Finding::new(format!(
-            "broker {id} must get no replica of {partition}"
-        )))
+
+        // Only a probe of that listener shows this defect.
+        let needs_probe = target.contains(id)
+            && cluster.nodes[*id].memory.defect == Some(BadChange::ClosesSecondPort);
+        let finding = Finding::new(format!("broker {id} must get no replica of {partition}"));
+        Some(finding.witnessed_by(Evidence::Listeners, needs_probe.then_some(*id)))
     }
 
     /// A paced run removes an original replica only once the others work, and the leader too.
@@ -198,25 +206,13 @@ impl RelocationRules {
 
     /// Whether klamm was killed while a faulty broker led `partition` on trial, and the ISR shrank
     /// before the next run could act.
-    fn is_abandoned(&self, cluster: &Cluster, partition: &Partition) -> bool {
-        let (leader, since) = (partition.state.leader(), partition.leader_since);
-        let followers = partition.replicas.iter().filter(|it| it.broker != leader);
-        let shrunk_at = followers
-            .map(|it| it.available_at)
-            .max()
-            .unwrap_or_default();
-        let killed_at = self
-            .kills
-            .iter()
-            .rfind(|&&at| (since..shrunk_at).contains(&at));
-        cluster.defective_broker() == Some(leader)
-            && killed_at.is_some_and(|killed_at| {
-                let next = self.starts.iter().find(|&at| at > killed_at);
-                self.is_rollback_refused || next.is_none_or(|&at| shrunk_at < at + RESCUE_TIME)
-            })
+    fn is_abandoned(&self, cluster: &Cluster, partition: &Partition, kills: &Kills) -> bool {
+        let is_unrescued = kills.has_abandoned(partition)
+            || self.is_rollback_refused && kills.during_trial(partition).is_some();
+        is_unrescued && cluster.defective_broker() == Some(partition.state.leader())
     }
 
-    fn harm(&self, cluster: &Cluster, partition: &Partition) -> Option<Finding> {
+    fn harm(&self, cluster: &Cluster, partition: &Partition, kills: &Kills) -> Option<Finding> {
         let leader = partition.replica(partition.state.leader())?;
         let limit = match self.is_paced && partition.traffic != Traffic::Idle {
             true => (MAX_BURST_BYTES / cluster.spec.record_bytes) as usize,
@@ -249,7 +245,7 @@ impl RelocationRules {
         let excuse = match is_untestable {
             true => Some(Limit::IdlePartition),
             false => self
-                .is_abandoned(cluster, partition)
+                .is_abandoned(cluster, partition, kills)
                 .then_some(Limit::KilledTrial),
         };
         let finding = Finding::new(format!("{partition} {harm}")).within(excuse);

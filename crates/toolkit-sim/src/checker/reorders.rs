@@ -44,6 +44,7 @@ impl Checker {
                 at: cluster.now,
                 is_rivals: self.is_rival,
                 from: partition.state.replicas().to_vec(),
+                isr: partition.state.isr().to_vec(),
                 to: change
                     .replicas
                     .iter()

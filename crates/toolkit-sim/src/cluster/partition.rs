@@ -55,6 +55,8 @@ pub(crate) struct Reorder {
     pub(crate) is_rivals: bool,
     pub(crate) from: Vec<BrokerId>,
     pub(crate) to: Vec<BrokerId>,
+    /// The ISR at the time of the request.
+    pub(crate) isr: Vec<BrokerId>,
 }
 
 pub(crate) struct Replica {

@@ -7,7 +7,7 @@ use klamm_protocol::BrokerId;
 use super::{Cluster, Disconnect, Process};
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
-use crate::scenario::{Access, Restart};
+use crate::scenario::{Access, Change, Restart};
 
 /// How long the service manager waits for a controlled shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,10 +25,13 @@ pub(super) struct PendingRestart {
 }
 
 impl Cluster {
-    /// Restarts a node. A bad change affects only the nodes with one role.
+    /// Restarts a node. Most bad changes affect only the nodes with one role.
     pub(crate) fn restart(&mut self, id: BrokerId, how: Restart, change: Option<BadChange>) {
         let change = change.filter(|it| match it {
             BadChange::ClosesControllerPort => self.nodes[id].is_voter,
+            BadChange::AddsSetting => true,
+            // Only a broker must have an expected setting, but every node the expected release.
+            BadChange::MissesSetting if self.spec.change == Change::Release => true,
             _ => self.nodes[id].is_broker,
         });
         self.reach(change.map_or(Milestone::Restart(how), Milestone::BadChange));

@@ -44,8 +44,6 @@ impl Operator {
                 targets: targets.clone(),
                 is_paced: self.scenario.pace,
                 batch_size: self.scenario.batch_size,
-                starts: Vec::new(),
-                kills: Vec::new(),
                 is_rollback_refused: false,
             });
         }
@@ -80,9 +78,6 @@ impl Operator {
     }
 
     pub(super) fn note_killed_reassignment(&self) {
-        if let Some(rules) = &mut self.world.checker().relocation {
-            rules.kills.push(self.world.cluster().now);
-        }
         if self.scenario.loses_journal && std::fs::remove_file(&self.plan_file).is_ok() {
             self.trace("the journal is lost");
             self.reach(Milestone::LostJournal);
@@ -200,9 +195,8 @@ impl Operator {
     }
 
     async fn open_journal<'a>(&self, admin: &'a Admin) -> Result<Reassigner<'a>, Box<dyn Error>> {
-        if let Some(rules) = &mut self.world.checker().relocation {
-            rules.starts.push(self.world.cluster().now);
-        }
+        self.world
+            .check(|checker, cluster| checker.kills.record_start(cluster.now));
         let journal = ReassignmentJournalFile::open(&self.plan_file)?;
         Ok(Reassigner::new(admin, journal).await?)
     }

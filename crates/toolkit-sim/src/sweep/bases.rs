@@ -405,11 +405,25 @@ fn bad_rolls() -> Vec<Base> {
             }));
         }
     }
-    let missed = roll(&[1, 2], |it| {
-        (it.change, it.expects) = (Some(BadChange::MissesSetting), true);
-    });
-    bases.push(base("roll-missed-upgrade", 0.04, &missed, |it| {
-        it.cluster.change = Change::Release;
-    }));
+
+    // Nodes 4 and 5 are dedicated controllers.
+    for (name, nodes, change) in [
+        ("roll-missed-upgrade", [1, 2], BadChange::MissesSetting),
+        (
+            "roll-controllers-missed-upgrade",
+            [4, 5],
+            BadChange::MissesSetting,
+        ),
+        (
+            "roll-controllers-AddsSetting",
+            [4, 5],
+            BadChange::AddsSetting,
+        ),
+    ] {
+        let upgrade = roll(&nodes, |it| (it.change, it.expects) = (Some(change), true));
+        bases.push(base(name, 0.04, &upgrade, |it| {
+            it.cluster.change = Change::Release;
+        }));
+    }
     bases
 }

@@ -95,6 +95,16 @@ fn strict_election_defers_a_broker_that_differs() {
     }
 }
 
+#[test]
+fn mismatching_controller_stops_the_roll() {
+    for name in [
+        "roll-controllers-missed-upgrade",
+        "roll-controllers-AddsSetting",
+    ] {
+        pass(name).assert_order("klamm fails", "Finished");
+    }
+}
+
 /// Each of these cases has found a fault in the toolkit.
 #[test]
 fn regression_cases_pass() {
@@ -103,6 +113,7 @@ fn regression_cases_pass() {
         "restore-FollowerCut/9/ControllerCut-2-late",
         "roll-combined/2/Bounce-1-late",
         "recover/6/Drain-1-late",
+        "recover/8/ControllerCut-3-late",
         "reassign-CutsLink/42/Kill-Continue",
         "reassign-batch/24/Pause-2-late",
         "reassign-RejectsWrites/20/Crash-1-early",

@@ -78,6 +78,8 @@ struct Run {
     just_started: BTreeSet<BrokerId>,
     /// When each node got the current change, if that was in this run.
     restarted_at: BTreeMap<BrokerId, Duration>,
+    /// For the nodes whose restart has been requested a second time, when they were in sync.
+    watched_since: BTreeMap<BrokerId, Duration>,
     last_step: BTreeSet<BrokerId>,
     verified: BTreeSet<BrokerId>,
     phases: BTreeSet<(BrokerId, RollPhase)>,
@@ -275,6 +277,8 @@ impl<'a> Deployment<'a> {
         } else {
             WAIT
         };
+        let world = &self.operator.world;
+        world.check(|checker, cluster| checker.kills.record_start(cluster.now));
         let mut file = RollFile::open(&self.operator.plan_file)?;
         let excluded = self.operator.excluded_topics();
         let is_checked = |name: &str| !excluded.contains(name);
@@ -352,7 +356,8 @@ impl<'a> Deployment<'a> {
         checker.check_rolled(cluster, nodes, &replaced);
         checker.check_no_bad_change(cluster, &scenario.nodes);
         for (&id, &restarted_at) in &history.run.restarted_at {
-            checker.check_no_crash(cluster, id, restarted_at);
+            let watched_since = history.run.watched_since.get(&id).unwrap_or(&restarted_at);
+            checker.check_no_crash(cluster, id, restarted_at, *watched_since);
         }
         checker.check_replica_order(cluster);
         let excluded = checker.stop_rules.excluded_topics.clone();
@@ -428,7 +433,9 @@ impl<'a> Deployment<'a> {
         let has_just_started = cluster.nodes[id].is_serving()
             && cluster.nodes[id].unavailable_at + VIEW_TIME >= cluster.now;
         (history.run.just_started).extend((has_just_started && node.is_repeated()).then_some(id));
-        if has_just_started || !cluster.nodes[id].is_listening() {
+        let is_port_open =
+            cluster.nodes[id].is_listening() && !cluster.nodes[id].has(Fault::ClosedPort);
+        if has_just_started || !is_port_open {
             checker.unwatched.insert(id);
         }
         checker.check_stop(cluster, &[id].into());
@@ -440,7 +447,9 @@ impl<'a> Deployment<'a> {
         history.restart_calls += 1;
         let failure = spec.failure.filter(|it| it.0 == call).map(|it| it.1);
         if matches!(failure, None | Some(CommandFailure::Reboot)) {
-            history.missed.remove(&id);
+            if history.missed.remove(&id) {
+                history.run.watched_since.insert(id, cluster.now);
+            }
             history.seemingly_rebooted.remove(&id);
             history.unchecked.insert(id);
             history.replaced.entry(id).or_insert_with(|| {
@@ -530,6 +539,11 @@ impl<'a> Deployment<'a> {
                 cluster.cross(Boundary::Phase(*phase), *id);
                 history.run.phases.insert((*id, *phase));
                 match phase {
+                    RollPhase::InSync => {
+                        if let Some(since) = history.run.watched_since.get_mut(id) {
+                            *since = cluster.now;
+                        }
+                    }
                     RollPhase::Tested if self.spec.settle >= RollOptions::default().settle => {
                         checker.check_tested(cluster, *id)
                     }
