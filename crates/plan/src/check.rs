@@ -18,8 +18,9 @@ pub struct Quorum {
     pub caught_up: BTreeSet<BrokerId>,
     /// The nodes that replicate the metadata log without voting.
     pub observers: BTreeSet<BrokerId>,
-    /// The running brokers that the leader does not list, if no running broker is an observer.
-    /// The controllers may then have lost their metadata log. Only a view has them.
+    /// The running brokers that the leader does not list, if no running broker is an observer, or
+    /// if the controllers know neither these brokers nor any of their topics. The controllers may
+    /// then have lost their metadata log. Only a view has them.
     pub unknown_brokers: BTreeSet<BrokerId>,
 }
 

@@ -4,6 +4,7 @@ mod blocked;
 mod check;
 mod coordinators;
 mod evidence;
+mod forgotten;
 mod large;
 mod observers;
 mod offsets;

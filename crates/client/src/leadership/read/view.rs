@@ -13,6 +13,7 @@ mod brokers;
 mod certificates;
 pub(crate) mod compat;
 mod evidence;
+mod forgotten;
 mod identity;
 mod liveness;
 mod log_dirs;
@@ -451,14 +452,18 @@ async fn record_quorum(
     let latest = quorum::confirm(admin, earlier, timeout, is_usable).await?;
     let mut confirmed = Quorum::from(&latest);
 
-    // A controller that serves another broker has the right log, so the missing ones are at fault.
+    // If the controller serves another broker, the missing ones are at fault, unless it has
+    // forgotten them.
     let serves_broker = confirmed
         .observers
         .iter()
         .any(|&id| view.status(id).is_some_and(BrokerStatus::responds));
-    if !serves_broker {
-        confirmed.unknown_brokers = std::mem::take(&mut missing);
+    if serves_broker || missing.is_empty() {
+        confirmed.unknown_brokers = boxed(forgotten::find(admin, view, &latest)).await;
+    } else {
+        confirmed.unknown_brokers.clone_from(&missing);
     }
+    missing.retain(|id| !confirmed.unknown_brokers.contains(id));
 
     for (&id, broker) in &mut view.brokers {
         let has_stopped = missing.contains(&id) || quorum::is_lagging(&latest, id, None);

@@ -7,7 +7,11 @@ use super::readiness::readiness;
 use super::*;
 
 /// `voter` leads the quorum. `script` maps the elapsed seconds to its epoch and its observers.
-fn set_observers(cluster: &Cluster, voter: i32, script: fn(u64) -> (i32, &'static [i32])) {
+pub(super) fn set_observers(
+    cluster: &Cluster,
+    voter: i32,
+    script: fn(u64) -> (i32, &'static [i32]),
+) {
     let start = Instant::now();
     let state = move |&replica_id: &i32| ReplicaState {
         replica_id,
