@@ -59,7 +59,8 @@ async fn require_coordinators(
 }
 
 /// Fails if a partition that `counts` cannot commit behind a stalled link. Returns a warning
-/// about one that waits for a faulty or throttled follower, whose link no sample can test.
+/// about one that waits for a faulty or throttled follower, whose link no sample can test, or
+/// that might wait because its min ISR cannot be read.
 pub(super) async fn require_commits(
     admin: &Admin,
     view: &View,
@@ -77,7 +78,7 @@ pub(super) async fn require_commits(
     if topics.is_empty() {
         return Ok(None);
     }
-    let cluster = with_min_isrs(admin, view, &topics).await;
+    let (cluster, read_error) = with_min_isrs(admin, view, &topics).await;
 
     let mut warning = None;
     for (name, topic, partition) in cluster.partitions() {
@@ -96,10 +97,14 @@ pub(super) async fn require_commits(
             });
         }
 
+        let subject = format!("that {id} commits records");
         if let Some(follower) = awaited_follower(view, partition, min_isr) {
-            let subject = format!("that {id} commits records");
             let reason = format!("it waits for broker {follower}, which is faulty or throttled");
             warning.get_or_insert(Unverified::new(Some(follower), subject, reason));
+        } else if let Some(error) = &read_error
+            && is_at_risk(view, name, partition)
+        {
+            warning.get_or_insert(Unverified::new(None, subject, error));
         }
     }
     Ok(warning)
@@ -135,8 +140,13 @@ fn awaited_follower(view: &View, partition: &Partition, min_isr: usize) -> Optio
         .find(|&id| id != leader && is_awaited(id))
 }
 
-/// Returns the metadata of `topics`, with their min ISRs.
-async fn with_min_isrs(admin: &Admin, view: &View, topics: &BTreeSet<&str>) -> Cluster {
+/// Returns the metadata of `topics`, with their min ISRs. After a failed read, it assumes the
+/// brokers' default, and also returns the error.
+async fn with_min_isrs(
+    admin: &Admin,
+    view: &View,
+    topics: &BTreeSet<&str>,
+) -> (Cluster, Option<LeadershipError>) {
     let mut cluster = Cluster::new(view.cluster.id.clone());
     cluster.brokers = view.cluster.brokers.clone();
     cluster.uncapped_min_isr = view.cluster.uncapped_min_isr.clone();
@@ -156,8 +166,12 @@ async fn with_min_isrs(admin: &Admin, view: &View, topics: &BTreeSet<&str>) -> C
     cluster.addresses.retain(|id, _| responds(id));
 
     // In ZooKeeper mode, a request for topic configs could block a request handler.
-    if !view.uses_zookeeper && read_min_isr(admin, &mut cluster).await.is_ok() {
-        return cluster;
+    let mut read_error = None;
+    if !view.uses_zookeeper {
+        match read_min_isr(admin, &mut cluster).await {
+            Ok(()) => return (cluster, None),
+            Err(error) => read_error = Some(error),
+        }
     }
 
     let default = view
@@ -169,7 +183,7 @@ async fn with_min_isrs(admin: &Admin, view: &View, topics: &BTreeSet<&str>) -> C
     for topic in cluster.topics.values_mut() {
         topic.min_isr = topic.min_isr.max(default);
     }
-    cluster
+    (cluster, read_error)
 }
 
 fn warning(link: &StalledLink) -> Unverified {

@@ -101,6 +101,18 @@ async fn missing_follower_counts_only_below_the_min_isr() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn missing_follower_is_not_verified_without_the_min_isr() {
+    let f = fixture(|_| Ok(LOG_END), |_, _| LOG_END);
+    f.cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 3, 2].into_iter().collect();
+    for id in 1..=3 {
+        set_min_isr(&f.cluster, id, Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+    }
+
+    let unverified = f.run(Api::Election).await.unverified;
+    assert!(unverified.contains("t-0 commits records"), "{unverified}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn strict_repetition_fails_during_the_outage() {
     for api in APIS {
         let mut f = fixture(|_| Ok(LOG_END - 1), |_, _| LOG_END);
