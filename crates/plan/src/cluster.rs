@@ -286,6 +286,12 @@ impl PartialEq for Partition {
 
 impl Eq for Partition {}
 
+/// Whether a topic is named like `__consumer_offsets`. Kafka, its plugins and other tools use that
+/// prefix for topics whose leaders serve more than one application.
+pub fn has_internal_prefix(topic: &str) -> bool {
+    topic.starts_with("__")
+}
+
 /// Formats ids as `1,2,3`.
 pub(crate) fn id_list<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> String {
     let ids: Vec<_> = ids.into_iter().map(ToString::to_string).collect();

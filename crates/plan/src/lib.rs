@@ -63,6 +63,8 @@ pub use change::{
     SettingSource,
 };
 pub use check::{Finding, FindingKind, Quorum, regression};
+#[doc(hidden)]
+pub use cluster::has_internal_prefix;
 pub use cluster::{Cluster, Partition, Topic};
 #[doc(hidden)]
 pub use compat::{Debt, DebtExcuse, Debts};

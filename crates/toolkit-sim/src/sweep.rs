@@ -36,7 +36,7 @@ mod bases;
 mod disruptions;
 mod incidents;
 mod links;
-mod unread;
+pub(crate) mod unread;
 
 use std::collections::BTreeMap;
 

@@ -9,6 +9,7 @@ mod roll_admission;
 mod roll_settings;
 mod rolls;
 mod sweep;
+mod unread;
 
 use std::time::Duration;
 

@@ -5,7 +5,8 @@
 //!    reassignment. Other moves, a recovery and a take-back screen no broker.
 //! 2. It needs no trial, or [`admit`] admits it. That takes listeners without a refused finding,
 //!    and a trial that it passes. A trial that can have no result, for example because nothing is
-//!    being written, admits it as untested, unless there is a [`Doubt`] about it.
+//!    being written, admits it as untested, unless there is a [`Doubt`] about it. `untested` lists
+//!    those reasons. A failed read is none of them: it is repeated, and then defers the broker.
 //!
 //! A roll tests every broker that it has restarted. It tests an idle partition too, but only until
 //! the run has completed one trial, or for a broker that has failed. A `--settle` below 10 s
@@ -25,11 +26,13 @@
 //! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
 //! | Producers | That partition was written steadily, and receives no record | `trial`, `judge` |
 //!
-//! `traffic` chooses the partition of the trial, and `examine` elects and watches it. Unless the
-//! broker is admitted, `take_back` returns that partition at once: after `replica.lag.time.max.ms`,
-//! the broker would be alone in its ISR, and no other replica could be elected. A command with a
-//! plan file then drains a failed broker through `drains`.
+//! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle. `traffic`
+//! chooses the partition of the trial, and `examine` elects and watches it. Unless the broker is
+//! admitted, `take_back` returns that partition at once: after `replica.lag.time.max.ms`, the broker
+//! would be alone in its ISR, and no other replica could be elected. A command with a plan file then
+//! drains a failed broker through `drains`.
 
+mod activity;
 mod compare;
 mod drains;
 mod examine;
@@ -38,12 +41,13 @@ mod result;
 mod sample;
 mod screen;
 pub(super) mod standing;
-mod steady;
 mod take_back;
 mod terms;
 mod traffic;
 mod transactions;
 mod trial;
+mod untested;
+mod watch;
 
 use std::time::Duration;
 
@@ -58,10 +62,11 @@ pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords
 pub(super) use self::screen::{
     Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, screen, successors,
 };
-pub(super) use self::steady::TrafficWatch;
 pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
-use self::traffic::{NoTrial, Search, Traffic};
+use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
+use self::untested::NoTrial;
+pub(super) use self::watch::TrafficWatch;
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -74,13 +79,11 @@ pub(super) struct Candidate {
     pub(super) partitions: Vec<TopicPartition>,
     /// The policy for its listeners, unless the command has compared those itself.
     pub(super) policy: Option<Policy>,
-    /// Finds the steady partitions. Without it, silence is no evidence.
-    pub(super) traffic: Option<TrafficWatch>,
-    /// Whether the command has seen a write to one of those partitions before the admission, or has
-    /// had no working watch. One silent search does not show them idle then.
-    pub(super) expects_traffic: bool,
-    /// The time after which its partitions count as idle.
-    pub(super) search_time: Duration,
+    pub(super) traffic: TrafficWatch,
+    /// Whether the trial waits for a steady partition. The caller must have started `traffic` then.
+    pub(super) tests_producers: bool,
+    /// The time after which its partitions are idle, unless one has grown or a read has failed.
+    pub(super) min_silence: Duration,
     /// The longest time for which an idle partition is tested, if one is.
     pub(super) idle_test: Option<Duration>,
     pub(super) doubt: Option<Doubt>,
@@ -137,7 +140,7 @@ pub(super) async fn admit<C: Command>(
     mut candidate: Candidate,
 ) -> Result<Option<Admission>, C::Error> {
     let view = command.view();
-    let search = Search::start(admin, view, &candidate).await;
+    let search = Search::start(admin, view, &mut candidate).await;
 
     let mut warnings = Vec::new();
     if let Some(policy) = &candidate.policy {
@@ -152,7 +155,7 @@ pub(super) async fn admit<C: Command>(
         if let Some(suspicion) = comparison.suspicion {
             // The inter-broker listener appears broken. The trial must not wait for steady traffic,
             // because the ISRs of any partitions that the broker leads will soon shrink.
-            candidate.traffic = None;
+            candidate.tests_producers = false;
 
             if policy.refuses(Evidence::BrokenListener) {
                 candidate.doubt = Some(Doubt::Suspicion(suspicion.detail));

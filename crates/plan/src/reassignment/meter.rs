@@ -28,7 +28,7 @@ struct Log {
 /// Whether a partition belongs to a topic such as `__consumer_offsets`, whose leaders are
 /// coordinators.
 pub(super) fn is_internal(id: &PartitionId) -> bool {
-    id.0.starts_with("__")
+    crate::has_internal_prefix(&id.0)
 }
 
 impl Meter {

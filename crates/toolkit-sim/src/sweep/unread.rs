@@ -20,7 +20,7 @@ const LENGTHS: [u64; 2] = [3, 90];
 /// The others repeat one poll.
 const EDGE_READS: usize = 20;
 
-const DENSITY: f32 = 0.0;
+const DENSITY: f32 = 0.2;
 
 pub(super) fn unread_bases() -> Vec<Base> {
     let mut bases = Vec::new();
@@ -40,7 +40,7 @@ pub(super) fn unread_bases() -> Vec<Base> {
 
 /// Returns the strict commands that admit the scenario's broker. It is to lead a steady partition
 /// and an idle one, so it looks idle if only the second can be read.
-fn admissions() -> [(&'static str, Scenario); 4] {
+pub(crate) fn admissions() -> [(&'static str, Scenario); 4] {
     let spec = ElectSpec {
         runs: 1,
         has_plan: true,
@@ -79,7 +79,7 @@ fn admissions() -> [(&'static str, Scenario); 4] {
     admissions
 }
 
-fn with_rejecting_broker(mut scenario: Scenario) -> Scenario {
+pub(crate) fn with_rejecting_broker(mut scenario: Scenario) -> Scenario {
     let broker = *scenario.nodes.first().expect("a broker is selected");
     match &mut scenario.command {
         Command::Roll(spec) => spec.change = Some(BadChange::RejectsWrites),

@@ -10,7 +10,7 @@
 //! | Some followers stall, and resume under another leader | Failed |
 //! | A steady partition receives no record | Failed |
 //! | The stalled followers do not resume, a follower fails, or the leader changes | Deferred |
-//! | The broker stops reporting its log end offsets before the election | Deferred |
+//! | A read that the trial depends on keeps failing before the election | Deferred |
 //!
 //! If a steady partition falls silent, a command that may reorder replicas also elects a second
 //! partition of its topic.
@@ -22,8 +22,9 @@ use tokio::time::{sleep, timeout};
 
 use super::judge::MAX_SILENCE;
 use super::take_back::{TakeBack, take_back};
-use super::traffic::{NoTrial, Search};
+use super::traffic::Search;
 use super::trial::{Limits, Trial, TrialResult};
+use super::untested::{NoTrial, Untested};
 use super::{
     Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, POLL_INTERVAL, Progress,
     Traffic,
@@ -39,14 +40,14 @@ const SECOND_TRIAL_DELAY: Duration = Duration::from_secs(10);
 pub(super) async fn examine<C: Command>(
     admin: &Admin,
     command: &mut C,
-    mut candidate: Candidate,
+    candidate: Candidate,
     search: Result<Search, NoTrial>,
 ) -> Result<Option<Admission>, C::Error> {
-    let prepared = prepare(admin, command.view(), &mut candidate, search).await;
+    let prepared = prepare(admin, command.view(), &candidate, search).await;
     let (search, limits, name, traffic) = match prepared {
         Ok(prepared) => prepared,
-        Err(NoTrial::Untestable(reason)) => return Ok(Some(untested(&candidate, reason))),
-        Err(NoTrial::Interrupted) => return Ok(Some(interrupted(&candidate))),
+        Err(NoTrial::Untested(reason)) => return Ok(Some(untested(&candidate, &reason))),
+        Err(NoTrial::Unread(detail)) => return Ok(Some(interrupted(&candidate, &detail))),
     };
     if !command.may_elect(&name).await? {
         return Ok(None);
@@ -83,23 +84,17 @@ pub(super) async fn examine<C: Command>(
 async fn prepare(
     admin: &Admin,
     view: &View,
-    candidate: &mut Candidate,
+    candidate: &Candidate,
     search: Result<Search, NoTrial>,
 ) -> Result<(Search, Limits, TopicPartition, Traffic), NoTrial> {
     let mut search = search?;
-    let (name, traffic) = search.choose(admin, view, candidate.traffic.take()).await?;
-    if traffic == Traffic::Idle && candidate.idle_test.is_none() {
-        return Err(NoTrial::Untestable("its partitions are idle"));
-    }
-
-    let limits = Limits::read(&search.broker, view, candidate.idle_test)
-        .await
-        .map_err(NoTrial::Untestable)?;
+    let (name, traffic) = search.choose(admin, view, candidate).await?;
+    let limits = Limits::read(&search.broker, view, traffic, candidate.idle_test).await?;
     Ok((search, limits, name, traffic))
 }
 
 /// Admits a broker that could not be tested for `reason`, unless there is a doubt about it.
-fn untested(candidate: &Candidate, reason: &str) -> Admission {
+fn untested(candidate: &Candidate, reason: &Untested) -> Admission {
     let id = candidate.broker;
     match &candidate.doubt {
         None => Admission::new(id, AdmissionResult::Untested, reason),
@@ -120,10 +115,10 @@ fn untested(candidate: &Candidate, reason: &str) -> Admission {
     }
 }
 
-/// Defers a broker whose traffic is unknown. It could pass a trial while it rejects all producers.
-fn interrupted(candidate: &Candidate) -> Admission {
+/// Defers a broker after a failed read. It could pass a trial while it rejects all producers.
+fn interrupted(candidate: &Candidate, detail: &str) -> Admission {
     let id = candidate.broker;
-    let detail = format!("broker {id} stopped reporting its log end offsets before its trial");
+    let detail = format!("broker {id} {detail}");
     Admission {
         is_interrupted: true,
         ..Admission::new(id, AdmissionResult::Deferred, detail)

@@ -7,11 +7,16 @@ use klamm_plan::View;
 use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use tokio::task::JoinSet;
 
+use super::activity::Offsets;
 use super::find;
 use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
+use crate::error::is_authorization;
 use crate::leadership::observe;
-use crate::leadership::read::view::{Brokers, evidence_timeout, forwarder, read_setting};
-use crate::{Admin, ClientError, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
+use crate::leadership::read::view::{Brokers, evidence_timeout, failure_reason, forwarder};
+use crate::{
+    Admin, ClientError, ConfigResource, DescribeConfigsOptions, PartitionError, ReplicaOffset,
+    ServerAddress, TopicPartition, TopicSelection,
+};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -43,16 +48,38 @@ impl Replica {
         Some(Self { id, address, admin })
     }
 
-    /// Reads one of the broker's settings.
-    pub(super) async fn setting(&self, key: &'static str) -> Option<String> {
-        read_setting(self.admin.clone(), self.id, key).await
+    /// Reads one of the broker's settings, or returns the cause of a failure. The result is `None` if
+    /// no other attempt would return a value either, as for a user without DESCRIBE_CONFIGS.
+    pub(super) async fn setting(&self, key: &'static str) -> Result<Option<String>, String> {
+        let options = DescribeConfigsOptions {
+            keys: Some(vec![key.into()]),
+            ..Default::default()
+        };
+        let own = [ConfigResource::broker(self.id)];
+        let results = match self.admin.describe_configs(&own, &options).await {
+            Ok(results) => results,
+            Err(ClientError::Unsupported { .. }) => return Ok(None),
+            Err(error) => return Err(failure_reason(&error)),
+        };
+
+        match &results[&own[0]] {
+            Ok(configs) => {
+                let value = configs.get(key).and_then(|entry| entry.value.as_ref());
+                Ok(value.map(ToString::to_string))
+            }
+            Err(error) if is_authorization(error.code) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     /// Reads the name of the listener to which the broker's followers connect.
     pub(super) async fn inter_broker_listener(&self) -> Option<String> {
-        let name = match self.setting("inter.broker.listener.name").await {
+        let name = match self.setting("inter.broker.listener.name").await.ok()? {
             Some(name) if !name.is_empty() => name,
-            _ => self.setting("security.inter.broker.protocol").await?,
+            _ => self
+                .setting("security.inter.broker.protocol")
+                .await
+                .ok()??,
         };
         Some(name.to_uppercase())
     }
@@ -98,35 +125,24 @@ impl Replica {
         }
     }
 
-    /// Returns those log end offsets that could be read.
-    pub(super) async fn log_ends(
-        &self,
-        names: &[TopicPartition],
-    ) -> BTreeMap<TopicPartition, ReplicaOffset> {
-        self.offsets(names, LogEnd).await
-    }
-
-    /// Returns those offsets that could be read.
+    /// Returns the offset or the error of each partition. After a timeout, the next view would find
+    /// the broker blocked, so this allows it as much time as a view does.
     pub(super) async fn offsets(
         &self,
         names: &[TopicPartition],
         kind: ReplicaOffsetKind,
-    ) -> BTreeMap<TopicPartition, ReplicaOffset> {
-        self.try_offsets(names, kind).await.unwrap_or_default()
-    }
-
-    /// Like [`Self::offsets`], but fails if the whole request does. After a timeout, the next view
-    /// would find the broker blocked, so this allows it as much time as a view does.
-    pub(super) async fn try_offsets(
-        &self,
-        names: &[TopicPartition],
-        kind: ReplicaOffsetKind,
-    ) -> Result<BTreeMap<TopicPartition, ReplicaOffset>, ClientError> {
+    ) -> Result<Offsets, ClientError> {
         let timeout = evidence_timeout(&self.admin);
-        let offsets = self.admin.replica_offsets(self.id, names, kind, timeout);
-        let results = offsets.await?.into_iter();
-        let readable = results.filter_map(|(name, result)| Some((name, result.ok()?)));
-        Ok(readable.collect())
+        let response = self.admin.replica_offsets(self.id, names, kind, timeout);
+        let results = response.await?.into_iter().map(|(name, result)| {
+            let offset = match result {
+                // A broker returns -1 if it has found no offset.
+                Ok(found) if found.offset.0 < 0 => Err(PartitionError::left_out()),
+                result => result.map(|found| found.offset),
+            };
+            (name, offset)
+        });
+        Ok(results.collect())
     }
 
     pub(super) async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {

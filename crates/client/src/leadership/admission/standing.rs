@@ -1,39 +1,34 @@
 //! Finds the [proven leaders](View::proven_leaders) that need a trial after all, because their
 //! partitions have no traffic.
 //!
-//! A proven broker gets a trial if its partitions are idle, while one that it is to lead is being
-//! written. If it has led only new partitions, it gets one if those have committed nothing, while
-//! one that it is to lead has records. It also gets one if it does not respond to these reads.
+//! A proven broker is spared its trial only if the offsets show that its partitions are being
+//! written, or that those which it is to lead are not. If it has led only new partitions, they must
+//! have committed a record, unless those that it is to lead are empty. A failed read shows neither.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::View;
+use klamm_protocol::Offset;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
 
+use super::TrafficWatch;
+use super::activity::{Growth, Offsets, State};
 use super::sample::Replica;
-use super::traffic::{Growth, growth, watch_growth};
 use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
 use crate::{Admin, BrokerId, ClientError, TopicPartition};
 
 /// How long a broker's partitions may receive no record before it needs a trial.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
-/// What the partitions of a doubtful leader lack, unlike one that it is to lead.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MissingProof {
-    Records,
-    Writes,
-}
-
 /// Returns those brokers whose ISRs prove nothing after all, because of the partitions' offsets.
-/// Each broker is to receive its `incoming` partitions.
+/// Each broker is to receive its `incoming` partitions, and its watch records their readings.
 pub(crate) async fn doubtful_leaders(
     admin: &Admin,
     view: &View,
     incoming: BTreeMap<BrokerId, Vec<TopicPartition>>,
-) -> BTreeMap<BrokerId, MissingProof> {
+    traffic: &mut BTreeMap<BrokerId, TrafficWatch>,
+) -> BTreeSet<BrokerId> {
     let mut tests = JoinSet::new();
     for (id, incoming) in incoming {
         let Some(broker) = Replica::new(admin, view, id) else {
@@ -49,56 +44,51 @@ pub(crate) async fn doubtful_leaders(
             }
         }
 
+        let watch = traffic.entry(id).or_default().clone();
         tests.spawn(async move {
-            let (is_doubtful, missing) = if leads_only_new {
-                let is_doubtful = has_committed_nothing(&broker, &led, &incoming).await;
-                (is_doubtful, MissingProof::Records)
+            let is_spared = if leads_only_new {
+                has_committed_or_gets_nothing(&broker, &led, &incoming).await
             } else {
-                let is_doubtful = is_silent(&broker, &led, &incoming).await;
-                (is_doubtful, MissingProof::Writes)
+                is_written_or_gets_no_writes(&broker, &watch, &led, &incoming).await
             };
 
-            match is_doubtful {
-                Ok(true) => Some((id, missing)),
+            match is_spared {
                 // A trial needs the same request.
-                Ok(false) | Err(ClientError::Unsupported { .. }) => None,
-                Err(_) => Some((id, MissingProof::Writes)),
+                Ok(true) | Err(ClientError::Unsupported { .. }) => None,
+                Ok(false) | Err(_) => Some(id),
             }
         });
     }
     tests.join_all().await.into_iter().flatten().collect()
 }
 
-/// Whether the new partitions that `broker` leads have committed no record, while an `incoming` one
-/// has records. The controller creates a partition with a full ISR, before any fetch.
-async fn has_committed_nothing(
+/// Whether a new partition that `broker` leads has committed a record, or the `incoming` ones are
+/// empty. The controller creates a partition with a full ISR, before any fetch.
+async fn has_committed_or_gets_nothing(
     broker: &Replica,
     led: &[TopicPartition],
     incoming: &[TopicPartition],
 ) -> Result<bool, ClientError> {
-    let high_watermarks = broker.try_offsets(led, HighWatermark).await?;
-    if high_watermarks.values().any(|mark| mark.offset.0 != 0) {
-        return Ok(false);
+    let high_watermarks = broker.offsets(led, HighWatermark).await?;
+    if high_watermarks.values().flatten().any(|mark| mark.0 > 0) {
+        return Ok(true);
     }
-
-    let incoming_ends = broker.try_offsets(incoming, LogEnd).await?;
-    Ok(incoming_ends.values().any(|end| end.offset.0 > 0))
+    Ok(are_empty(&broker.offsets(incoming, LogEnd).await?))
 }
 
-/// Whether an `incoming` partition is being written, but none that `broker` leads. An idle
-/// partition keeps its ISR even under a broker that rejects its producers.
-async fn is_silent(
+/// Whether a partition that `broker` leads is being written, or the `incoming` ones are idle. An
+/// idle partition keeps its ISR even under a broker that rejects its producers.
+async fn is_written_or_gets_no_writes(
     broker: &Replica,
+    watch: &TrafficWatch,
     led: &[TopicPartition],
     incoming: &[TopicPartition],
 ) -> Result<bool, ClientError> {
-    let incoming_ends = broker.try_offsets(incoming, LogEnd).await?;
-    if incoming_ends.values().all(|end| end.offset.0 == 0) {
-        return Ok(false);
+    if are_empty(&watch.read(broker, incoming).await?) {
+        return Ok(true);
     }
 
-    let deadline = Instant::now() + MAX_SILENCE;
-    let led_ends = broker.log_ends(led).await;
+    let led_ends = watch.read(broker, led).await?;
     let until_first_growth = |grown: &Growth| {
         if grown.is_empty() {
             MAX_SILENCE
@@ -106,13 +96,16 @@ async fn is_silent(
             Duration::ZERO
         }
     };
-    let led_growth = watch_growth(broker, &led_ends, until_first_growth).await;
-    if led_growth.is_some_and(|grown| !grown.is_empty()) {
-        return Ok(false);
+    let grown = watch.poll_growth(broker, &led_ends, until_first_growth);
+    if !grown.await?.is_empty() {
+        return Ok(true);
     }
 
-    // A failed read ends the watch early.
-    sleep_until(deadline).await;
-    let latest_ends = broker.try_offsets(incoming, LogEnd).await?;
-    Ok(!growth(&incoming_ends, &latest_ends).is_empty())
+    watch.read(broker, incoming).await?;
+    let state = watch.activity().state(incoming, MAX_SILENCE);
+    Ok(matches!(state, State::Idle(_)))
+}
+
+fn are_empty(log_ends: &Offsets) -> bool {
+    log_ends.values().all(|end| *end == Ok(Offset(0)))
 }

@@ -20,9 +20,8 @@ pub(crate) struct Terms {
     /// The brokers that have failed a trial or a check. Only a passed trial admits them. A roll
     /// does not set this, and so restores such a broker after a trial without a result too.
     pub(crate) failed: BTreeSet<BrokerId>,
-    /// The brokers that are to lead a partition which the command has already seen grow, or may
-    /// have missed growing because a read has failed.
-    pub(crate) with_traffic: BTreeSet<BrokerId>,
+    /// The partitions that the command has already seen grow.
+    pub(crate) written: BTreeSet<TopicPartition>,
     /// The brokers that may lead although they refuse this client's connections.
     pub(crate) firewalled: BTreeSet<BrokerId>,
     /// Whether the run undoes the election of a refused broker, which no stalled link may prevent.
@@ -61,7 +60,7 @@ impl Default for Terms {
             policy: None,
             admitted: BTreeSet::new(),
             failed: BTreeSet::new(),
-            with_traffic: BTreeSet::new(),
+            written: BTreeSet::new(),
             firewalled: BTreeSet::new(),
             is_take_back: false,
             may_reorder: true,

@@ -1,22 +1,28 @@
 //! Chooses the partitions of a trial. klamm writes no records, so it needs the applications'
 //! traffic.
 //!
-//! Only a steady partition can show that a leader rejects producers, and any producer can pause,
-//! for example after a leader change. So once a write has been seen, the choice is repeated for up
-//! to [`STEADY_SEARCH`], until it falls on a steady partition.
+//! The search reads the candidate's log ends until its [`State`] is known. Only a steady partition
+//! can show that a leader rejects producers, and any producer can pause, for example after a leader
+//! change. So if partitions are being written, the choice is repeated for up to [`STEADY_SEARCH`],
+//! until it falls on a steady one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Partition, View};
-use klamm_protocol::SmallString;
-use tokio::time::{Instant, sleep_until};
+use klamm_plan::{Partition, View, has_internal_prefix};
+use tokio::time::{Instant, sleep};
 
+use super::activity::{Growth, Offsets, State, growth};
 use super::sample::Replica;
-use super::transactions::TransactionalTopics;
-use super::{Candidate, POLL_INTERVAL, TrafficWatch};
+use super::transactions::InspectedTopics;
+use super::untested::{NoTrial, Untested};
+use super::watch::PERIOD;
+use super::{Candidate, TrafficWatch, find};
 use crate::ReplicaOffsetKind::LogEnd;
-use crate::{Admin, BrokerId, ClientError, ReplicaOffset, TopicPartition};
+use crate::client::Route;
+use crate::leadership::read::metadata::read_metadata;
+use crate::leadership::read::view::forwarder;
+use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
 
 /// How a partition was written just before its election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,13 +33,8 @@ pub(super) enum Traffic {
     Steady,
 }
 
-/// Why a trial does not begin.
-pub(super) enum NoTrial {
-    /// It could have no result, for this reason.
-    Untestable(&'static str),
-    /// The broker has stopped reporting its log end offsets, so its traffic is unknown.
-    Interrupted,
-}
+/// The longest time for which the search polls quickly for a write.
+const MAX_POLLING: Duration = Duration::from_secs(3);
 
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
@@ -42,13 +43,8 @@ const BETTER_SEARCH: Duration = Duration::from_secs(2);
 /// pause, and the ten seconds after which a partition is steady again.
 const STEADY_SEARCH: Duration = Duration::from_secs(20);
 
-/// The number of written topics in which the search looks for transactions at a time.
-const MAX_INSPECTED_TOPICS: usize = 50;
-
-type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
-
-/// The number of new offsets of each partition that has grown.
-pub(super) type Growth = BTreeMap<TopicPartition, i64>;
+/// The time after which the search gives up on partitions whose state is unknown.
+const MAX_UNKNOWN: Duration = Duration::from_secs(30);
 
 /// How well a partition suits a trial. The fields are compared in this order, and the greatest rank
 /// is the best.
@@ -73,16 +69,16 @@ struct Rank {
 pub(super) struct Search {
     pub(super) broker: Replica,
     suitable: BTreeMap<TopicPartition, Partition>,
-    /// The time after which they count as idle.
-    timeout: Duration,
+    watch: TrafficWatch,
+    /// See [`Candidate::min_silence`].
+    min_silence: Duration,
+    /// The partitions that were last seen to grow.
     written: Growth,
-    /// See [`Candidate::expects_traffic`].
-    expects_traffic: bool,
-    transactions: TransactionalTopics,
-    /// The inspected topics that only the records of applications make grow.
-    plain_topics: BTreeSet<SmallString>,
+    /// The latest error of a partition.
+    failure: Option<String>,
+    topics: InspectedTopics,
     /// The log ends at the last call of [`Self::written_sibling`].
-    sibling_ends: LogEnds,
+    sibling_ends: Offsets,
 }
 
 impl Search {
@@ -90,33 +86,30 @@ impl Search {
     pub(super) async fn start(
         admin: &Admin,
         view: &View,
-        candidate: &Candidate,
+        candidate: &mut Candidate,
     ) -> Result<Self, NoTrial> {
         let id = candidate.broker;
-        let broker = Replica::new(admin, view, id)
-            .ok_or(NoTrial::Untestable("klamm cannot connect to it"))?;
+        let broker = Replica::new(admin, view, id).ok_or(Untested::Unreachable)?;
         let suitable: BTreeMap<_, _> = candidate
             .partitions
             .iter()
             .filter_map(|name| Some((name.clone(), find_suitable(view, id, name)?.clone())))
             .collect();
         if suitable.is_empty() {
-            return Err(NoTrial::Untestable(
-                "it has no replicated partition to lead",
-            ));
+            return Err(Untested::NoPartition.into());
         }
 
         let mut search = Self {
             broker,
             suitable,
-            timeout: candidate.search_time,
+            watch: std::mem::take(&mut candidate.traffic),
+            min_silence: candidate.min_silence,
             written: Growth::new(),
-            expects_traffic: candidate.expects_traffic,
-            transactions: TransactionalTopics::default(),
-            plain_topics: BTreeSet::new(),
-            sibling_ends: LogEnds::new(),
+            failure: None,
+            topics: InspectedTopics::default(),
+            sibling_ends: Offsets::new(),
         };
-        search.written = search.find_written().await?;
+        search.find_written(admin).await?;
         Ok(search)
     }
 
@@ -124,60 +117,98 @@ impl Search {
         !self.written.is_empty()
     }
 
-    /// Chooses the first partition. It waits for the `watch` only if a write has been seen.
+    /// Chooses the first partition of the trial of `candidate`.
     pub(super) async fn choose(
         &mut self,
         admin: &Admin,
         view: &View,
-        watch: Option<TrafficWatch>,
+        candidate: &Candidate,
     ) -> Result<(TopicPartition, Traffic), NoTrial> {
-        let mut steady = BTreeSet::new();
-        let Some(mut watch) = watch else {
-            return Ok(self.best(admin, view, &steady, &[]).await);
+        let started = Instant::now();
+        let mut deadline = None;
+        let mut ends = Offsets::new();
+        loop {
+            // This can take ten seconds, so the state is decided afterwards.
+            let steady = if candidate.tests_producers && matches!(self.state(), State::Written(_)) {
+                self.find_steady(admin).await?
+            } else {
+                BTreeSet::new()
+            };
+
+            match self.state() {
+                State::Idle(silence) if candidate.idle_test.is_none() => {
+                    return Err(Untested::Idle(silence).into());
+                }
+                State::Idle(_) => {
+                    self.written.clear();
+                    return Ok(self.best(view, &BTreeSet::new()));
+                }
+                State::Written(written) => {
+                    // Between two records of a light producer, an earlier write still allows a test
+                    // of replication.
+                    if !self.has_traffic() {
+                        self.written = written;
+                    }
+                    self.inspect_topics(admin, view, &steady).await;
+                    let choice = self.best(view, &steady);
+
+                    let may_improve = candidate.tests_producers
+                        && self.may_become_steady()
+                        && !self.tests_producers(&choice);
+                    let deadline = *deadline.get_or_insert(Instant::now() + STEADY_SEARCH);
+                    if !may_improve || Instant::now() >= deadline {
+                        return Ok(choice);
+                    }
+                }
+                State::Unknown if started.elapsed() >= MAX_UNKNOWN => {
+                    return Err(NoTrial::unread_offsets(self.failure.take()));
+                }
+                State::Unknown => deadline = None,
+            }
+
+            sleep(PERIOD).await;
+            let previous = std::mem::replace(&mut ends, self.read(admin).await?);
+            self.written = growth(&previous, &ends);
+        }
+    }
+
+    fn state(&self) -> State {
+        self.watch.activity().state(&self.names(), self.min_silence)
+    }
+
+    fn names(&self) -> Vec<TopicPartition> {
+        self.suitable.keys().cloned().collect()
+    }
+
+    /// Waits until the steady partitions are known.
+    async fn find_steady(&mut self, admin: &Admin) -> Result<BTreeSet<TopicPartition>, NoTrial> {
+        let Some(mut steady) = self.watch.steady().await else {
+            return Err(NoTrial::unread_offsets(None));
         };
 
-        if self.has_traffic() {
-            steady = watch.steady().await;
-        }
+        // A producer that has finished since the last sample would fail a healthy broker.
         if !steady.is_empty() {
-            // The watch may have taken ten seconds.
-            self.written = self.find_written().await?;
-        }
-        let mut choice = self.best(admin, view, &steady, &watch.grown()).await;
-        if !self.may_become_steady(&watch) {
-            return Ok(choice);
-        }
-
-        let deadline = Instant::now() + STEADY_SEARCH;
-        while !self.tests_producers(&choice) && Instant::now() < deadline {
-            let steady = watch.next_steady(deadline).await;
-            if watch.has_failed() {
-                return Err(NoTrial::Interrupted);
-            }
-            let written = self.find_written().await?;
-
-            // Between two records of a light producer, the earlier choice still tests replication.
-            if !written.is_empty() {
-                self.written = written;
-                choice = self.best(admin, view, &steady, &watch.grown()).await;
+            self.find_written(admin).await?;
+            if !self.has_traffic() {
+                steady.clear();
             }
         }
-        Ok(choice)
+        Ok(steady)
     }
 
     /// Whether a write has been seen on a partition that the broker does not lead yet.
-    fn may_become_steady(&self, watch: &TrafficWatch) -> bool {
-        let grown = watch.grown();
+    fn may_become_steady(&self) -> bool {
+        let grown = self.watch.activity().grown();
         let needs_election = |name| self.suitable.contains_key(name) && !self.is_leader(name);
-        self.expects_traffic || grown.iter().chain(self.written.keys()).any(needs_election)
+        grown.iter().any(needs_election)
     }
 
     /// Whether the trial of a partition would show if the broker accepts the producers' records.
     fn tests_producers(&self, (name, traffic): &(TopicPartition, Traffic)) -> bool {
         // Offset commits and transaction markers continue while a producer pauses, and a broker
         // that rejects its records still accepts those.
-        let mut others = self.suitable.keys();
-        if !self.shows_producers(name) && others.any(|other| self.shows_producers(other)) {
+        let may_show_producers = |name: &TopicPartition| self.topics.may_be_plain(&name.topic);
+        if !may_show_producers(name) && self.suitable.keys().any(may_show_producers) {
             return false;
         }
 
@@ -193,17 +224,9 @@ impl Search {
     }
 
     /// Returns the partition with the greatest [`Rank`], and its traffic.
-    async fn best(
-        &mut self,
-        admin: &Admin,
-        view: &View,
-        steady: &BTreeSet<TopicPartition>,
-        grown: &[TopicPartition],
-    ) -> (TopicPartition, Traffic) {
-        self.plain_topics = self.find_plain_topics(admin, view, steady, grown).await;
-
+    fn best(&self, view: &View, steady: &BTreeSet<TopicPartition>) -> (TopicPartition, Traffic) {
         let traffic = |name| {
-            if self.has_traffic() && steady.contains(name) {
+            if steady.contains(name) {
                 Traffic::Steady
             } else if self.written.contains_key(name) {
                 Traffic::Written
@@ -236,12 +259,12 @@ impl Search {
         let id = self.broker.id;
         let (is_isr_complete, has_two_followers) = quality(partition);
         let is_conclusive = has_two_followers || traffic == Traffic::Steady;
-        let is_application_topic = !name.topic.starts_with("__");
+        let is_application_topic = !has_internal_prefix(&name.topic);
         Rank {
             is_written: traffic > Traffic::Idle,
             may_lead: view.may_lead(&name.topic, partition, id).is_ok(),
             is_isr_complete,
-            is_conclusive_for_producers: is_conclusive && self.shows_producers(name),
+            is_conclusive_for_producers: is_conclusive && self.topics.may_be_plain(&name.topic),
             is_conclusive_application_topic: is_conclusive && is_application_topic,
             has_two_followers,
             needs_no_election: partition.leader == Some(id),
@@ -254,31 +277,19 @@ impl Search {
 
     /// Whether the growth of a partition shows that its leader accepts the applications' records.
     pub(super) fn shows_producers(&self, name: &TopicPartition) -> bool {
-        self.plain_topics.contains(&name.topic)
+        self.topics.is_plain(&name.topic)
     }
 
-    /// Returns the written topics that are neither internal nor known to be transactional. They
-    /// include those of the partitions that have only `grown` earlier.
-    async fn find_plain_topics(
+    /// Inspects the topics of the partitions that have grown, beginning with the likeliest choices.
+    async fn inspect_topics(
         &mut self,
         admin: &Admin,
         view: &View,
         steady: &BTreeSet<TopicPartition>,
-        grown: &[TopicPartition],
-    ) -> BTreeSet<SmallString> {
-        let mut topics = BTreeSet::new();
-        let mut samples = Vec::new();
-        for name in steady.iter().chain(self.written.keys()).chain(grown) {
-            if samples.len() < MAX_INSPECTED_TOPICS
-                && !name.topic.starts_with("__")
-                && topics.insert(name.topic.clone())
-            {
-                samples.push(name.clone());
-            }
-        }
-
-        let transactional = self.transactions.find(admin, view, &self.broker, samples);
-        &topics - &transactional.await
+    ) {
+        let grown = self.watch.activity().grown();
+        let names = steady.iter().chain(self.written.keys()).chain(&grown);
+        self.topics.inspect(admin, view, &self.broker, names).await;
     }
 
     /// Returns another partition of the topic of `first` that has grown since the last call.
@@ -291,7 +302,7 @@ impl Search {
             return None;
         }
 
-        let latest = self.broker.log_ends(&names).await;
+        let latest = self.broker.offsets(&names, LogEnd).await.ok()?;
         let previous = std::mem::replace(&mut self.sibling_ends, latest);
         let written = growth(&previous, &self.sibling_ends).into_iter();
         written
@@ -308,61 +319,71 @@ impl Search {
             .filter(move |other| *other != name)
     }
 
-    /// Reads the log ends of the suitable partitions.
-    async fn log_ends(&self) -> Result<LogEnds, NoTrial> {
-        let names: Vec<_> = self.suitable.keys().cloned().collect();
-        match self.broker.try_offsets(&names, LogEnd).await {
-            Ok(ends) if !ends.is_empty() => Ok(ends),
-            // The broker has rejected the read, so another attempt would not help.
-            Ok(_) | Err(ClientError::Unsupported { .. }) if !self.has_traffic() => {
-                Err(NoTrial::Untestable("its log end offsets could not be read"))
+    /// Reads the log ends of the suitable partitions. A failed request ends the search, because the
+    /// broker may have restarted.
+    async fn read(&mut self, admin: &Admin) -> Result<Offsets, NoTrial> {
+        let result = self.watch.read(&self.broker, &self.names()).await;
+        let mut ends = result.map_err(NoTrial::failed_request)?;
+
+        let mut failed = Vec::new();
+        for (name, end) in &ends {
+            if let Err(error) = end {
+                self.failure = Some(format!("ListOffsets for {name} failed with {error}"));
+                failed.push(name.clone());
             }
-            _ => Err(NoTrial::Interrupted),
         }
+        for name in removed_replicas(admin, self.broker.id, failed).await {
+            self.suitable.remove(&name);
+            ends.remove(&name);
+        }
+
+        if self.suitable.is_empty() {
+            return Err(Untested::NoPartition.into());
+        }
+        Ok(ends)
     }
 
-    /// Returns once a partition has grown, or after the timeout. The first one that grows may be a
-    /// poor test, so a better one gets a little more time.
-    async fn find_written(&self) -> Result<Growth, NoTrial> {
-        let timeout = self.timeout;
-        let first = self.log_ends().await?;
+    /// Polls until a partition has grown, or all are idle. The first one that grows may be a poor
+    /// test, so a better one gets a little more time.
+    async fn find_written(&mut self, admin: &Admin) -> Result<(), NoTrial> {
+        let first = self.read(admin).await?;
 
+        let timeout = self.min_silence.min(MAX_POLLING);
         let best_quality = self.suitable.values().map(quality).max();
         let time_limit = |written: &Growth| {
             let grown = written.keys().filter_map(|name| self.suitable.get(name));
             match grown.map(quality).max() {
-                None => timeout,
-                found if found < best_quality => BETTER_SEARCH.min(timeout),
+                None if !matches!(self.state(), State::Idle(_)) => timeout,
+                Some(found) if Some(found) < best_quality => BETTER_SEARCH.min(timeout),
                 _ => Duration::ZERO,
             }
         };
-        let written = watch_growth(&self.broker, &first, time_limit).await;
-        written.ok_or(NoTrial::Interrupted)
+        let written = self.watch.poll_growth(&self.broker, &first, time_limit);
+        self.written = written.await.map_err(NoTrial::failed_request)?;
+        Ok(())
     }
 }
 
-/// Polls the logs that had the `first` ends on `broker`, until the time limit for their growth so
-/// far has passed. Returns `None` if they could not be read.
-pub(super) async fn watch_growth(
-    broker: &Replica,
-    first: &LogEnds,
-    time_limit: impl Fn(&Growth) -> Duration,
-) -> Option<Growth> {
-    let names: Vec<_> = first.keys().cloned().collect();
-    let started = Instant::now();
-    let mut grown = Growth::new();
-    let mut waited = Duration::ZERO;
-    while waited < time_limit(&grown) {
-        // A broker can have thousands of partitions, so the polls become less frequent.
-        waited = (2 * waited).max(POLL_INTERVAL).min(time_limit(&grown));
-        sleep_until(started + waited).await;
-        let latest = broker.log_ends(&names).await;
-        if latest.is_empty() {
-            return None;
-        }
-        grown = growth(first, &latest);
+/// Returns those of `names` that broker `id` no longer hosts, as after the deletion of their topic.
+/// Its own error does not prove that, so another broker's metadata decides.
+async fn removed_replicas(
+    admin: &Admin,
+    id: BrokerId,
+    mut names: Vec<TopicPartition>,
+) -> Vec<TopicPartition> {
+    if names.is_empty() {
+        return names;
     }
-    Some(grown)
+
+    let topics: BTreeSet<_> = names.iter().map(|name| name.topic.clone()).collect();
+    let topics = TopicSelection::named(topics);
+    let Ok(cluster) = read_metadata(&forwarder(admin), Route::Avoiding(id), &topics).await else {
+        return Vec::new();
+    };
+    names.retain(|name| {
+        find(&cluster, name).is_none_or(|partition| !partition.replicas.contains(&id))
+    });
+    names
 }
 
 /// Ranks a partition by how conclusive its trial would be.
@@ -383,12 +404,4 @@ fn find_suitable<'v>(view: &'v View, id: BrokerId, name: &TopicPartition) -> Opt
         && partition.isr.contains(&id)
         && partition.isr.len() >= min_isr.max(2);
     is_suitable.then_some(partition)
-}
-
-pub(super) fn growth(before: &LogEnds, after: &LogEnds) -> Growth {
-    let grown = after.iter().filter_map(|(name, end)| {
-        let count = end.offset.0.saturating_sub(before.get(name)?.offset.0);
-        (count > 0).then(|| (name.clone(), count))
-    });
-    grown.collect()
 }

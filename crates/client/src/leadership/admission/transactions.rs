@@ -3,69 +3,104 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::View;
+use klamm_plan::{View, has_internal_prefix};
 use klamm_protocol::SmallString;
 use klamm_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use tokio::task::JoinSet;
 
+use super::find;
 use super::sample::{READ_TIMEOUT, Replica};
 use crate::ReplicaOffsetKind::{HighWatermark, LastStable};
 use crate::call::{Call, Effect};
 use crate::client::Route;
 use crate::{Admin, TopicPartition};
 
-/// What one search knows about its topics. It sends DescribeProducers only once for each, because a
-/// broker logs every denial.
-#[derive(Default)]
-pub(super) struct TransactionalTopics {
-    requested: BTreeSet<SmallString>,
-    /// Whether each topic with a readable producer state is transactional.
-    described: BTreeMap<SmallString, bool>,
+/// The number of topics in one inspection.
+const MAX_TOPICS: usize = 50;
+
+/// What the inspections of a topic have shown. A greater kind replaces a lesser one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    /// All reads have failed.
+    Unknown,
+    /// No transaction has been open at the time of a read.
+    NoOpenTransaction,
+    /// Its producer state has no transactional producer.
+    Plain,
+    Transactional,
 }
 
-impl TransactionalTopics {
-    /// Returns the transactional ones among the topics of `samples`, which has one partition of
-    /// each.
+/// What one search knows about the applications' topics.
+#[derive(Default)]
+pub(super) struct InspectedTopics(BTreeMap<SmallString, Kind>);
+
+impl InspectedTopics {
+    /// Whether the reads show that only the records of applications make `topic` grow.
+    pub(super) fn is_plain(&self, topic: &str) -> bool {
+        matches!(
+            self.0.get(topic),
+            Some(Kind::NoOpenTransaction | Kind::Plain)
+        )
+    }
+
+    /// Like [`Self::is_plain`], but also for a topic whose inspection has failed.
+    pub(super) fn may_be_plain(&self, topic: &str) -> bool {
+        self.is_plain(topic) || self.0.get(topic) == Some(&Kind::Unknown)
+    }
+
+    /// Inspects the first topics of `names` that are not internal.
     ///
-    /// The producer state of `replica` decides, but reading it needs READ on the topic. Otherwise,
-    /// only a transaction that is open at this moment shows.
-    pub(super) async fn find(
+    /// The producer state of `replica` decides, but reading it needs READ on the topic. It is
+    /// requested only once, because a broker logs every denial. Otherwise, only a transaction that is
+    /// open at this moment shows.
+    pub(super) async fn inspect(
         &mut self,
         admin: &Admin,
         view: &View,
         replica: &Replica,
-        samples: Vec<TopicPartition>,
-    ) -> BTreeSet<SmallString> {
-        let mut new = samples.clone();
-        new.retain(|name| self.requested.insert(name.topic.clone()));
-        self.described
-            .extend(describe_producers(replica, &new).await);
+        names: impl Iterator<Item = &TopicPartition>,
+    ) {
+        let mut topics = BTreeSet::new();
+        let samples: Vec<_> = names
+            .filter(|name| !has_internal_prefix(&name.topic) && topics.insert(&name.topic))
+            .take(MAX_TOPICS)
+            .cloned()
+            .collect();
 
-        let mut found = BTreeSet::new();
-        let mut unknown = BTreeMap::<_, Vec<_>>::new();
+        let mut new = samples.clone();
+        new.retain(|name| !self.0.contains_key(&name.topic));
+        self.learn(describe_producers(replica, &new).await);
+
+        let mut undecided = BTreeMap::<_, Vec<_>>::new();
         for name in samples {
-            let partition = view.cluster.partition(&name.topic, name.partition.0);
-            if let Some(is_transactional) = self.described.get(&name.topic) {
-                found.extend(is_transactional.then_some(name.topic));
-            } else if let Some(leader) = partition.and_then(|partition| partition.leader) {
-                unknown.entry(leader).or_default().push(name);
+            let kind = *self.0.entry(name.topic.clone()).or_insert(Kind::Unknown);
+            if kind < Kind::Plain
+                && let Some(leader) = find(&view.cluster, &name).and_then(|found| found.leader)
+            {
+                undecided.entry(leader).or_default().push(name);
             }
         }
 
-        let reads = unknown.into_iter().filter_map(|(leader, names)| {
+        let reads = undecided.into_iter().filter_map(|(leader, names)| {
             Some(open_transactions(Replica::new(admin, view, leader)?, names))
         });
-        let open = reads.collect::<JoinSet<_>>().join_all().await;
-        found.extend(open.into_iter().flatten());
-        found
+        let found = reads.collect::<JoinSet<_>>().join_all().await;
+        self.learn(found.into_iter().flatten().flatten());
+    }
+
+    fn learn(&mut self, found: impl IntoIterator<Item = (SmallString, Kind)>) {
+        for (topic, kind) in found {
+            let known = self.0.entry(topic).or_insert(kind);
+            *known = kind.max(*known);
+        }
     }
 }
 
-/// Returns whether each readable topic has a producer that has used a transaction.
+/// Returns the kind of each topic whose producer state can be read.
 async fn describe_producers(
     replica: &Replica,
     samples: &[TopicPartition],
-) -> BTreeMap<SmallString, bool> {
+) -> BTreeMap<SmallString, Kind> {
     if samples.is_empty() {
         return BTreeMap::new();
     }
@@ -97,24 +132,53 @@ async fn describe_producers(
             let is_transactional = partition.active_producers.iter().any(|producer| {
                 producer.coordinator_epoch >= 0 || producer.current_txn_start_offset >= 0
             });
-            readable.insert(topic.name, is_transactional);
+            let kind = if is_transactional {
+                Kind::Transactional
+            } else {
+                Kind::Plain
+            };
+            readable.insert(topic.name, kind);
         }
     }
     readable
 }
 
-async fn open_transactions(leader: Replica, names: Vec<TopicPartition>) -> Vec<SmallString> {
-    // Both offsets only rise, so a later one that is lower proves an open transaction.
-    let committed = leader.offsets(&names, HighWatermark).await;
-    if committed.is_empty() {
-        return Vec::new();
-    }
+/// Returns the kind of each topic whose offsets can be read.
+async fn open_transactions(
+    leader: Replica,
+    names: Vec<TopicPartition>,
+) -> Option<Vec<(SmallString, Kind)>> {
+    let committed = leader.offsets(&names, HighWatermark).await.ok()?;
+    let stable = leader.offsets(&names, LastStable).await.ok()?;
 
-    let mut stable = leader.offsets(&names, LastStable).await;
-    stable.retain(|name, last_stable| {
-        committed
-            .get(name)
-            .is_some_and(|high_watermark| last_stable.offset < high_watermark.offset)
+    // Both offsets only rise, so a later one that is lower proves an open transaction.
+    let kinds = stable.into_iter().filter_map(|(name, last_stable)| {
+        let kind = if last_stable.ok()? < *committed[&name].as_ref().ok()? {
+            Kind::Transactional
+        } else {
+            Kind::NoOpenTransaction
+        };
+        Some((name.topic, kind))
     });
-    stable.into_keys().map(|name| name.topic).collect()
+    Some(kinds.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_inspection_forgets_no_transaction() {
+        let mut topics = InspectedTopics::default();
+        for (kind, is_plain, may_be_plain) in [
+            (Kind::Unknown, false, true),
+            (Kind::NoOpenTransaction, true, true),
+            (Kind::Transactional, false, false),
+            (Kind::NoOpenTransaction, false, false),
+        ] {
+            topics.learn([("t".into(), kind)]);
+            assert_eq!(topics.is_plain("t"), is_plain, "{kind:?}");
+            assert_eq!(topics.may_be_plain("t"), may_be_plain, "{kind:?}");
+        }
+    }
 }

@@ -13,13 +13,16 @@ use tokio::time::{Instant, sleep};
 
 use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
 use super::sample::{READ_TIMEOUT, Replica, follower_ends};
+use super::untested::{NoTrial, Untested};
 use super::{AdmissionStep, POLL_INTERVAL, Traffic};
 use crate::leadership::Pacing;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The longest time for which a follower with the default backoff may fetch nothing.
 const MAX_STALL: Duration = Duration::from_secs(10);
-/// Kafka's default of `replica.lag.time.max.ms`.
+
+const MAX_LAG: &str = "replica.lag.time.max.ms";
+/// Kafka's default of that setting.
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
 
 /// The result of a trial. The texts have the evidence.
@@ -27,7 +30,7 @@ const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
 pub(super) enum TrialResult {
     Passed,
     /// Nothing speaks for or against the broker.
-    Untested(&'static str),
+    Untested(Untested),
     Failed(AdmissionStep, String),
     /// These followers do not fetch, while others do. Either side may be at fault.
     PartlyStalled(BTreeSet<BrokerId>, String),
@@ -60,24 +63,36 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Returns the limits under `leader`, or why its trial could have no result.
+    /// Returns the limits of a trial with this `traffic` under `leader`, or why it cannot begin.
     pub(super) async fn read(
         leader: &Replica,
         view: &View,
+        traffic: Traffic,
         idle_test: Option<Duration>,
-    ) -> Result<Self, &'static str> {
-        let setting = leader.setting("replica.lag.time.max.ms").await;
-        let max_lag = setting
-            .and_then(|value| value.parse::<u32>().ok())
-            .map_or(DEFAULT_MAX_LAG, |millis| {
-                Duration::from_millis(millis.into())
-            });
+    ) -> Result<Self, NoTrial> {
+        let setting = leader.setting(MAX_LAG).await;
+        let millis = match &setting {
+            Ok(Some(value)) => value.parse::<u32>().ok(),
+            Ok(None) | Err(_) => None,
+        };
+        let max_lag = millis.map_or(DEFAULT_MAX_LAG, |millis| {
+            Duration::from_millis(millis.into())
+        });
 
         // A healthy follower can back off twice after an election.
         let backoffs = 2 * Pacing::of(view).backoff;
         let max_stall = MAX_STALL.max(2 * backoffs).min(max_lag / 2);
-        if max_stall <= backoffs {
-            return Err("replica.fetch.backoff.ms is too close to replica.lag.time.max.ms");
+        let has_time = max_stall > backoffs;
+
+        // The default may time a trial, but must not waive one, or prove an idle partition's ISR.
+        if let Err(cause) = setting
+            && (!has_time || traffic == Traffic::Idle)
+        {
+            let detail = format!("did not report {MAX_LAG} before its trial: {cause}");
+            return Err(NoTrial::Unread(detail));
+        }
+        if !has_time {
+            return Err(Untested::LongBackoff.into());
         }
 
         // A leader looks for lagging followers twice in that time.
@@ -350,11 +365,8 @@ impl Trial {
         }
 
         TrialResult::Untested(match self.judge.conditions.traffic {
-            Traffic::Idle => "no record was committed to its first partition",
-            Traffic::Written | Traffic::Steady => {
-                "its first partition was being written, but has committed no record since; check \
-                 that producers can write to the broker"
-            }
+            Traffic::Idle => Untested::NoCommit,
+            Traffic::Written | Traffic::Steady => Untested::NoCommitAfterWrites,
         })
     }
 }

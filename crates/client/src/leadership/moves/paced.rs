@@ -167,7 +167,7 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
     async fn prepare(&mut self) {
         self.is_prepared = true;
         refusal::complete_drains(self.work, &self.terms).await;
-        admit::admit_proven(self.work, self.changes, &mut self.terms).await;
+        admit::admit_proven(self.work, self.changes, &mut self.terms, &mut self.traffic).await;
 
         let paced = self
             .changes

@@ -39,7 +39,7 @@ use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, U
 use tokio::time::Instant;
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder, pinned};
-pub(crate) use identity::{Identity, identify, read_setting};
+pub(crate) use identity::{Identity, identify};
 pub(crate) use liveness::{failure_reason, list_brokers};
 pub use metadata::observe_merged;
 pub(crate) use min_isr::caps_min_isr;

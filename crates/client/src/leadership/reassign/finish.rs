@@ -65,7 +65,7 @@ impl Reassigner<'_> {
         let HandOver {
             mut plan,
             returning,
-            with_traffic,
+            written,
             ..
         } = hand_over;
         let is_take_back = !returning.is_empty();
@@ -97,7 +97,7 @@ impl Reassigner<'_> {
         // The brokers have just been compared, also with the topics' configs in ZooKeeper mode.
         let terms = Terms {
             admitted: returning,
-            with_traffic,
+            written: written.iter().map(topic_partition).collect(),
             is_take_back,
             ..Default::default()
         };

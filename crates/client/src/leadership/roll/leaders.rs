@@ -90,6 +90,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 self.prepare_retry(&[id].into(), setback, &mut time_left)
                     .await?;
             }
+            self.traffic.remove(&id);
             self.settle(id, Duration::ZERO).await?;
         }
         Ok(())

@@ -8,6 +8,7 @@
 //! and has not restarted since its last failure.
 
 use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use klamm_plan::{
@@ -25,9 +26,13 @@ use crate::leadership::admission::{
     Candidate, Command, Doubt, DrainRecord, Progress, TrafficWatch, Trial, admit, incoming,
 };
 
-/// The limits of the search for a partition that is being written.
-const MIN_SEARCH: Duration = Duration::from_millis(500);
-const MAX_SEARCH: Duration = Duration::from_secs(3);
+/// The limits of the silence after which a hurried roll takes partitions for idle.
+const MIN_HURRIED_SILENCE: Duration = Duration::from_millis(500);
+const MAX_HURRIED_SILENCE: Duration = Duration::from_secs(3);
+
+/// That silence for any other roll. It passes while the cluster settles, and outlasts the pause of a
+/// producer after the restart.
+const MIN_SILENCE: Duration = Duration::from_secs(10);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Begins to watch the traffic of the restarted brokers, which have just been found in sync.
@@ -38,8 +43,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
 
         for id in roll.select(|node| node.is_broker && node.phase() == RollPhase::Starting) {
-            let start = || roll.start_traffic_watch(&self.view, id);
-            self.traffic.entry(id).or_insert_with(start);
+            // After a failed request, only the admission starts the sampling again.
+            if let Entry::Vacant(entry) = self.traffic.entry(id) {
+                let watch = entry.insert(TrafficWatch::default());
+                watch.start(
+                    roll.admin,
+                    &self.view,
+                    id,
+                    roll.partitions_of(&self.view, id),
+                );
+            }
         }
     }
 
@@ -140,24 +153,24 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             None
         };
 
-        // The watch that began during the settling serves one trial.
-        let watch = self.traffic.remove(&id).filter(|watch| !watch.has_failed());
-
-        // A watch that begins only now could take a producer's pause for an idle broker.
-        let expects_traffic = watch.is_none();
-        let traffic = match watch {
-            _ if options.is_hurried() => None,
-            Some(watch) => Some(watch),
-            None => Some(self.roll.start_traffic_watch(&self.view, id)),
+        let tests_producers = !options.is_hurried();
+        let watch = self.traffic.entry(id).or_default();
+        let min_silence = if tests_producers {
+            watch.start(self.roll.admin, &self.view, id, partitions.clone());
+            MIN_SILENCE
+        } else {
+            options
+                .settle
+                .clamp(MIN_HURRIED_SILENCE, MAX_HURRIED_SILENCE)
         };
 
         Candidate {
             broker: id,
             partitions,
             policy: None,
-            traffic,
-            expects_traffic,
-            search_time: options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
+            traffic: watch.clone(),
+            tests_producers,
+            min_silence,
             idle_test,
             doubt: must_pass.then_some(Doubt::FailedTrial),
             may_reorder: true,
@@ -188,10 +201,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 }
 
 impl Roll<'_> {
-    fn start_traffic_watch(&self, view: &View, id: BrokerId) -> TrafficWatch {
-        TrafficWatch::start(self.admin, view, id, self.partitions_of(view, id))
-    }
-
     /// Plans to make broker `id` the leader of one partition: by a restore if the roll has drained
     /// that partition, and otherwise by a preferred leader election.
     fn plan_trial_election(

@@ -136,6 +136,8 @@ impl Fixture {
                         -1 => error(&f, partition_index).0,
                         _ => 0,
                     },
+                    // The partitions count as written while their old leader reports no offset.
+                    offset: if id == 3 { -1 } else { 0 },
                     ..Default::default()
                 });
                 Reply::After(latency, offsets_response(partitions))

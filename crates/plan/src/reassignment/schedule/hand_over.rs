@@ -29,9 +29,9 @@ pub struct HandOver {
     pub plan: Plan,
     /// The new leaders that need no trial, because they only get their own partitions back.
     pub returning: BTreeSet<BrokerId>,
-    /// The new leaders of the partitions that have grown during the run. Their trials wait for a
-    /// producer that has paused.
-    pub with_traffic: BTreeSet<BrokerId>,
+    /// Those partitions that have grown during the run. Their trials wait for a producer that has
+    /// paused.
+    pub written: BTreeSet<PartitionId>,
 }
 
 /// A request that removes a partition's old replicas, and thereby starts a new leader epoch.
@@ -79,10 +79,10 @@ impl ReassignmentSchedule {
             back
         };
 
-        let with_traffic = leaders
-            .iter()
-            .filter(|(id, _)| self.meter.has_grown(id))
-            .map(|(_, &leader)| leader)
+        let written = leaders
+            .keys()
+            .filter(|id| self.meter.has_grown(id))
+            .map(|&id| id.clone())
             .collect();
         let moves: Vec<_> = leaders
             .into_iter()
@@ -97,7 +97,7 @@ impl ReassignmentSchedule {
         Some(HandOver {
             plan: Plan::new(&view.cluster, Operation::Transfer, moves),
             returning,
-            with_traffic,
+            written,
         })
     }
 

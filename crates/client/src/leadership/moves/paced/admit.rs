@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use super::refusal::{drain_refused, is_refused, refusal_of};
 use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
-use crate::leadership::admission::standing::{MissingProof, doubtful_leaders};
+use crate::leadership::admission::standing::doubtful_leaders;
 use crate::leadership::admission::{Candidate, Doubt, Terms, TrafficWatch, admit};
 use crate::leadership::moves::screening::{is_screened, screen_changes};
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
 
 /// The time after which the partitions of a broker count as idle.
-const SEARCH_TIME: Duration = Duration::from_secs(2);
+const MIN_SILENCE: Duration = Duration::from_secs(2);
 
 /// The duration of a screening after which the view is too old for a wave.
 const MAX_SCREENING_TIME: Duration = Duration::from_secs(2);
@@ -34,6 +34,7 @@ pub(super) async fn admit_proven<W: PacedWork>(
     work: &mut W,
     changes: &[&W::Change],
     terms: &mut Terms,
+    traffic: &mut BTreeMap<BrokerId, TrafficWatch>,
 ) {
     let mut proven = work.view().proven_leaders(|_, _| true);
     proven.retain(|id| !terms.admitted.contains(id) && !terms.failed.contains(id));
@@ -56,13 +57,8 @@ pub(super) async fn admit_proven<W: PacedWork>(
         }
     }
 
-    for (broker, missing) in doubtful_leaders(work.admin(), work.view(), incoming).await {
-        proven.remove(&broker);
-        if missing == MissingProof::Writes {
-            terms.with_traffic.insert(broker);
-        }
-    }
-    terms.admitted.extend(proven);
+    let doubtful = doubtful_leaders(work.admin(), work.view(), incoming, traffic).await;
+    terms.admitted.extend(&proven - &doubtful);
 }
 
 impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
@@ -144,11 +140,11 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
         // The broker may have restarted, so the second attempt includes its screening.
         if admission.is_interrupted && self.interrupted.insert(broker) {
-            self.terms.with_traffic.insert(broker);
             self.screened.clear();
             return Ok(());
         }
 
+        self.traffic.remove(&broker);
         let is_admitted = admission.is_admitted();
         admission.merge_into(self.work.admissions());
         if is_admitted {
@@ -183,11 +179,11 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         let has_failed_before = self.terms.failed.contains(&broker);
         let candidate = Candidate {
             broker,
-            traffic: self.traffic.remove(&broker),
-            expects_traffic: self.terms.with_traffic.contains(&broker),
+            traffic: self.traffic.entry(broker).or_default().clone(),
+            tests_producers: true,
             partitions: elections.keys().cloned().collect(),
             policy: self.terms.policy.clone(),
-            search_time: SEARCH_TIME,
+            min_silence: MIN_SILENCE,
             idle_test: None,
             doubt: has_failed_before
                 .then(|| Doubt::Suspicion("it has failed a trial or a check".to_owned())),
@@ -232,19 +228,16 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
     /// The brokers are admitted in turn, but share the time that finding steady traffic takes.
     fn watch_traffic(&mut self, untested: &BTreeMap<BrokerId, Elections<'c, W::Change>>) {
-        self.traffic.retain(|&broker, watch| {
-            let has_failed = watch.has_failed();
-            if has_failed {
-                self.terms.with_traffic.insert(broker);
-            }
-            !has_failed
-        });
-
         for (&broker, elections) in untested {
-            self.traffic.entry(broker).or_insert_with(|| {
-                let names = elections.keys().cloned().collect();
-                TrafficWatch::start(self.work.admin(), self.work.view(), broker, names)
-            });
+            let names: Vec<_> = elections.keys().cloned().collect();
+            let watch = self.traffic.entry(broker).or_default();
+            for name in names
+                .iter()
+                .filter(|name| self.terms.written.contains(name))
+            {
+                watch.record_write(name.clone());
+            }
+            watch.start(self.work.admin(), self.work.view(), broker, names);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::View;
+use klamm_plan::{View, has_internal_prefix};
 use klamm_protocol::Offset;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -29,7 +29,7 @@ pub(super) async fn find_quiet(
     let mut led = BTreeMap::<_, Vec<_>>::new();
     for LeaderChange { name, from, .. } in changes {
         if let Some(leader) = *from
-            && !name.topic.starts_with("__")
+            && !has_internal_prefix(&name.topic)
         {
             led.entry(leader).or_default().push(name.clone());
         }
