@@ -18,7 +18,8 @@ pub(crate) struct Step {
     pub(crate) at: Duration,
     /// The node that the step elects, promotes, restarts or verifies.
     pub(crate) node: Option<BrokerId>,
-    /// The ticks since the previous step in which klamm has read offsets, configs or log directories.
+    /// The ticks since the previous step in which klamm has read offsets, configs or log
+    /// directories.
     pub(crate) reads: Vec<Duration>,
 }
 

@@ -26,11 +26,11 @@
 //! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
 //! | Producers | That partition was written steadily, and receives no record | `trial`, `judge` |
 //!
-//! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle. `traffic`
-//! chooses the partition of the trial, and `examine` elects and watches it. Unless the broker is
-//! admitted, `take_back` returns that partition at once: after `replica.lag.time.max.ms`, the broker
-//! would be alone in its ISR, and no other replica could be elected. A command with a plan file then
-//! drains a failed broker through `drains`.
+//! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle.
+//! `traffic` chooses the partition of the trial, and `examine` elects and watches it. Unless the
+//! broker is admitted, `take_back` returns that partition at once: after `replica.lag.time.max.ms`,
+//! the broker would be alone in its ISR, and no other replica could be elected. A command with a
+//! plan file then drains a failed broker through `drains`.
 
 mod activity;
 mod compare;

@@ -53,8 +53,8 @@ impl Checker {
         }
     }
 
-    /// A command has succeeded despite a failed read. It must not have given a steady partition to a
-    /// broker that rejects the producers.
+    /// A command has succeeded despite a failed read. It must not have given a steady partition to
+    /// a broker that rejects the producers.
     pub(crate) fn check_no_rejecting_leader(&mut self, cluster: &mut Cluster) {
         if !cluster.was_harmed_since(self.started_at) || !self.has_only_read_faults(cluster) {
             return;
@@ -105,7 +105,8 @@ impl Checker {
             .is_some_and(|replica| replica.unavailable_at + SEARCH_TIME <= time);
         let suits_trial = partition.state.isr().len() >= partition.min_isr.max(2);
 
-        // Producers also pause while they look for a new leader, or if the present one rejects them.
+        // Producers also pause while they look for a new leader, or if the present one rejects
+        // them.
         let may_have_paused = cluster.spec.producer_pause.end > self.started_at
             || cluster.spec.discovery_time >= SEARCH_TIME
             || cluster

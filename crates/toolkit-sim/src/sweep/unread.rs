@@ -88,7 +88,8 @@ pub(crate) fn with_rejecting_broker(mut scenario: Scenario) -> Scenario {
     scenario
 }
 
-/// Returns the variants of `base` in which its broker begins to fail one of the reads before `step`.
+/// Returns the variants of `base` in which its broker begins to fail one of the reads before
+/// `step`.
 pub(super) fn failed_reads(base: &Scenario, step: &Step) -> Vec<(String, Scenario)> {
     let broker = base.nodes.first().expect("a broker is selected");
     let repeated = EDGE_READS..step.reads.len().saturating_sub(EDGE_READS);

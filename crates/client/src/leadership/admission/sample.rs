@@ -48,8 +48,8 @@ impl Replica {
         Some(Self { id, address, admin })
     }
 
-    /// Reads one of the broker's settings, or returns the cause of a failure. The result is `None` if
-    /// no other attempt would return a value either, as for a user without DESCRIBE_CONFIGS.
+    /// Reads one of the broker's settings, or returns the cause of a failure. The result is `None`
+    /// if no other attempt would return a value either, as for a user without DESCRIBE_CONFIGS.
     pub(super) async fn setting(&self, key: &'static str) -> Result<Option<String>, String> {
         let options = DescribeConfigsOptions {
             keys: Some(vec![key.into()]),

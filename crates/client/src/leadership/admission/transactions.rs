@@ -51,8 +51,8 @@ impl InspectedTopics {
     /// Inspects the first topics of `names` that are not internal.
     ///
     /// The producer state of `replica` decides, but reading it needs READ on the topic. It is
-    /// requested only once, because a broker logs every denial. Otherwise, only a transaction that is
-    /// open at this moment shows.
+    /// requested only once, because a broker logs every denial. Otherwise, only a transaction that
+    /// is open at this moment shows.
     pub(super) async fn inspect(
         &mut self,
         admin: &Admin,

@@ -30,8 +30,8 @@ use crate::leadership::admission::{
 const MIN_HURRIED_SILENCE: Duration = Duration::from_millis(500);
 const MAX_HURRIED_SILENCE: Duration = Duration::from_secs(3);
 
-/// That silence for any other roll. It passes while the cluster settles, and outlasts the pause of a
-/// producer after the restart.
+/// That silence for any other roll. It passes while the cluster settles, and outlasts the pause of
+/// a producer after the restart.
 const MIN_SILENCE: Duration = Duration::from_secs(10);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
