@@ -13,6 +13,7 @@ mod report;
 mod scale;
 mod toolkit;
 mod topics;
+mod traffic;
 mod usage;
 
 use std::path::Path;
@@ -60,6 +61,8 @@ enum Benchmark {
     Scale(scale::Options),
     /// `klamm check` on a healthy cluster, and `klamm recover` on offline partitions
     Toolkit(toolkit::Options),
+    /// The accuracy of `klamm leaders --traffic` and `klamm balance --weight bytes`
+    Traffic,
 }
 
 fn main() -> ExitCode {
@@ -78,6 +81,7 @@ fn main() -> ExitCode {
         Benchmark::Reassign(options) => elect::reassign::run(&options, &mut report),
         Benchmark::Scale(options) => scale::run(&options, &mut report),
         Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
+        Benchmark::Traffic => traffic::run(&mut report),
     };
     let name = matches.subcommand_name().expect("clap requires one");
     let saved = report.save(&Path::new("target/bench").join(name).with_extension("json"));

@@ -51,6 +51,20 @@ pub(crate) fn sample(command: &[String], arguments: &[&str]) -> Result<Sample> {
     }
 }
 
+/// Runs a command with `--output json`, and returns its report.
+pub(crate) fn json_report(command: &[String]) -> Result<serde_json::Value> {
+    let output = Command::new(&command[0])
+        .args(&command[1..])
+        .args(["--output", "json"])
+        .stdin(Stdio::null())
+        .stderr(Stdio::inherit())
+        .output()?;
+    if !output.status.success() {
+        return Err(format!("{} failed", command.join(" ")).into());
+    }
+    Ok(serde_json::from_slice(&output.stdout)?)
+}
+
 /// If this process was started with [`MARKER`], measures the command that follows it.
 pub(crate) fn run_as_measuring_parent() -> Option<ExitCode> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -8,6 +8,7 @@ mod apis;
 mod cluster;
 mod command;
 mod figures;
+mod load;
 mod mock;
 #[cfg(test)]
 mod tests;
@@ -33,7 +34,7 @@ const LEAD_IN: Duration = Duration::from_secs(5);
 pub(crate) struct Options {
     /// The scenarios to run [default: all]
     scenarios: Vec<Scenario>,
-    /// Also measure this binary as the peer, except in `ready` and `million`
+    /// Also measure this binary as the peer, except in `ready`, `million`, `traffic` and `balance`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Replace the scenario's number of brokers
@@ -67,6 +68,10 @@ enum Scenario {
     Generate,
     /// `check --ready` with `check` as its peer, at 30 brokers, with 10,000 and 100,000 partitions
     Ready,
+    /// `leaders --traffic` at 30 brokers, with 10,000 and 100,000 growing logs
+    Traffic,
+    /// `balance --weight bytes` on the same clusters, in which one broker has twice the load
+    Balance,
     /// The download rate of a waiting `roll`, at 100 brokers and 100,000 partitions
     Waiting,
     /// `check` at 100 brokers and 100,000 partitions
@@ -124,12 +129,12 @@ impl Runner<'_> {
 
     fn compare(&mut self, scenario: Scenario, spec: Spec) -> Comparison {
         let command = scenario.command(self.options);
-        // Release 0.4.0 holds the full metadata of every broker in memory.
+        // Release 0.4.0 holds the full metadata of every broker in memory, and cannot sample.
         let baseline = self
             .options
             .baseline
             .as_ref()
-            .filter(|_| scenario != Scenario::Million);
+            .filter(|_| scenario != Scenario::Million && !spec.has_growing_logs);
         Comparison {
             name: format!("`{}`, {spec}", command.name()),
             klamm: self.measure(klamm_harness::binary(), command, spec),
@@ -177,13 +182,14 @@ impl Scenario {
             // These elections run one at a time, with a pause after each.
             Self::ElectShort => (30, 30_000),
             Self::Generate => (31, 100_000),
-            Self::Ready => (30, 100_000),
+            Self::Ready | Self::Traffic | Self::Balance => (30, 100_000),
             _ => (30, 90_000),
         };
         Spec {
             brokers: options.brokers.unwrap_or(brokers),
             empty_brokers: (self == Self::Generate).into(),
             partitions: options.partitions.unwrap_or(partitions),
+            has_growing_logs: matches!(self, Self::Traffic | Self::Balance),
             backoff_ms: match self {
                 Self::ElectShort => SHORT_BACKOFF_MS,
                 _ => DEFAULT_BACKOFF_MS,
@@ -196,6 +202,8 @@ impl Scenario {
             Self::Check | Self::Large | Self::Million => Command::Check,
             Self::Ready => Command::Ready,
             Self::Drain => Command::Drain,
+            Self::Traffic => Command::Traffic,
+            Self::Balance => Command::Balance,
             Self::Generate => Command::Generate,
             Self::Elect | Self::ElectShort => Command::Elect,
             Self::Roll => Command::Roll(Wait {
@@ -209,7 +217,7 @@ impl Scenario {
         }
     }
 
-    /// The limits on an idle cluster.
+    /// The limits that `--check` enforces.
     fn limits(self) -> Limits {
         match self {
             Self::Waiting => Limits {
@@ -224,6 +232,11 @@ impl Scenario {
             Self::Large => Limits {
                 states: Target::most(5.0),
                 memory: Target::most(250.0),
+                ..Limits::default()
+            },
+            Self::Traffic | Self::Balance => Limits {
+                memory: Target::most(300.0),
+                growth: Target::most(15.0),
                 ..Limits::default()
             },
             Self::Million => Limits {

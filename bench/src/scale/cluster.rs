@@ -39,6 +39,8 @@ pub(super) struct Spec {
     /// How many of the last brokers host no replica.
     pub(super) empty_brokers: i32,
     pub(super) partitions: u32,
+    /// Whether the log sizes grow. The offsets never do.
+    pub(super) has_growing_logs: bool,
     pub(super) backoff_ms: u32,
 }
 
@@ -101,6 +103,8 @@ pub(super) struct Partition {
     pub(super) leader_epoch: i32,
     /// The replica that starts at [`FIRST_RETAINED`].
     pub(super) late_replica: Option<i32>,
+    /// The growth of each replica's log.
+    pub(super) bytes_per_second: i64,
     /// One bit for each rack whose replica has reported its latest offset.
     read_racks: AtomicU8,
 }
@@ -138,6 +142,11 @@ impl Cluster {
                     late_replica: late.map(|n| replicas[n]),
                     leader: replicas[0],
                     leader_epoch: 0,
+                    bytes_per_second: match (spec.has_growing_logs, replicas[0]) {
+                        (false, _) => 0,
+                        (true, 1) => 2 * typical_rate(position),
+                        (true, _) => typical_rate(position),
+                    },
                     read_racks: 0.into(),
                 }
             });
@@ -204,6 +213,11 @@ impl Cluster {
             Status::CatchingUp => FIRST_RETAINED + self.elapsed_ms(),
             _ => LOG_END,
         }
+    }
+
+    /// The bytes that each replica of `partition` has gained since the start.
+    pub(super) fn growth(&self, partition: &Partition) -> i64 {
+        partition.bytes_per_second * self.elapsed_ms() / 1_000
     }
 
     /// The latest fetch of every running node, which followed the last metadata record.
@@ -352,6 +366,11 @@ impl fmt::Display for Spec {
         }
         Ok(())
     }
+}
+
+/// The bytes per second of a topic's partitions, from 1 to 10 kB.
+fn typical_rate(topic: usize) -> i64 {
+    1_000 * (1 + topic as i64 % 10)
 }
 
 fn rack(broker: i32) -> usize {

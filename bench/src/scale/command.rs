@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use super::apis;
 use super::cluster::{Cluster, RACKS, Spec, Status};
 use super::mock::Mock;
 use super::traffic::Traffic;
+use super::{apis, load};
 use crate::process::{self, Sample};
 use crate::{Result, usage};
 
@@ -29,6 +29,8 @@ pub(super) enum Command {
     Drain,
     Elect,
     Generate,
+    Traffic,
+    Balance,
     Roll(Wait),
 }
 
@@ -65,6 +67,8 @@ impl Command {
             Self::Drain => "drain",
             Self::Elect => "elect",
             Self::Generate => "reassignments",
+            Self::Traffic => "leaders",
+            Self::Balance => "balance",
             Self::Roll(_) => "roll",
         }
     }
@@ -118,8 +122,10 @@ impl Command {
                 format!("the roll must restart only broker {BROKER}, and only once").into(),
             );
         }
-        if let Self::Generate = self {
-            require_share(&words, spec)?;
+        match self {
+            Self::Generate => require_share(&words, spec)?,
+            Self::Traffic => load::require_accuracy(&words, mock.cluster())?,
+            _ => {}
         }
         self.verify(&mock.cluster().read(), led)?;
         Ok(cost)
@@ -139,6 +145,8 @@ impl Command {
                 "--pace",
             ],
             Self::Generate => &["--generate", "--add-broker", &spec.brokers.to_string()],
+            Self::Traffic => &["--traffic"],
+            Self::Balance => &["--weight", "bytes", "--plan", plan],
             Self::Roll(_) => &[broker, "--plan", plan, "--restart", restart, "--settle=1s"],
         };
         words.iter().map(|&word| word.to_owned()).collect()
@@ -147,7 +155,8 @@ impl Command {
     /// Checks the final state of a cluster in which [`BROKER`] first led `led` partitions.
     pub(super) fn verify(self, cluster: &Cluster, led: usize) -> Result<()> {
         let (leaders, elections) = match self {
-            Self::Check | Self::Ready | Self::Generate => (led, 0),
+            Self::Check | Self::Ready | Self::Generate | Self::Traffic => (led, 0),
+            Self::Balance => return load::require_even(cluster),
             Self::Drain => (0, led),
             Self::Elect | Self::Roll(_) => (led, led),
         };
@@ -158,7 +167,7 @@ impl Command {
         let unread = cluster.partitions().filter(|it| match self {
             Self::Check => !it.was_read(),
             Self::Roll(_) => it.replicas.contains(&BROKER) && !it.was_read(),
-            Self::Ready | Self::Drain | Self::Elect | Self::Generate => false,
+            _ => false,
         });
         for (what, found, expected) in [
             ("elections", cluster.elections, elections),
@@ -185,8 +194,8 @@ impl Command {
     /// A check must send none, and a paced or strict move needs them to compare the logs.
     pub(super) fn verify_lookups(self, lookups: usize, extra: &[String]) -> Result<()> {
         let compares_logs = match self {
-            Self::Check | Self::Ready | Self::Generate => false,
-            Self::Drain => extra
+            Self::Check | Self::Ready | Self::Generate | Self::Traffic => false,
+            Self::Drain | Self::Balance => extra
                 .iter()
                 .any(|flag| flag == "--pace" || flag == "--strict"),
             Self::Elect | Self::Roll(_) => true,

@@ -20,6 +20,7 @@ const SPEC: Spec = Spec {
     brokers: 3,
     empty_brokers: 0,
     partitions: 2_010,
+    has_growing_logs: false,
     backoff_ms: DEFAULT_BACKOFF_MS,
 };
 const TOPIC: &str = "service-00001.events";
@@ -45,6 +46,17 @@ fn success_without_an_effect_fails() {
         let error = command.verify(&cluster, led).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+#[test]
+fn balance_without_an_effect_fails() {
+    let spec = Spec {
+        has_growing_logs: true,
+        ..SPEC
+    };
+    let cluster = Cluster::new(spec, &[0; 3], 0);
+    let error = Command::Balance.verify(&cluster, 0).unwrap_err();
+    assert!(error.to_string().contains("times the mean"), "{error}");
 }
 
 #[test]

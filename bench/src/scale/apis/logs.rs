@@ -147,7 +147,7 @@ impl Handler for DescribeLogDirsRequest {
             };
             let partitions = replicas.iter().map(|&(_, index)| DescribeLogDirsPartition {
                 partition_index: index,
-                partition_size: size(index),
+                partition_size: size(index) + cluster.growth(&topic.partitions[index as usize]),
                 ..Default::default()
             });
             DescribeLogDirsTopic {
