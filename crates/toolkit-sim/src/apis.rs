@@ -70,7 +70,9 @@ impl Context<'_> {
         let must_wait = self.node().has(Fault::Pause)
             || route.is_forwarded && !self.cluster.reaches_controller(self.node)
             || route.is_forwarded && !self.steps.survives_save(self.cluster)
-            || api.key == ApiKey::METADATA && self.is_listing(request);
+            || api.key == ApiKey::METADATA && self.is_listing(request)
+            || api.key == ApiKey::DESCRIBE_LOG_DIRS
+                && self.cluster.blocks_on_disk(self.node, self.sent_at);
         if matches!(
             api.key,
             ApiKey::LIST_OFFSETS | ApiKey::DESCRIBE_CONFIGS | ApiKey::DESCRIBE_LOG_DIRS

@@ -24,6 +24,7 @@ mod elections;
 mod evidence;
 mod idleness;
 mod kills;
+mod load;
 mod proven;
 mod recovery;
 mod refusals;

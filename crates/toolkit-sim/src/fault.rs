@@ -31,6 +31,8 @@ pub(crate) enum Fault {
     BackLinkCut,
     /// The broker fetches from no leader, but serves requests and its own followers.
     Stall,
+    /// The broker's log directory stops responding to DescribeLogDirs. Its open files still work.
+    HungDisk,
     /// A firewall drops the toolkit's packets to the node.
     ClientCut,
     /// The broker's client port refuses connections.

@@ -41,6 +41,8 @@ pub(crate) struct Scenario {
     /// How many times larger the toolkit takes the cluster to be. It reads a large one only in part.
     pub(crate) scale: usize,
     pub(crate) batch_size: NonZeroUsize,
+    /// `--sample`, which makes a balance one with `--weight bytes`.
+    pub(crate) sample: Option<Duration>,
     /// The command is killed and repeated after each of these numbers of requests.
     pub(crate) interruptions: Vec<u64>,
     pub(crate) faults: Vec<ScheduledFault>,
@@ -278,6 +280,7 @@ impl Scenario {
             strict: false,
             scale: 1,
             batch_size: NonZeroUsize::MAX,
+            sample: None,
             interruptions: Vec::new(),
             faults: Vec::new(),
             triggered: Vec::new(),

@@ -8,6 +8,7 @@ mod removals;
 mod roll_admission;
 mod roll_settings;
 mod rolls;
+mod sampling;
 mod sweep;
 mod unread;
 

@@ -1,8 +1,11 @@
 //! The brokers' log directories.
 
+use std::time::Duration;
+
 use klamm_protocol::BrokerId;
 
 use super::{Cluster, Partition, Replica};
+use crate::fault::Fault;
 
 const CAPACITY: u64 = 1 << 40;
 
@@ -22,6 +25,16 @@ impl Disk<'_> {
 }
 
 impl Cluster {
+    /// Returns whether a DescribeLogDirs must wait for the broker's disk, and traces that once.
+    pub(crate) fn blocks_on_disk(&mut self, id: BrokerId, sent_at: Duration) -> bool {
+        let node = &mut self.nodes[id];
+        let is_hung = node.has(Fault::HungDisk);
+        if is_hung && node.memory.blocked_requests.insert(sent_at) {
+            self.trace(format_args!("a request blocks a handler of broker {id}"));
+        }
+        is_hung
+    }
+
     /// Kafka ignores space when it chooses a directory, so a small one gets all new replicas here.
     pub(crate) fn disks(&self, id: BrokerId) -> Vec<Disk<'_>> {
         let bytes = |replica: &Replica| replica.log.end() as u64 * self.spec.record_bytes;

@@ -1,6 +1,6 @@
 //! The state of a broker or a controller, and of its host.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut, Range};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +79,8 @@ pub(crate) struct Memory {
     pub(super) next_heartbeat: Duration,
     /// The next epoch of each fetch session.
     pub(crate) fetch_sessions: BTreeMap<i32, i32>,
+    /// When each request was sent that a [`Fault::HungDisk`] has blocked.
+    pub(super) blocked_requests: BTreeSet<Duration>,
 }
 
 /// The metadata up to an offset.

@@ -1,5 +1,7 @@
 //! `klamm drain`, `klamm balance`, `klamm transfer` and `klamm restore`.
 
+mod load;
+
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
@@ -52,7 +54,10 @@ impl Operator {
     pub(super) async fn balance_and_restore(&self) {
         self.set_election_rules(true, BTreeSet::new());
         loop {
-            let balance = async |admin: &Admin| self.balance(admin).await;
+            let balance = async |admin: &Admin| match self.scenario.sample {
+                Some(duration) => self.balance_by_load(admin, duration).await,
+                None => self.balance(admin).await,
+            };
             if !self.complete("balance", balance).await && !self.plan_file.exists() {
                 return self.world.check(Checker::check_replica_order);
             }
