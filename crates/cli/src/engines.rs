@@ -6,4 +6,5 @@ pub(crate) mod guard;
 pub(crate) mod history;
 pub(crate) mod leadership;
 pub(crate) mod node;
+pub(crate) mod reassignment;
 pub(crate) mod remedy;

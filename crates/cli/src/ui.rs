@@ -4,6 +4,7 @@
 pub(crate) mod area;
 pub(crate) mod chart;
 pub(crate) mod command;
+pub(crate) mod drained;
 pub(crate) mod duration;
 pub(crate) mod errors;
 pub(crate) mod escape;

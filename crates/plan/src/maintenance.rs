@@ -90,6 +90,33 @@ impl View {
         risks
     }
 
+    /// Returns the brokers that appear drained, and that a balance would give leadership. The view
+    /// must have all topics. This method is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub fn apparent_drains(&self) -> BTreeSet<BrokerId> {
+        if self.has_hidden_partitions() {
+            return BTreeSet::new();
+        }
+
+        // The place of a new replica in its list is provisional.
+        let mut drained = self.cluster.unrestored_brokers();
+        for id in self
+            .reassignments
+            .values()
+            .flat_map(|change| &change.adding)
+        {
+            drained.remove(id);
+        }
+        drained
+    }
+
+    /// The leaders of hidden partitions cannot be counted.
+    fn has_hidden_partitions(&self) -> bool {
+        self.brokers
+            .values()
+            .any(|broker| !broker.hidden.is_empty())
+    }
+
     pub(crate) fn is_settled(&self) -> bool {
         self.reassignments.is_empty() && self.check_health().verdict() == Verdict::Safe
     }
@@ -97,12 +124,7 @@ impl View {
     /// Lists the idle brokers, and the largest imbalance among the others. A broker is compared
     /// only with the leaders that it could relieve, so uneven replica placement alone is no risk.
     fn uneven_leadership(&self) -> Vec<MaintenanceRisk> {
-        // The leaders of hidden partitions cannot be counted.
-        if self
-            .brokers
-            .values()
-            .any(|broker| !broker.hidden.is_empty())
-        {
+        if self.has_hidden_partitions() {
             return Vec::new();
         }
 

@@ -66,14 +66,12 @@ fn kill_fenced_broker(site: &Site, id: u32) {
 
     // A start does nothing, because the process is running.
     steps.take(&format!("Start broker {id}"));
-    steps.take("was already running, it can lose acks=1 writes: read the guide now");
+    steps.take("loses acks=1 writes. Kill it with SIGKILL");
 
-    // JSON has the guide's steps.
+    // JSON also has the guide's step.
     let advice = site.check("")["causes"].to_string();
-    for step in ["kill it with SIGKILL", "repair its host"] {
-        let step = format!("klamm guard has not paused it, {step}");
-        assert!(advice.contains(&step), "{advice}");
-    }
+    let repair = "klamm guard has not paused it, repair its host";
+    assert!(advice.contains(repair), "{advice}");
     site.kill(id);
     site.assert_serving();
 }

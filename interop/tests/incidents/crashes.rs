@@ -46,7 +46,7 @@ pub(crate) fn disk_fills_up(site: &Site) {
     site.wait_for_state(3, "down");
     site.assert_serving();
     let mut steps = site.diagnose(&["broker_down 3", "voter_lagging 3"]);
-    steps.take("Start broker 3, unless its repair is unfinished");
+    steps.take("Start broker 3, unless it is stopped for an ongoing repair");
     steps.take("If a start fails, read the log, and check free disk space");
     site.restart(3);
     fill_until_exit(site);

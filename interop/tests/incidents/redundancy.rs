@@ -67,8 +67,8 @@ pub(crate) fn reassignment_target_is_dead(site: &Site) {
     site.wait_for_state(3, "down");
 
     let mut steps = site.diagnose(&["broker_down 3", "reassignment"]);
-    steps.skip("Start broker 3, unless its repair is unfinished");
-    steps.skip("If broker 3 was already running");
+    steps.skip("Start broker 3, unless it is stopped for an ongoing repair");
+    steps.skip("If broker 3 is still running");
     steps.skip("If broker 3 is lost for good");
     steps.run("See what the reassignments wait for", "reassignments");
     steps.confirm(

@@ -26,6 +26,7 @@ use crate::connect::{
     ConnectionArgs, Target, add_fallback_server, broker_target, connect_problem, read_problem,
 };
 use crate::engines::leadership::require_matches;
+use crate::engines::reassignment::{UnfinishedRun, default_journal};
 use crate::ui::command;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
@@ -231,15 +232,24 @@ impl CheckArgs {
 }
 
 fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
-    // The advice may be to stop a faulty broker.
-    let faulty = outcome.unfiltered().faulty_brokers().map(|(id, _)| id);
-    add_fallback_server(outcome.unfiltered(), &faulty.collect());
+    let view = outcome.unfiltered();
 
-    let mut report = Report::new(outcome, &args.stop);
+    // The advice may be to stop a faulty broker.
+    let faulty = view.faulty_brokers().map(|(id, _)| id);
+    add_fallback_server(view, &faulty.collect());
+
+    // Only a health check lists risks.
+    let reassignment = match default_journal(&view.cluster.id) {
+        Ok(path) if args.stop.is_empty() => UnfinishedRun::read(&path, &view.cluster),
+        _ => Ok(None),
+    };
+    let unfinished = reassignment.as_ref().ok().and_then(Option::as_ref);
+
+    let mut report = Report::new(outcome, &args.stop, unfinished);
+    report.warnings.extend(reassignment.err());
     report.warnings.extend(successors::warnings(outcome));
     report.risks.caveat += &successors::caveat(outcome);
 
-    let view = outcome.unfiltered();
     let is_lenient_approval = outcome.passed && !args.stop.is_empty() && !args.evidence.strict;
     if is_lenient_approval
         && report.has_caveats()

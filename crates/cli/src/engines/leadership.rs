@@ -11,6 +11,7 @@ mod records;
 mod render;
 mod scope;
 mod session;
+mod topic_summary;
 
 use klamm_client::leadership::LeadershipError;
 use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
@@ -23,12 +24,14 @@ pub(crate) use admission::{
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use load::Weights;
+pub(crate) use maintenance::warn_about_drains;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
 pub(crate) use records::{Drain, Fault, Procedure};
 pub(crate) use scope::{Scope, brokers_in_rack, require_matches, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
+pub(crate) use topic_summary::{PartitionResult, summarize_by_topic};
 
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;

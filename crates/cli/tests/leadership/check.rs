@@ -53,7 +53,7 @@ async fn hung_disk_fails_the_health_check() {
         broker 3 does not replicate from broker 1
           its replica of t-0 stayed at offset 0 for 10 s, while the leader was at 1
           TOPIC  PARTITIONS  EFFECT
-          t          1 of 1  acks=all writes may fail
+          t          1 of 1  acks=all writes may fail, consumers may stall
 
         next steps
           1. Search the log of broker 3 for ReplicaFetcher errors with leaderId=1. Repair what they show:

@@ -35,6 +35,70 @@ async fn restore_of_a_repeated_drain_reports_the_drained_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restore_of_a_later_drain_reports_the_topics_of_the_earlier_one() {
+    let f = Fixture::new(EVEN).await;
+    f.run("drain 1 --plan @first").await;
+    f.create("new", EVEN).await;
+    f.run("drain 1 --plan @second").await;
+
+    let warning = format!("{STILL_DRAINED} in t.");
+    f.expect("restore @second --strict", 0, &warning).await;
+
+    let finished = klamm(&f.line("restore @first --strict")).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    assert!(!finished.stderr.contains("drained"), "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn election_and_check_name_a_drained_broker() {
+    let f = Fixture::new(EVEN).await;
+    let assert_names = async |command: &str, is_expected: bool| {
+        let finished = klamm(&f.line(command)).await;
+        assert_eq!(finished.code, Some(0), "{command}\n{finished}");
+
+        let is_named = finished.to_string().contains("appears drained");
+        assert_eq!(is_named, is_expected, "{command}\n{finished}");
+    };
+
+    assert_names("elect --all", false).await;
+    assert_names("check", false).await;
+
+    f.run("drain 1 --plan @p").await;
+    f.wait(|cluster| !cluster.prefers(BrokerId(1))).await;
+    for (command, is_expected) in [
+        ("check", true),
+        ("check --output json", true),
+        ("elect --all", true),
+        ("elect --all --dry-run", true),
+        ("elect --all --pace --strict --plan @e", true),
+        ("elect --topic t", true),
+        ("elect --all --skip-unavailable", false),
+        ("elect --topic t --partition 0", false),
+    ] {
+        assert_names(command, is_expected).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_result_shows_application_topics_on_a_terminal() {
+    let f = Fixture::new(EVEN).await;
+    f.create("__share_group_state", &EVEN.repeat(3)).await;
+
+    let terminal = Terminal::start(&f.line("drain 1 --dry-run"), (80, 24));
+    let (status, output) = terminal.end().await;
+    assert!(status.success(), "{output}");
+
+    let screen = crate::support::on_screen(&output, 80);
+    let (table, _) = screen.split_once("\n\n").unwrap();
+    expect![[r#"
+        TOPIC                RESULT        PARTITIONS  NEW LEADERS
+        t                    would change           4            2
+        __share_group_state  would change          12            6
+        a pipe or --output plain shows the partitions"#]]
+    .assert_eq(table);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn strict_restore_of_a_real_change_only_warns() {
     let f = Fixture::new(SKEWED).await;
     f.run("drain 2 --plan @p").await;

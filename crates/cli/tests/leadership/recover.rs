@@ -235,8 +235,11 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
         next steps
           1. If broker 1 lost power or has a damaged disk, do not start or restart it yet: Kafka would elect
              it, even if it has lost records. With a min ISR of 1, the running replicas may lack even more.
-             Back up the offline partitions on all their brokers, and compare its logs (kafka-dump-log.sh)
-             with those below: the later epoch is better, and then the higher offset.
+             Back up the offline partitions on all their brokers. Dump its log in each partition's
+             directory, with commas between the files, and stop reading at any "isvalid: false", "invalid
+             bytes" or exception. Compare partitionLeaderEpoch and lastOffset + 1 of the last valid batch
+             with the dry run: the later epoch is better, and then the higher offset.
+               kafka-dump-log.sh --files "$(ls *.log | paste -sd, -)"
                klamm recover
           2. If broker 1 lost power or has a damaged disk, recover every offline partition except those
              where it has the better log. Without such a partition, omit --topic and --partition. This loses

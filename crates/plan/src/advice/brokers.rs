@@ -27,8 +27,7 @@ pub(super) fn down(situation: Situation<'_>, open: &mut BTreeSet<Cause>) -> Opti
     // Only the quorum shows that a fenced broker is not just recovering its logs.
     if matches!(view.controllers, Controllers::Quorum(_)) && !view.uses_zookeeper {
         let condition = Condition::RunningUnguarded;
-        steps.push(step(Action::ReadGuideOnFencing, Condition::Running));
-        steps.push(step(Action::KillFenced, condition).only_in_guide());
+        steps.push(step(Action::KillFenced, condition));
         steps.push(step(Action::Repair(Suspect::Host), condition).only_in_guide());
     } else {
         steps.push(step(

@@ -14,7 +14,10 @@ use crate::{BrokerStatus, Finding, FindingKind, Partition, View};
 pub enum Effect {
     /// No broker serves the partition, or its groups.
     Unavailable,
-    /// The ISR is below its minimum.
+    /// The ISR is below its minimum, so the leader rejects `acks=all` writes, and does not advance
+    /// the high watermark.
+    CommitsStop,
+    /// The same before Kafka 3.7, where the high watermark still advances.
     WritesFail,
     /// The leader has failed for klamm or for its followers, but is not fenced.
     MayBeUnavailable,
@@ -103,10 +106,15 @@ fn of_finding(view: &View, topic: &str, finding: &Finding) -> Option<Effect> {
     let leader_status = partition.leader.and_then(|id| view.status(id));
     let is_verified = has_min_isr && leader_status == Some(BrokerStatus::Responding);
 
+    // Kafka 3.7 both capped the min ISR, and began to hold back the high watermark below it.
+    let is_before_3_7 = |id| view.cluster.uncapped_min_isr.contains(id);
+    let may_commit = partition.isr.iter().any(is_before_3_7);
+
     Some(match finding.kind {
         FindingKind::Offline | FindingKind::CoordinatorDead => Effect::Unavailable,
-        FindingKind::UnderMinIsr if has_min_isr => Effect::WritesFail,
-        FindingKind::UnderMinIsr => Effect::WritesMayFail,
+        FindingKind::UnderMinIsr if !has_min_isr => Effect::WritesMayFail,
+        FindingKind::UnderMinIsr if may_commit => Effect::WritesFail,
+        FindingKind::UnderMinIsr => Effect::CommitsStop,
         FindingKind::UnderReplicated if is_verified => Effect::Available,
         FindingKind::UnderReplicated => Effect::FewerReplicas,
         _ => return None,

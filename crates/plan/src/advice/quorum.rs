@@ -40,10 +40,14 @@ pub(super) fn restore(situation: Situation<'_>) -> Option<Procedure> {
         addresses: addresses(situation),
         is_gradual,
     };
-    let steps = [
-        Step::new(start, candidates),
-        Step::general(Action::Repair(Suspect::Quorum)).when(Condition::Persists),
-    ];
+    let mut steps = vec![Step::new(start, candidates)];
+
+    // A broker forwards requests to a silent former leader until that connection times out.
+    if matches!(view.controllers, Controllers::Unavailable(_)) {
+        steps.push(Step::general(Action::AwaitFailover).when(Condition::OneControllerFailed));
+    }
+
+    steps.push(Step::general(Action::Repair(Suspect::Quorum)).when(Condition::Persists));
     Some(Procedure::new(Section::LostQuorum, steps))
 }
 

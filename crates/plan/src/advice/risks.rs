@@ -61,11 +61,21 @@ pub enum Mitigation {
     AwaitHealth,
 }
 
+/// The maintenance that is known to be unfinished.
+#[derive(Clone, Debug, Default)]
+pub struct UnfinishedWork {
+    /// The brokers that [appear drained](View::apparent_drains).
+    pub drained: BTreeSet<BrokerId>,
+    /// Whether the journal of an unfinished reassignment was found.
+    pub has_journal: bool,
+}
+
 /// Returns the steps for the `standing` risks of the checked topics, and those from `maintenance`.
 pub fn risk_steps(
     situation: Situation<'_>,
     standing: &[Finding],
     maintenance: &[MaintenanceRisk],
+    unfinished: &UnfinishedWork,
 ) -> Vec<Step> {
     let mut procedures = Vec::new();
     for (&id, broker) in &situation.view.brokers {
@@ -85,17 +95,49 @@ pub fn risk_steps(
     // During an incident, these steps would distract from the urgent ones, or make it worse.
     if situation.problems.is_empty() {
         procedures.extend(UNCREATABLE_TOPICS.into_iter().filter_map(if_found));
-        procedures.extend(placement(situation));
-        procedures.extend(group_corrections(maintenance).into_iter().map(correct));
-        if maintenance.iter().any(|risk| risk.correction.is_none()) {
-            procedures.push(vec![general(Mitigation::AwaitHealth)]);
-        }
+        procedures.extend(corrections(situation, maintenance, unfinished));
     }
 
     procedures
         .into_iter()
         .flat_map(|steps| Procedure::new(None, steps).into_steps())
         .collect()
+}
+
+fn corrections(
+    situation: Situation<'_>,
+    maintenance: &[MaintenanceRisk],
+    unfinished: &UnfinishedWork,
+) -> Vec<Vec<Step>> {
+    let groups = group_corrections(maintenance).into_iter();
+    let procedure = |group| correct(group, &unfinished.drained);
+
+    // The reassignment explains the replica lists, the leaders, the throttles and the min ISRs.
+    if unfinished.has_journal {
+        return groups
+            .filter(|group| concerns_node_settings(&group[0]))
+            .map(procedure)
+            .chain([vec![Step::general(Action::ContinueReassignment)]])
+            .collect();
+    }
+
+    let mut procedures = placement(situation);
+    procedures.extend(groups.map(procedure));
+    if maintenance.iter().any(|risk| risk.correction.is_none()) {
+        procedures.push(vec![general(Mitigation::AwaitHealth)]);
+    }
+    procedures
+}
+
+fn concerns_node_settings(correction: &Correction) -> bool {
+    matches!(
+        correction,
+        Correction::AlignRetention { .. }
+            | Correction::FinishRoll
+            | Correction::Finalize
+            | Correction::StoreMinIsr(_)
+            | Correction::ReviewOverride
+    )
 }
 
 fn slow_follower(view: &View, id: BrokerId) -> Vec<Step> {
@@ -174,12 +216,18 @@ fn group_corrections(risks: &[MaintenanceRisk]) -> Vec<Vec<Correction>> {
     groups
 }
 
-fn correct(group: Vec<Correction>) -> Vec<Step> {
+fn correct(group: Vec<Correction>, drained: &BTreeSet<BrokerId>) -> Vec<Step> {
     let first = group[0].clone();
     let correction = general(Mitigation::Correct(group));
 
     match first {
         Correction::AwaitReassignment => vec![Step::general(Action::WatchReassignments)],
+        Correction::Reorder if !drained.is_empty() => vec![
+            Step::new(Action::Mitigate(Mitigation::RestoreDrain), drained.clone()),
+            resume(Some(first)),
+            correction.when(Condition::NoPlanFile),
+        ],
+        // A drain of only some topics remains possible.
         Correction::Reorder => vec![
             general(Mitigation::RestoreDrain).when(Condition::Drained),
             resume(Some(first)),

@@ -51,6 +51,8 @@ pub enum Action {
         /// Whether to start one at a time, the intact nodes first, and check again after each.
         is_gradual: bool,
     },
+    /// Check again once the brokers have found the new active controller.
+    AwaitFailover,
     /// Start a controller.
     StartVoter,
     /// Follow the steps of a health check for these voters, before another one stops.
@@ -89,8 +91,6 @@ pub enum Action {
     StopLeader,
     /// Restart a broker gracefully, although no other replica can take some of its partitions.
     RestartLastReplica,
-    /// Look up the steps for a fenced broker at once, because it loses the writes that it accepts.
-    ReadGuideOnFencing,
     /// Kill a fenced broker, which acknowledges writes even during a graceful shutdown.
     KillFenced,
     /// Find and repair a fault.
@@ -115,6 +115,8 @@ pub enum Action {
     ListReassignments,
     /// Watch the reassignments for long enough to see one that a throttle starves.
     WatchReassignments,
+    /// Repeat the command of the reassignment whose journal is unfinished.
+    ContinueReassignment,
     /// Cancel the reassignments that make no progress.
     CancelReassignments,
     /// Add the replicas that the min ISRs need, also while the nodes are stopped.
@@ -212,6 +214,8 @@ pub enum Condition {
     CannotStart,
     /// The node will never return.
     Lost,
+    /// The failed controller is the only one of at least three.
+    OneControllerFailed,
     /// The controller's disk was replaced.
     DiskReplaced,
     /// The broker was just upgraded.
@@ -242,6 +246,8 @@ pub enum Condition {
     Drained,
     /// No broker was drained, and no roll or reassignment is unfinished.
     NoMaintenance,
+    /// No plan file can undo the drain.
+    NoPlanFile,
 }
 
 /// What an [`Action`] can lose.

@@ -314,9 +314,11 @@ fn effect_claims_only_what_the_evidence_shows() {
     let assume = |view: &mut View| view.assumes_default_min_isr = true;
     let freeze = |view: &mut View| broker(view, 1).status = BrokerStatus::Silent;
     let cut = |view: &mut View| stall(view, 1, 2, 0);
+    let before_3_7 = |view: &mut View| view.cluster.uncapped_min_isr = ids(&[1, 2]);
 
     assert_eq!(worst(offline_view(3), |_| {}), Effect::Unavailable);
-    assert_eq!(worst(blocked_view(), |_| {}), Effect::WritesFail);
+    assert_eq!(worst(blocked_view(), |_| {}), Effect::CommitsStop);
+    assert_eq!(worst(blocked_view(), before_3_7), Effect::WritesFail);
     assert_eq!(worst(blocked_view(), assume), Effect::WritesMayFail);
     assert_eq!(worst(degraded_view(), freeze), Effect::MayBeUnavailable);
     assert_eq!(worst(degraded_view(), cut), Effect::WritesMayFail);
@@ -383,7 +385,8 @@ fn no_step_needs_a_missing_controller() {
             addresses: None,
             is_gradual,
         };
-        assert_eq!(actions(&view), [start, Action::Repair(Suspect::Quorum)]);
+        let repair = Action::Repair(Suspect::Quorum);
+        assert_eq!(actions(&view), [start, Action::AwaitFailover, repair]);
     }
 }
 

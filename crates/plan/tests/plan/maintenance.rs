@@ -76,6 +76,23 @@ fn faulty_or_partly_hidden_broker_is_not_idle() {
 }
 
 #[test]
+fn drain_is_apparent_only_in_complete_and_final_replica_lists() {
+    let drained = leading([3, 3, 0]);
+    assert_eq!(drained.apparent_drains(), ids(&[3]));
+
+    let mut partly_hidden = drained.clone();
+    let broker = partly_hidden.brokers.get_mut(&BrokerId(3)).unwrap();
+    broker.hidden = [("secret".into(), 0)].into();
+    assert_eq!(partly_hidden.apparent_drains(), ids(&[]));
+
+    let mut filling = drained;
+    let mut reassignment = Reassignment::default();
+    reassignment.adding = ids(&[3]);
+    filling.reassignments.insert(("t".into(), 0), reassignment);
+    assert_eq!(filling.apparent_drains(), ids(&[]));
+}
+
+#[test]
 fn balance_clears_every_leadership_risk() {
     let mut found = 0;
     for seed in 0..200 {

@@ -112,6 +112,8 @@ impl<'a> Responder<'a> {
             | Condition::Interrupted
             | Condition::Drained
             | Condition::NoMaintenance
+            | Condition::NoPlanFile
+            | Condition::OneControllerFailed
             | Condition::OtherTopicsMatter => false,
         }
     }
@@ -171,10 +173,7 @@ impl<'a> Responder<'a> {
             Action::StopLeader | Action::StopLastLeader => self.shut_down(id, Shutdown::Stop).await,
             Action::RestartLastReplica => self.shut_down(id, Shutdown::Restart).await,
             Action::KillFenced => self.shut_down(id, Shutdown::Kill).await,
-            Action::Wait
-            | Action::AwaitFencing
-            | Action::CompareLogs
-            | Action::ReadGuideOnFencing => {}
+            Action::Wait | Action::AwaitFencing | Action::CompareLogs => {}
             _ => return Err("the model has no such action".into()),
         }
         Ok(())

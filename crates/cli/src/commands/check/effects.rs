@@ -68,19 +68,23 @@ fn add_row(table: &mut Table, label: String, topics: &[&TopicEffect]) {
 
 fn describe(row: &TopicEffect) -> &'static str {
     use Effect::{
-        Available, FewerReplicas, MayBeUnavailable, Unavailable, WritesFail, WritesMayFail,
+        Available, CommitsStop, FewerReplicas, MayBeUnavailable, Unavailable, WritesFail,
+        WritesMayFail,
     };
 
     match (row.topic.as_str(), row.effect) {
         (_, Available) => "available, with fewer replicas",
         (_, FewerReplicas) => "fewer replicas are in sync",
-        ("__consumer_offsets", Unavailable | WritesFail) => "groups cannot join or commit",
+        ("__consumer_offsets", Unavailable | CommitsStop | WritesFail) => {
+            "groups cannot join or commit"
+        }
         ("__consumer_offsets", _) => "groups may fail to join or commit",
-        ("__transaction_state", Unavailable | WritesFail) => "transactions fail",
+        ("__transaction_state", Unavailable | CommitsStop | WritesFail) => "transactions fail",
         ("__transaction_state", _) => "transactions may fail",
         (_, Unavailable) => "offline: reads and writes fail",
+        (_, CommitsStop) => "acks=all writes fail, consumers stall",
         (_, WritesFail) => "acks=all writes fail",
         (_, MayBeUnavailable) => "reads and writes may fail",
-        (_, WritesMayFail) => "acks=all writes may fail",
+        (_, WritesMayFail) => "acks=all writes may fail, consumers may stall",
     }
 }

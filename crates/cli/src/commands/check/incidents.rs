@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::process::Command;
 use std::time::Duration;
 
 use expect_test::expect_file;
@@ -9,11 +10,12 @@ use klamm_client::ErrorCode;
 use klamm_plan::advice::{self, Situation};
 use klamm_plan::{
     BrokerId, BrokerState, BrokerStatus, Certificate, Controllers, LogDir, NodeProfile, Partition,
-    Quorum, Reassignment, SettingSource, StalledLink, Topic, Unverified, View,
+    Quorum, Reassignment, ReassignmentJournal, SettingSource, StalledLink, Topic, Unverified, View,
 };
 
 use super::report::Report;
 use crate::connect::testing::cluster;
+use crate::engines::reassignment::UnfinishedRun;
 use crate::engines::remedy::StepList;
 use crate::ui::table::Look;
 
@@ -43,6 +45,11 @@ const INCIDENTS: &[Incident] = &[
         site.fence(2);
         site.fence(3);
     }),
+    ("the same, before Kafka 3.7", |site| {
+        site.view.cluster.uncapped_min_isr.insert(BrokerId(1));
+        site.fence(2);
+        site.fence(3);
+    }),
     ("the same, under an assumed min ISR", |site| {
         site.view.assumes_default_min_isr = true;
         site.fence(2);
@@ -53,16 +60,26 @@ const INCIDENTS: &[Incident] = &[
         drop_from_isr(site.partitions().next().unwrap(), BrokerId(1));
         site.fence(3);
     }),
-    ("a broker is drained", |site| {
-        for partition in site.partitions() {
-            partition.replicas.sort_by_key(|&id| id == BrokerId(3));
-            partition.leader = partition.preferred_leader();
-        }
+    ("a broker is drained", |site| site.drain(3)),
+    ("a drained broker is down", |site| {
+        site.drain(3);
+        site.fence(3);
     }),
-    ("a reassignment has left its settings behind", |site| {
-        site.add_topic("events", &[1, 2, 3]);
-        site.broker(1).default_min_isr = Some(2);
-        site.broker(1).has_throttle_rate = true;
+    (
+        "a reassignment has left its settings behind",
+        Site::leave_settings,
+    ),
+    ("an interrupted reassignment has a journal", |site| {
+        site.leave_settings();
+        site.drain(3);
+        site.partitions().last().unwrap().replicas.pop();
+        site.partitions().last().unwrap().isr.retain(|id| id.0 != 3);
+
+        let mut journal = ReassignmentJournal::default();
+        let command = ["reassignments", "--execute", "/srv/my plans/add.json"];
+        journal.command = command.map(str::to_owned).into();
+        let path = "/state/klamm/reassignments-test.json".into();
+        site.reassignment = Some(UnfinishedRun { path, journal });
     }),
     ("a topic's only replica is down", |site| {
         site.add_topic("scratch", &[3]);
@@ -285,6 +302,9 @@ fn stopped_brokers_fit_a_terminal() {
             .insert(name.into(), spread_topic(3, partitions));
     }
 
+    // The mark of a drain takes another row.
+    site.drain(3);
+
     let mut text = String::new();
     for (id, max_rows) in [(3, 24), (2, 40)] {
         site.fence(id);
@@ -304,7 +324,7 @@ fn stopped_brokers_fit_a_terminal() {
             .map(|line| line.len().div_ceil(COLUMNS).max(1))
             .sum();
         assert!(rows <= max_rows, "{rows} rows:\n{screen}");
-        assert!(screen.contains("can lose acks=1 writes"), "{screen}");
+        assert!(screen.contains("SIGKILL"), "{screen}");
         text.extend([&screen, "\n"]);
     }
 
@@ -362,11 +382,43 @@ fn listed_commands_gain_no_drain_or_recovery() {
     }
 }
 
+#[test]
+fn log_dump_passes_every_segment_in_one_argument() {
+    const TOOL: &str = "kafka-dump-log.sh";
+    const GUIDE: &str = include_str!("../../../../../docs/guides/incidents.md");
+
+    let mut site = Site::new(3, 3);
+    site.add_topic("events", &[3, 1]);
+    drop_from_isr(site.partitions().next().unwrap(), BrokerId(1));
+    site.fence(3);
+
+    let report = site.report();
+    let mut lines = report.lines().map(str::trim);
+    let command = lines.find(|line| line.starts_with(TOOL)).expect(&report);
+    assert!(GUIDE.contains(command), "{command}");
+
+    let directory = tempfile::tempdir().unwrap();
+    for name in ["0010.log", "0000.log", "0005.log", "0005.index"] {
+        std::fs::write(directory.path().join(name), "").unwrap();
+    }
+    let arguments = Command::new("sh")
+        .args(["-c", &command.replace(TOOL, "printf '[%s]'")])
+        .current_dir(&directory)
+        .output()
+        .unwrap()
+        .stdout;
+    assert_eq!(
+        String::from_utf8_lossy(&arguments),
+        "[--files][0000.log,0005.log,0010.log]"
+    );
+}
+
 /// A cluster with three replicas and a min ISR of two.
 struct Site {
     view: View,
     brokers: i32,
     profiles: BTreeMap<BrokerId, NodeProfile>,
+    reassignment: Option<UnfinishedRun>,
 }
 
 impl Site {
@@ -379,6 +431,7 @@ impl Site {
             view: View::new(cluster),
             brokers,
             profiles: BTreeMap::new(),
+            reassignment: None,
         };
         site.set_voters(101..=103, 101..=103);
         site
@@ -394,7 +447,7 @@ impl Site {
             profiles: &self.profiles,
         };
         let steps = StepList::new(&self.view, advice::steps(situation));
-        Report::of(situation, &assessment, steps)
+        Report::of(situation, &assessment, steps, self.reassignment.as_ref())
     }
 
     fn report(&self) -> String {
@@ -418,6 +471,20 @@ impl Site {
         let partition = Partition::new(0, replicas.iter().copied().map(BrokerId).collect());
         let topic = Topic::new(None, vec![partition]);
         self.view.cluster.topics.insert(name.into(), topic);
+    }
+
+    fn drain(&mut self, id: i32) {
+        for partition in self.partitions() {
+            partition.replicas.sort_by_key(|replica| replica.0 == id);
+            partition.leader = partition.preferred_leader();
+        }
+    }
+
+    /// Adds the throttle and the lowered min ISR of a reassignment.
+    fn leave_settings(&mut self) {
+        self.add_topic("events", &[1, 2, 3]);
+        self.broker(1).default_min_isr = Some(2);
+        self.broker(1).has_throttle_rate = true;
     }
 
     fn set_voters(&mut self, voters: RangeInclusive<i32>, caught_up: RangeInclusive<i32>) {

@@ -17,7 +17,9 @@ use super::causes::Diagnosis;
 use super::risks::Risks;
 use super::steps::Steps;
 use super::{effects, sections, successors};
+use crate::engines::reassignment::UnfinishedRun;
 use crate::engines::remedy::StepList;
+use crate::ui::drained;
 use crate::ui::table::{
     Align, Cell, Look, Style, Table, abridged, closing, plural, printable, word,
 };
@@ -91,6 +93,9 @@ struct BrokerRow {
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<String>,
+    /// Whether the broker appears drained.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    drained: bool,
     #[serde(skip)]
     is_usable: bool,
 }
@@ -102,7 +107,11 @@ impl Report {
         rows.map(|it| it.leaders).sum()
     }
 
-    pub(super) fn new(outcome: &CheckOutcome, stop: &[BrokerId]) -> Self {
+    pub(super) fn new(
+        outcome: &CheckOutcome,
+        stop: &[BrokerId],
+        reassignment: Option<&UnfinishedRun>,
+    ) -> Self {
         let situation = Situation {
             view: &outcome.view,
             unfiltered: outcome.unfiltered(),
@@ -116,11 +125,16 @@ impl Report {
         Self {
             ok: outcome.passed,
             notes: outcome.notes.clone(),
-            ..Self::of(situation, &outcome.assessment, steps)
+            ..Self::of(situation, &outcome.assessment, steps, reassignment)
         }
     }
 
-    pub(super) fn of(situation: Situation<'_>, assessment: &Assessment, steps: StepList) -> Self {
+    pub(super) fn of(
+        situation: Situation<'_>,
+        assessment: &Assessment,
+        steps: StepList,
+        reassignment: Option<&UnfinishedRun>,
+    ) -> Self {
         let Situation {
             view,
             unfiltered,
@@ -129,6 +143,7 @@ impl Report {
             ..
         } = situation;
         let verdict = assessment.verdict();
+        let drained = unfiltered.apparent_drains();
 
         let mut causes = BTreeSet::new();
         let mut counts = BTreeMap::new();
@@ -159,12 +174,12 @@ impl Report {
             effects: advice::effects(situation),
             down_rack: down_rack(unfiltered, &causes),
             steps,
-            brokers: broker_rows(situation),
+            brokers: broker_rows(situation, &drained),
             counts,
             severities: severities.map(|&it| (it, severity(view, it))).collect(),
             assumes_default_min_isr: unfiltered.assumes_default_min_isr,
             risks: match stop {
-                [] => Risks::new(situation),
+                [] => Risks::new(situation, drained, reassignment),
                 _ => Risks::default(),
             },
             cluster_id: view.cluster.id.clone(),
@@ -303,7 +318,7 @@ impl Report {
         ]);
         for row in &self.brokers {
             table.row(vec![
-                row.broker.into(),
+                drained::broker_cell(row.broker, row.drained),
                 if row.is_usable {
                     row.state.into()
                 } else {
@@ -315,7 +330,12 @@ impl Report {
                 row.release.as_deref().unwrap_or("-").into(),
             ]);
         }
-        table.render(look)
+
+        let mut text = table.render(look);
+        if self.brokers.iter().any(|row| row.drained) {
+            text += &drained::legend(look);
+        }
+        text
     }
 }
 
@@ -364,7 +384,10 @@ fn severity(view: &View, kind: FindingKind) -> &'static str {
     }
 }
 
-fn broker_rows(Situation { view, profiles, .. }: Situation<'_>) -> Vec<BrokerRow> {
+fn broker_rows(
+    Situation { view, profiles, .. }: Situation<'_>,
+    drained: &BTreeSet<BrokerId>,
+) -> Vec<BrokerRow> {
     let leaders = view.cluster.leader_counts();
     let mut out_of_sync: BTreeMap<BrokerId, usize> = BTreeMap::new();
     for (_, _, partition) in view.cluster.partitions() {
@@ -393,6 +416,7 @@ fn broker_rows(Situation { view, profiles, .. }: Situation<'_>) -> Vec<BrokerRow
             .get(&id)
             .and_then(|it| it.release())
             .map(str::to_owned),
+        drained: drained.contains(&id),
         is_usable: view.is_usable(id),
     };
     view.cluster.broker_ids().into_iter().map(row).collect()

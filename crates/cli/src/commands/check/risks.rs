@@ -1,11 +1,16 @@
 //! The risks in the report, and their next steps.
 
-use klamm_plan::advice::{Action, MAX_RISKS_PER_KIND, Mitigation, Situation, risk_steps};
-use klamm_plan::{Correction, FindingKind};
+use std::collections::BTreeSet;
+
+use klamm_plan::advice::{
+    Action, MAX_RISKS_PER_KIND, Mitigation, Situation, UnfinishedWork, risk_steps,
+};
+use klamm_plan::{BrokerId, Correction, FindingKind};
 use serde::Serialize;
 
 use super::steps::Steps;
 use crate::engines::leadership::{Fault, Procedure};
+use crate::engines::reassignment::UnfinishedRun;
 use crate::engines::remedy::{Remedy, StepList};
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
@@ -29,7 +34,11 @@ struct Row {
 }
 
 impl Risks {
-    pub(super) fn new(situation: Situation<'_>) -> Self {
+    pub(super) fn new(
+        situation: Situation<'_>,
+        drained: BTreeSet<BrokerId>,
+        reassignment: Option<&UnfinishedRun>,
+    ) -> Self {
         let Situation {
             view, unfiltered, ..
         } = situation;
@@ -37,8 +46,15 @@ impl Risks {
         let mut maintenance =
             unfiltered.maintenance_risks(|name| view.cluster.topics.contains_key(name));
         maintenance.extend(unfiltered.change_risks(situation.profiles));
-        let steps = StepList::new(view, risk_steps(situation, &standing, &maintenance))
-            .with_procedures(retention_procedure);
+
+        let unfinished = UnfinishedWork {
+            drained,
+            has_journal: reassignment.is_some(),
+        };
+        let steps = risk_steps(situation, &standing, &maintenance, &unfinished);
+        let steps = StepList::new(view, steps)
+            .with_procedures(retention_procedure)
+            .continuing_with(reassignment.and_then(UnfinishedRun::command));
 
         let rows = standing
             .into_iter()
@@ -47,6 +63,13 @@ impl Risks {
                 kind: risk.kind.name(),
                 detail: risk.detail,
             });
+        let journal_row = reassignment.map(|run| Row {
+            kind: FindingKind::Reassignment.name(),
+            detail: format!(
+                "a reassignment is unfinished; its journal is {}",
+                run.path.display()
+            ),
+        });
 
         let mut caveat = String::new();
         for (id, broker) in &view.brokers {
@@ -56,7 +79,7 @@ impl Risks {
         }
 
         Self {
-            rows: rows.collect(),
+            rows: journal_row.into_iter().chain(rows).collect(),
             advice: Steps(steps.select(|_| true)),
             steps,
             caveat,
@@ -116,19 +139,20 @@ fn retention_procedure(action: &Action) -> Option<Remedy> {
 mod tests {
     use std::time::Duration;
 
-    use klamm_plan::{BrokerId, Certificate, Controllers, LogDir, View};
+    use klamm_plan::{Certificate, Controllers, LogDir, View};
 
     use super::*;
     use crate::connect::testing::cluster;
 
     fn risks_of(view: &View) -> Risks {
-        Risks::new(Situation {
+        let situation = Situation {
             view,
             unfiltered: view,
             problems: &view.check_health().problems,
             stop: &[],
             profiles: &Default::default(),
-        })
+        };
+        Risks::new(situation, view.apparent_drains(), None)
     }
 
     #[test]

@@ -11,7 +11,8 @@ use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
-    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_lag,
+    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_drains,
+    warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -55,6 +56,7 @@ impl PlannedElection<'_> {
             problems.extend(self.explain_refusals(latest));
         }
 
+        let drained = std::mem::take(&mut self.drained);
         let mut report = self.into_report(after.as_ref(), is_interrupted);
         if report.visible_only
             && let Some(after) = &after
@@ -64,6 +66,7 @@ impl PlannedElection<'_> {
         }
 
         let shown = render::show(&report, args.execution.output, out);
+        warn_about_drains(&drained, out);
         for problem in &problems {
             out.problem(problem);
         }

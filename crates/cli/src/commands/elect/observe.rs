@@ -1,10 +1,11 @@
 //! Fetches the metadata from before and after an election.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::{Election, observe, observe_with_elr};
 use klamm_client::{Admin, ConfigResource, DescribeConfigsOptions, TopicSelection};
-use klamm_plan::Cluster;
+use klamm_plan::{BrokerId, Cluster};
 use tokio::time::timeout;
 
 use super::request::Request;
@@ -22,14 +23,15 @@ const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 const AUTHORIZER_TIMEOUT: Duration = Duration::from_secs(2);
 const AUTHORIZER: &str = "authorizer.class.name";
 
-/// With `--wait`, this polls until the preferred replicas are in sync.
+/// Returns the selected topics, and the brokers that appear drained. With `--wait`, this polls until
+/// the preferred replicas are in sync.
 pub(super) async fn before(
     admin: &Admin,
     election: &Election<'_>,
     request: &Request,
     needs_forecast: bool,
     out: &Output,
-) -> Result<Cluster, Problem> {
+) -> Result<(Cluster, BTreeSet<BrokerId>), Problem> {
     let problem = |error| client_problem("failed to fetch metadata", &error);
     let options = request.wave_options();
     let mut progress = Progress::new(out);
@@ -41,16 +43,21 @@ pub(super) async fn before(
         unverified::warn(&selected.unverified, out);
     }
 
-    let cluster = request.scope.narrow(selected.cluster);
+    let drained = match request.reports_drains() {
+        true => selected.cluster.unrestored_brokers(),
+        false => BTreeSet::new(),
+    };
+
+    let mut cluster = request.scope.narrow(selected.cluster);
     let has_empty_isr = cluster
         .partitions()
         .any(|(.., partition)| partition.reported_isr.is_empty());
     // The eligible leader replicas are slower to fetch, and matter only for this forecast.
     if needs_forecast && has_empty_isr {
         let with_elr = observe_with_elr(admin, &request.scope.topics()).await;
-        return Ok(request.scope.narrow(with_elr.map_err(problem)?));
+        cluster = request.scope.narrow(with_elr.map_err(problem)?);
     }
-    Ok(cluster)
+    Ok((cluster, drained))
 }
 
 /// Only prints a failure, because the election's results must still be reported.

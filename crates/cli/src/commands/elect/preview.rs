@@ -8,7 +8,9 @@ use super::report::dry_run;
 use super::run::PlannedElection;
 use super::{UNCHANGED, better_replicas, deletions, observe, render};
 use crate::connect::read_problem;
-use crate::engines::leadership::{note_backoff, show_paced_time, warn_about_preview};
+use crate::engines::leadership::{
+    note_backoff, show_paced_time, warn_about_drains, warn_about_preview,
+};
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::unverified;
@@ -44,6 +46,7 @@ impl PlannedElection<'_> {
         }
 
         render::show(&forecast, self.args.execution.output, out)?;
+        warn_about_drains(&self.drained, out);
         warn_about_preview(&admissions, out);
         self.args.pace.suggest(forecast.replaced_leaders(), out);
 

@@ -4,15 +4,13 @@ use std::fmt::Write as _;
 use klamm_client::leadership::Outcome;
 use serde::Serialize;
 
-use crate::engines::leadership::AdmissionRow;
+use crate::engines::leadership::{AdmissionRow, PartitionResult, summarize_by_topic};
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::output::{self, Format, Output};
-use crate::ui::table::{
-    Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, wrapped,
-};
+use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, wrapped};
 
 use super::advice::advice;
 use super::failure::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
@@ -26,14 +24,14 @@ const MAX_NAMED: usize = 10;
 pub(super) fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
     show_limits(report, format, out);
 
-    let shown = output::show(&results(report, format, out.look()), out);
+    let written = output::show(&results(report, format, out.look()), out);
     // If standard output fails, the summary must still reach the user.
-    if format != Format::Table || shown.is_err() {
+    if format != Format::Table || written.is_err() {
         let look = out.talk_look();
         let advice = failures(report, look);
         out.talk(format!("{advice}{}", summary(report, look)).trim_end());
     }
-    shown
+    written
 }
 
 /// Says what the report does not cover.
@@ -63,7 +61,12 @@ pub(crate) fn results(report: &Report, format: Format, look: Look) -> String {
 fn table(report: &Report, look: Look) -> String {
     let mut out = String::new();
     if !report.rows.is_empty() {
-        out.push_str(&first_rows(partitions(report, look), look));
+        let results: Vec<_> = report
+            .rows
+            .iter()
+            .map(|row| shown(row, report.dry_run))
+            .collect();
+        out += &summarize_by_topic(&results, look).unwrap_or_else(|| partitions(report, look));
         out.push('\n');
     }
     if let Some(brokers) = report
@@ -131,21 +134,7 @@ fn partitions(report: &Report, look: Look) -> String {
     }
     let mut table = Table::new(&columns);
     for row in &report.rows {
-        let (result, style) = match (&row.outcome, report.dry_run) {
-            (Outcome::Changed, false) => ("elected", Style::Good),
-            (Outcome::Changed, true) => ("would elect", Style::Good),
-            (Outcome::NotNeeded, _) => ("not needed", Style::Dim),
-            (_, false) if row.is_skipped => ("skipped", Style::Dim),
-            (_, true) if row.is_skipped => ("would skip", Style::Dim),
-            (_, false) => ("failed", Style::Bad),
-            _ if row
-                .failure()
-                .is_some_and(|failure| failure.prevents_forecast()) =>
-            {
-                ("unknown", Style::Warn)
-            }
-            (_, true) => ("would fail", Style::Bad),
-        };
+        let PartitionResult { result, style, .. } = shown(row, report.dry_run);
         let mut cells = vec![
             (&row.partition).into(),
             Cell::new(result, style),
@@ -163,6 +152,29 @@ fn partitions(report: &Report, look: Look) -> String {
         table.row(cells);
     }
     table.render(look)
+}
+
+fn shown(row: &Row, is_dry_run: bool) -> PartitionResult<'_> {
+    let is_unknown = row
+        .failure()
+        .is_some_and(|failure| failure.prevents_forecast());
+    let (result, style) = match (&row.outcome, is_dry_run) {
+        (Outcome::Changed, false) => ("elected", Style::Good),
+        (Outcome::Changed, true) => ("would elect", Style::Good),
+        (Outcome::NotNeeded, _) => ("not needed", Style::Dim),
+        (_, false) if row.is_skipped => ("skipped", Style::Dim),
+        (_, true) if row.is_skipped => ("would skip", Style::Dim),
+        (_, false) => ("failed", Style::Bad),
+        (_, true) if is_unknown => ("unknown", Style::Warn),
+        (_, true) => ("would fail", Style::Bad),
+    };
+
+    PartitionResult {
+        topic: &row.partition.topic,
+        result,
+        style,
+        has_new_leader: row.outcome == Outcome::Changed,
+    }
 }
 
 /// Renders the failures, grouped by error and with advice.

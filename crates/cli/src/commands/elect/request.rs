@@ -112,6 +112,13 @@ impl Request {
         self.pace || self.strict
     }
 
+    /// Whether to name the brokers that appear drained, which needs the metadata of all topics.
+    /// With `--skip-unavailable`, the election is a scheduled one, and expects maintenance.
+    pub(crate) fn reports_drains(&self) -> bool {
+        let reads_all_topics = matches!(self.scope.topics(), TopicSelection::All);
+        reads_all_topics && self.election == ElectionType::Preferred && !self.skip_unavailable
+    }
+
     pub(crate) fn wave_options(&self) -> WaveOptions {
         let mut options = WaveOptions::default();
         options.batch_size = self.batch_size.unwrap_or(options.batch_size);

@@ -1,8 +1,10 @@
 //! The sequence of `klamm elect`: connect, select the partitions, confirm and elect.
 
+use std::collections::BTreeSet;
+
 use klamm_client::leadership::Election;
 use klamm_client::{Admin, TopicPartition};
-use klamm_plan::Cluster;
+use klamm_plan::{BrokerId, Cluster};
 
 use super::args::{ElectArgs, ElectionType};
 use super::plan::{resolve, warn_if_unmatched};
@@ -23,6 +25,8 @@ pub(super) struct PlannedElection<'a> {
     pub(super) partitions: Vec<TopicPartition>,
     /// The metadata of the selected topics. Controllers serve none.
     pub(super) before: Option<Cluster>,
+    /// The brokers to report as drained, because the election cannot give them their leadership.
+    pub(super) drained: BTreeSet<BrokerId>,
     pub(super) out: &'a Output,
 }
 
@@ -85,11 +89,12 @@ async fn plan<'a>(
 
     let is_unclean = request.election == ElectionType::Unclean;
     let needs_forecast = request.dry_run || (is_unclean && may_prompt(args, out));
-    let before = if target.is_controllers() {
+    let observed = if target.is_controllers() {
         None
     } else {
         Some(observe::before(admin, &election, request, needs_forecast, out).await?)
     };
+    let (before, drained) = observed.unzip();
 
     let partitions = resolve(request, before.as_ref())?;
     if let Some(before) = &before {
@@ -101,6 +106,9 @@ async fn plan<'a>(
         election = election.with_plan_file(file);
     }
 
+    // The drain in the plan file is reported as a refusal, with its own repair.
+    let drained = &drained.unwrap_or_default() - &election.drained();
+
     Ok(PlannedElection {
         args,
         request,
@@ -108,6 +116,7 @@ async fn plan<'a>(
         election,
         partitions,
         before,
+        drained,
         out,
     })
 }

@@ -2,6 +2,7 @@ use klamm_client::{BrokerId, TopicPartition};
 use klamm_plan::Partition;
 use serde::Serialize;
 
+use crate::ui::drained;
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
@@ -68,17 +69,13 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
 
     let mut text = table.render(look);
     if snapshot.brokers.iter().any(|row| row.drained == Some(true)) {
-        let legend = "* appears drained: the replica order keeps leadership off this broker";
-        text += &closing(legend, Style::Warn, look);
+        text += &drained::legend(look);
     }
     format!("{text}\n{}", totals(snapshot, look))
 }
 
 fn broker_cells(row: &BrokerRow, shows_rack: bool) -> Vec<Cell> {
-    let broker = match row.drained {
-        Some(true) => Cell::new(format!("*{}", row.broker), Style::Warn),
-        _ => row.broker.into(),
-    };
+    let broker = drained::broker_cell(row.broker, row.drained == Some(true));
     let address = match &row.address {
         Some(address) => Cell::from(address),
         None => Cell::new("down", Style::Bad),

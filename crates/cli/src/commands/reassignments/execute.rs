@@ -114,11 +114,6 @@ fn arguments(file: &str, args: &ReassignmentsArgs) -> Vec<String> {
     words
 }
 
-/// Builds a klamm command from unquoted [`arguments`].
-pub(super) fn command_line(arguments: &[String]) -> String {
-    command::klamm(&Vec::from_iter(arguments.iter().map(|it| quoted(it))).join(" "))
-}
-
 pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
     let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;

@@ -11,23 +11,21 @@ use klamm_client::leadership::{
 use klamm_plan::{PartitionId, PlanError, ReassignmentJournal, View};
 
 use super::cancel::{self, CancelStatus};
-use super::execute::command_line;
 use super::progress::Progress;
 use super::report::Report;
 use super::{ReassignmentsArgs, by_cause};
 use crate::connect::read_problem;
+use crate::engines::reassignment::{COMMAND, UnfinishedRun, command_line, default_journal};
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::progress::reading;
-use crate::ui::state::{default_journal, journal_problem};
+use crate::ui::state::journal_problem;
 use crate::ui::table::plural;
-
-const COMMAND: &str = "reassignments";
 
 pub(super) fn path(args: &ReassignmentsArgs, cluster_id: &str) -> Result<PathBuf, Problem> {
     match &args.journal {
         Some(path) => Ok(path.clone()),
-        None => default_journal(COMMAND, cluster_id),
+        None => default_journal(cluster_id),
     }
 }
 
@@ -76,11 +74,11 @@ pub(super) fn is_in_use(args: &ReassignmentsArgs, cluster_id: &str) -> bool {
 
 /// Reads the journal without locking it. It is empty if there is no file.
 pub(super) fn read(args: &ReassignmentsArgs, view: &View, out: &Output) -> ReassignmentJournal {
-    if let Some(path) = existing(args, &view.cluster.id) {
-        match ReassignmentJournalFile::read(&path) {
-            Ok(journal) if journal.require_cluster(&view.cluster).is_ok() => return journal,
-            Ok(_) => out.warn(&format!("{} belongs to another cluster", path.display())),
-            Err(error) => out.warn(&format!("failed to read {}: {error}", path.display())),
+    if let Ok(path) = path(args, &view.cluster.id) {
+        match UnfinishedRun::read(&path, &view.cluster) {
+            Ok(Some(run)) => return run.journal,
+            Ok(None) => {}
+            Err(warning) => out.warn(&warning),
         }
     }
     ReassignmentJournal::default()

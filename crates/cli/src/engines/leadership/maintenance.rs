@@ -4,13 +4,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use klamm_client::leadership::Execution;
+use klamm_plan::advice::is_internal_topic;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan};
 
 use crate::connect::add_fallback_server;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::{id_list, named_brokers};
+use crate::ui::table::{abridged, id_list, named_brokers};
+
+/// The number of topics that a warning names for each broker.
+const MAX_TOPICS: usize = 5;
 
 const LOST_PLAN_ADVICE: &str = "restore the plan file of the drain that is in effect. If that file is \
     lost, preview a balance, with --exclude-broker for each broker that must stay drained:";
@@ -45,8 +49,9 @@ pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Outpu
     }
 }
 
-/// Warns if a broker of the restored `plan` still appears drained. A strict run fails instead if
-/// the plan is empty. Any other plan has been undone, and the rest may be an intended placement.
+/// Warns if a broker of the restored `plan` still appears drained, even if only in some topics. A
+/// strict run fails instead if the plan is empty, and the broker is drained as a whole. Any other
+/// plan has been undone, and the rest may be an intended placement.
 pub(super) fn verify_restore(
     plan: &Plan,
     cluster: &Cluster,
@@ -54,12 +59,12 @@ pub(super) fn verify_restore(
     out: &Output,
 ) -> Result<(), Problem> {
     let brokers = unrestored_brokers(plan, cluster);
-    let finding = match brokers.len() {
-        0 => return Ok(()),
-        1 => format!("{} still appears drained", named_brokers(&brokers)),
-        _ => format!("{} still appear drained", named_brokers(&brokers)),
-    };
+    if brokers.is_empty() {
+        warn_about_drained_topics(plan, cluster, out);
+        return Ok(());
+    }
 
+    let finding = still_drained(&brokers);
     if is_strict && plan.moves().is_empty() {
         let cause = "this plan records no change, as when a drain is repeated with a new file";
         return Err(advise_on_lost_plan(
@@ -67,11 +72,49 @@ pub(super) fn verify_restore(
         ));
     }
 
+    warn_with_advice(&finding, out);
+    Ok(())
+}
+
+/// Warns after a preferred election about the `drained` brokers, if there are any.
+pub(crate) fn warn_about_drains(drained: &BTreeSet<BrokerId>, out: &Output) {
+    if !drained.is_empty() {
+        let reason = "an election does not change the replica order";
+        warn_with_advice(&format!("{}: {reason}", still_drained(drained)), out);
+    }
+}
+
+/// A later drain records only the topics that an earlier one did not cover.
+fn warn_about_drained_topics(plan: &Plan, cluster: &Cluster, out: &Output) {
+    let Operation::Drain(brokers) = plan.operation() else {
+        return;
+    };
+
+    let mut findings = Vec::new();
+    for (id, mut topics) in cluster.unrestored_topics(brokers) {
+        topics.sort_by_key(|name| is_internal_topic(name));
+        let topics = abridged(topics, MAX_TOPICS);
+        findings.push(format!("{} in {topics}", still_drained(&[id].into())));
+    }
+    if !findings.is_empty() {
+        warn_with_advice(&findings.join("; "), out);
+    }
+}
+
+fn still_drained(brokers: &BTreeSet<BrokerId>) -> String {
+    let verb = if brokers.len() == 1 {
+        "appears"
+    } else {
+        "appear"
+    };
+    format!("{} still {verb} drained", named_brokers(brokers))
+}
+
+fn warn_with_advice(finding: &str, out: &Output) {
     out.warn(&format!(
         "{finding}. Unless that is intended, {LOST_PLAN_ADVICE}"
     ));
     out.commands(&[preview_balance()]);
-    Ok(())
 }
 
 pub(super) fn advise_on_lost_plan(problem: Problem) -> Problem {

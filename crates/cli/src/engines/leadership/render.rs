@@ -6,17 +6,19 @@ use std::time::Duration;
 
 use klamm_client::leadership::{Execution, Outcome};
 use klamm_client::{BrokerId, ErrorCode};
+use klamm_plan::advice::is_internal_topic;
 use klamm_plan::{Cluster, Move, Obstacle};
 use serde::Serialize;
 
 use super::load::LoadReport;
-use super::{AdmissionRow, Scope, caveats, proven_leaders, untested};
+use super::{
+    AdmissionRow, PartitionResult, Scope, caveats, proven_leaders, summarize_by_topic, untested,
+};
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
 use crate::ui::output::Format;
 use crate::ui::table::{
-    Align, Cell, Look, Style, Table, closing, first_rows, named_brokers, plural, printable, word,
-    wrapped,
+    Align, Cell, Look, Style, Table, closing, named_brokers, plural, printable, word, wrapped,
 };
 
 /// The maximum number of partitions listed under each reason for a skip or failure.
@@ -161,8 +163,7 @@ impl<'a> Report<'a> {
 
     /// Iterates over the partitions that have a new leader.
     fn moved(&self) -> impl Iterator<Item = &Row<'a>> {
-        let rows = self.partitions.iter();
-        rows.filter(|it| *it.outcome == Outcome::Changed && it.leader_before != it.leader_after)
+        self.partitions.iter().filter(|row| row.has_new_leader())
     }
 
     pub(super) fn render(&self, format: Format, look: Look) -> String {
@@ -232,9 +233,20 @@ impl<'a> Report<'a> {
     }
 
     fn table(&self, look: Look) -> String {
-        if self.counts.not_needed == self.partitions.len() {
+        let rows: Vec<_> = self
+            .partitions
+            .iter()
+            .filter(|row| *row.outcome != Outcome::NotNeeded)
+            .collect();
+        if rows.is_empty() {
             return String::new();
         }
+
+        let results: Vec<_> = rows.iter().map(|row| row.shown(self.dry_run)).collect();
+        if let Some(summary) = summarize_by_topic(&results, look) {
+            return summary;
+        }
+
         let mut table = Table::new(&[
             ("PARTITION", Align::Text),
             ("RESULT", Align::Left),
@@ -248,29 +260,25 @@ impl<'a> Report<'a> {
                 format!("{old} -> {new}")
             }
         };
-        for row in &self.partitions {
-            let result = match row.outcome {
-                Outcome::NotNeeded => continue,
-                Outcome::Changed if self.dry_run => Cell::new("would change", Style::Good),
-                Outcome::Changed => Cell::new(row.result, Style::Good),
-                Outcome::Failed(_) if self.dry_run => Cell::new("would fail", Style::Bad),
-                _ => Cell::new(row.result, Style::Bad),
-            };
+        for (row, shown) in rows.into_iter().zip(results) {
             table.row(vec![
                 row.name().into(),
-                result,
+                Cell::new(shown.result, shown.style),
                 transition(leader(row.leader_before), leader(row.leader_after)).into(),
                 transition(list(&row.replicas_before), list(&row.replicas_after)).into(),
             ]);
         }
-        first_rows(table.render(look), look)
+        table.render(look)
     }
 
     /// Renders the skipped and failed partitions, grouped by reason. Each group includes advice for
     /// the operator.
     fn reasons(&self, look: Look) -> String {
+        let mut rows: Vec<_> = self.partitions.iter().collect();
+        rows.sort_by_key(|row| is_internal_topic(row.topic));
+
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for row in &self.partitions {
+        for row in rows {
             if let Some(detail) = &row.detail {
                 groups
                     .entry((row.result, detail, advice(row)))
@@ -384,6 +392,25 @@ impl Counts {
 impl Row<'_> {
     fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
+    }
+
+    fn has_new_leader(&self) -> bool {
+        *self.outcome == Outcome::Changed && self.leader_before != self.leader_after
+    }
+
+    fn shown(&self, is_dry_run: bool) -> PartitionResult<'_> {
+        let (result, style) = match self.outcome {
+            Outcome::Changed if is_dry_run => ("would change", Style::Good),
+            Outcome::Changed => (self.result, Style::Good),
+            Outcome::Failed(_) if is_dry_run => ("would fail", Style::Bad),
+            _ => (self.result, Style::Bad),
+        };
+        PartitionResult {
+            topic: self.topic,
+            result,
+            style,
+            has_new_leader: self.has_new_leader(),
+        }
     }
 
     fn plain(&self) -> String {

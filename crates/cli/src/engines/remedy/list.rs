@@ -52,12 +52,23 @@ impl StepList {
         self.0.push(entry);
     }
 
-    /// Builds the command of each recovery from `args`, which have this run's journal and flags.
+    /// Builds the last command of each recovery from `args`, which have this run's journal and flags.
     pub(crate) fn recovering_with(mut self, args: &str) -> Self {
         for Entry { step, remedy, .. } in &mut self.0 {
             if let Some(command) = recovery(&step.action, args) {
-                remedy.commands = vec![command];
+                remedy.commands.pop();
+                remedy.commands.push(command);
             }
+        }
+        self
+    }
+
+    /// Adds the command that continues an unfinished reassignment, if its journal has one.
+    pub(crate) fn continuing_with(mut self, command: Option<String>) -> Self {
+        let is_continuation =
+            |entry: &&mut Entry| entry.step.action == Action::ContinueReassignment;
+        if let Some(entry) = self.0.iter_mut().find(is_continuation) {
+            entry.remedy.commands.extend(command);
         }
         self
     }

@@ -18,6 +18,7 @@ pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<Broker
         Mitigation::PrepareRoll => return prepare_roll(view, nodes),
         Mitigation::FillBrokers => return fill(nodes),
         Mitigation::LevelFactors => return level(view),
+        Mitigation::RestoreDrain if !nodes.is_empty() => return restore(nodes),
         Mitigation::Correct(corrections) => return correct(corrections),
         Mitigation::Resume(instead_of) => resume(instead_of.as_ref()),
         Mitigation::LowerOffsetsFactor => {
@@ -61,6 +62,20 @@ fn inspect_follower(nodes: &BTreeSet<BrokerId>, stop_problem: Option<&Finding>) 
         advice += &format!(". A graceful stop would, but is not safe now: {problem}");
     }
     advice.into()
+}
+
+fn restore(drained: &BTreeSet<BrokerId>) -> Remedy {
+    let brokers = name_nodes("broker", drained);
+    let verb = if drained.len() == 1 {
+        "appears"
+    } else {
+        "appear"
+    };
+    format!(
+        "{brokers} {verb} drained. After the maintenance, restore the plan file of the drain with \
+         --pace --strict"
+    )
+    .into()
 }
 
 fn prepare_roll(view: &View, nodes: &BTreeSet<BrokerId>) -> Remedy {

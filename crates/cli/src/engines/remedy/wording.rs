@@ -18,6 +18,9 @@ const MAX_TRANSFERS: usize = 5;
 
 const IF_START_FAILS: &str = "If a start fails, read the log, and check free disk space and memory";
 
+/// Kafka's tool takes one list of files, and silently ignores any further argument.
+const DUMP_LOG: &str = r#"kafka-dump-log.sh --files "$(ls *.log | paste -sd, -)""#;
+
 /// Where a step is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Context {
@@ -69,6 +72,10 @@ fn opening(step: &Step, context: Context) -> (String, Subject) {
 
     match condition {
         Condition::Exited => about_node("is not running"),
+        // That action names the guard itself.
+        Condition::RunningUnguarded if step.action == Action::KillFenced => {
+            about_node("is still running")
+        }
         Condition::RunningUnguarded if context == Context::Alone => {
             about_node("was already running, and klamm guard has not paused it")
         }
@@ -93,6 +100,10 @@ fn opening(step: &Step, context: Context) -> (String, Subject) {
         Condition::Interrupted => general("if a roll or a reassignment is unfinished"),
         Condition::Drained => general("if a broker was drained"),
         Condition::NoMaintenance => general("if neither is the case"),
+        Condition::NoPlanFile => general("if there is no plan file"),
+        Condition::OneControllerFailed => {
+            general("if only one of three or more controllers has failed")
+        }
         Condition::Persists => general("if that does not help soon"),
         Condition::NotCreatingPartitions => general("unless many partitions were just created"),
         Condition::OtherTopicsMatter => general("if every topic must stay available"),
@@ -101,8 +112,8 @@ fn opening(step: &Step, context: Context) -> (String, Subject) {
         }
         // This is rarely false, so it follows the action.
         Condition::NotUnderRepair => {
-            let pronoun = if is_plural { "their" } else { "its" };
-            let exception = format!("unless {pronoun} repair is unfinished");
+            let subject = if is_plural { "they are" } else { "it is" };
+            let exception = format!("unless {subject} stopped for an ongoing repair");
             (
                 String::new(),
                 Subject::Named(format!("{name}, {exception}")),
@@ -125,6 +136,10 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
             addresses,
             is_gradual,
         } => start_quorum(step, addresses.as_deref(), *is_gradual),
+        Action::AwaitFailover => {
+            "check again after a minute. The brokers can take that long to find the new active one"
+                .into()
+        }
         Action::StartVoter => format!("start {node} on its own directory. {IF_START_FAILS}"),
         Action::RestoreVoters => format!("bring {node} back first. A health check has the steps"),
         Action::ReplaceVoter => format!(
@@ -162,8 +177,11 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         Action::CompareLogs => format!(
             "do not start or restart {node} yet: Kafka would elect it, even if it has lost \
              records. With a min ISR of 1, the running replicas may lack even more. Back up the \
-             offline partitions on all their brokers, and compare its logs (kafka-dump-log.sh) \
-             with those below: the later epoch is better, and then the higher offset"
+             offline partitions on all their brokers. Dump its log in each partition's directory, \
+             with commas between the files, and stop reading at any \"isvalid: false\", \
+             \"invalid bytes\" or exception. Compare partitionLeaderEpoch and lastOffset + 1 of \
+             the last valid batch with the dry run: the later epoch is better, and then the higher \
+             offset"
         ),
         Action::RecoverUnlessBehind => format!(
             "recover every offline partition except those where {node} has the better log. Without \
@@ -184,9 +202,9 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
              --stop refuses only because it does not count the ELR"
         ),
         Action::RestartLastReplica => format!("restart {node} gracefully"),
-        Action::ReadGuideOnFencing => format!("{node} can lose acks=1 writes: read the guide now"),
         Action::KillFenced => format!(
-            "kill {node} with SIGKILL. It is fenced, so the acks=1 writes that it accepts are lost"
+            "{node} is cut off from the controller, and loses acks=1 writes. Kill it with SIGKILL, \
+             unless klamm guard has paused it"
         ),
         Action::Repair(suspect) => repair(node, *suspect),
         Action::RepairRunning(suspect, problem) => repair(node, *suspect) + &keep_running(problem),
@@ -200,6 +218,11 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         Action::Wait => format!("wait for {node} to catch up"),
         Action::ListReassignments => "see what the reassignments wait for".into(),
         Action::WatchReassignments => "check that the reassignments make progress".into(),
+        Action::ContinueReassignment => {
+            "repeat the reassignment's --execute command, unless it is still running. It finishes \
+             the partitions, and restores the throttles and min ISRs"
+                .into()
+        }
         Action::ConfirmStop => {
             "read the warnings. Unless you accept them, stop only once this check passes, and \
              follow its steps until then".into()
@@ -234,7 +257,8 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
 
 fn with_commands(mut advice: String, step: &Step) -> Remedy {
     if let Some(command) = recovery(&step.action, "recover") {
-        let commands = vec![command];
+        let dump = (step.action == Action::CompareLogs).then(|| DUMP_LOG.to_owned());
+        let commands = dump.into_iter().chain([command]).collect();
         return Remedy { advice, commands };
     }
 

@@ -317,6 +317,41 @@ async fn file_and_journal_are_bound_to_their_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn check_prints_the_command_that_continues_the_run() {
+    let mut f = Fixture::with_slow_copy().await;
+    let directory = f.cluster.dir().to_owned();
+    let home = [f.expand("XDG_STATE_HOME=@state")];
+    let run = async |line: &str| finish(start_with_env(line, &directory, &home)).await;
+
+    run(&f.line("reassignments --execute @file --yes --throttle 77 --wait 1ms")).await;
+    f.cluster.heal_all();
+    let check = f.line("check --wait 2m --settle 0s");
+    let report = run(&check).await.stdout;
+    let commands: Vec<_> = report
+        .lines()
+        .filter(|line| line.contains(" --bootstrap-server "))
+        .collect();
+    assert_eq!(commands.len(), 1, "{report}");
+
+    let continued = run(commands[0].trim().strip_prefix("klamm ").unwrap()).await;
+    assert_eq!(continued.code, Some(0), "{continued}");
+    f.assert_finished(&[1, 2, 3], "").await;
+    let report = run(&check).await.stdout;
+    assert!(!report.contains("journal"), "{report}");
+
+    // A damaged journal is unknown, but does not fail the check.
+    let id = usable_cluster(&f.admin).await.id;
+    fs::write(
+        f.expand(&format!("@state/klamm/reassignments-{id}.json")),
+        "{",
+    )
+    .unwrap();
+    let finished = run(&check).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    assert!(finished.stderr.contains("failed to read"), "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_file_changes_nothing() {
     let f = Fixture::new(&[&[1, 2], &[1, 2]]).await;
     let write = |entry: &str| {

@@ -316,7 +316,7 @@ fn election_report_lists_at_most_ten_partitions_per_error() {
 }
 
 #[test]
-fn long_election_table_shows_its_first_rows_and_the_totals_on_a_terminal() {
+fn long_election_table_is_summarized_by_topic_on_a_terminal() {
     let report = report(Vec::from_iter(
         (0..40).map(|n| row("a", n, Outcome::Changed, 2, 1)),
     ));
@@ -325,7 +325,7 @@ fn long_election_table_shows_its_first_rows_and_the_totals_on_a_terminal() {
         ..Look::default()
     };
     let text = results(&report, Format::Table, terminal);
-    assert!(text.contains("and 10 more rows"), "{text}");
+    assert!(text.contains("\na      elected          40  "), "{text}");
     assert!(text.ends_with(&summary(&report, terminal)), "{text}");
     assert!(results(&report, Format::Table, Look::default()).contains("a-39"));
 }

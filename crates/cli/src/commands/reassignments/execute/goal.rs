@@ -7,6 +7,7 @@ use klamm_plan::{BrokerId, Controllers, ReassignmentGoal, View};
 
 use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
 use crate::connect::add_fallback_server;
+use crate::engines::reassignment::command_line;
 use crate::engines::remedy::goals::{generate_args, level_factors};
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -42,10 +43,7 @@ pub(super) fn require_empty(
             abridged(names, MAX_NAMED)
         ))
         .next("keep the broker running, and move them too:")
-        .commands(vec![
-            generate_again(goal, args),
-            super::command_line(&execute),
-        ]))
+        .commands(vec![generate_again(goal, args), command_line(&execute)]))
 }
 
 /// Fails if a broker to fill has received nothing, although other partitions could move to it.
