@@ -23,8 +23,8 @@ const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 const AUTHORIZER_TIMEOUT: Duration = Duration::from_secs(2);
 const AUTHORIZER: &str = "authorizer.class.name";
 
-/// Returns the selected topics, and the brokers that appear drained. With `--wait`, this polls until
-/// the preferred replicas are in sync.
+/// Returns the selected topics, and the brokers that appear drained. With `--wait`, this polls
+/// until the preferred replicas are in sync.
 pub(super) async fn before(
     admin: &Admin,
     election: &Election<'_>,

@@ -8,6 +8,7 @@ use klamm_plan::{Cause, View};
 
 use super::Remedy;
 use super::wording::{Context, recovery, word};
+use crate::ui::command;
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
 const GUIDE: &str = "docs/guides/incidents.md";
@@ -52,7 +53,7 @@ impl StepList {
         self.0.push(entry);
     }
 
-    /// Builds the last command of each recovery from `args`, which have this run's journal and flags.
+    /// Builds each `recover` command from `args`, which have this run's journal and flags.
     pub(crate) fn recovering_with(mut self, args: &str) -> Self {
         for Entry { step, remedy, .. } in &mut self.0 {
             if let Some(command) = recovery(&step.action, args) {
@@ -186,9 +187,10 @@ fn indented(remedy: &Remedy, look: Look) -> String {
         .map(|case| wrapped(case, INDENT, look.width))
         .collect();
 
-    // A command is not wrapped, so that it can be pasted.
-    for command in &remedy.commands {
-        text += &format!("{INDENT}  {}\n", printable(command));
+    for line in &remedy.commands {
+        // Continuation lines would push a loop over many topics off the screen.
+        let width = look.width.filter(|_| line.starts_with("klamm "));
+        text += &command::wrapped(line, &format!("{INDENT}  "), width);
     }
     text
 }
