@@ -70,7 +70,7 @@ use std::time::Duration;
 use klamm_plan::{Finding, PartitionId, PlanError, Unverified};
 use thiserror::Error;
 
-pub use admission::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
+pub use admission::{Admission, AdmissionResult, AdmissionStep, MissingRecords, PossibleLoss};
 pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
 pub use file::reassignment::ReassignmentJournalFile;

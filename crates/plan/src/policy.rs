@@ -1,7 +1,7 @@
 //! Decides whether evidence against a new leader refuses that broker, or only causes a warning.
 //!
-//! A test compares [`Command::refuses`] with "What klamm refuses" in `docs/guides/safety.md`. This
-//! module is only for `klamm-client` and `klamm-cli`.
+//! "What klamm refuses" in `docs/guides/safety.md` states [`Command::refuses`] as four rules and
+//! their exceptions, and so does its test. This module is only for `klamm-client` and `klamm-cli`.
 
 /// A command that gives brokers leadership, with its protective flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,10 +21,9 @@ pub enum Command {
 pub enum Evidence {
     /// Its defaults would delete or reject records.
     HarmfulSetting,
-    /// It has a wide [`Gap`](crate::Gap).
+    /// It has a wide [`Gap`](crate::Gap). That includes one under its defaults if the topic's configs
+    /// were not read: on a healthy broker, that ends within minutes, but a deletion is permanent.
     WideGap,
-    /// It has a wide gap under its defaults, which the topic's unread configs may explain.
-    UnprovenGap,
     /// Its gaps are narrow, or are in partitions that have a faulty leader or that it will not lead.
     ExcusedGap,
     /// It has a [recorded refusal](crate::Refusals), and its logs are not proven to be complete.
@@ -35,6 +34,8 @@ pub enum Evidence {
     Unreadable,
     /// The user may not read the brokers' settings.
     DeniedSettings,
+    /// The comparison of logs needs a request that the user may not send, or that the brokers lack.
+    DeniedLogs,
     /// A listener that works on the present leaders is broken or missing.
     BrokenListener,
 }
@@ -49,34 +50,33 @@ impl Command {
     /// Whether `evidence` refuses the broker. Otherwise, it causes at most a warning.
     pub fn refuses(self, evidence: Evidence) -> bool {
         use Evidence::{
-            BrokenListener, DeniedSettings, ExcusedGap, GapAfterRestart, HarmfulSetting,
-            RecordedRefusal, UnprovenGap, Unreadable, WideGap,
+            BrokenListener, DeniedLogs, DeniedSettings, ExcusedGap, GapAfterRestart,
+            HarmfulSetting, RecordedRefusal, Unreadable, WideGap,
         };
 
         match self {
             Self::Move { pace, strict } => match evidence {
                 RecordedRefusal => pace || strict,
-                // A healthy broker's unproven gap ends within minutes, but a deletion is permanent.
-                HarmfulSetting | WideGap | UnprovenGap => strict,
-                // An unpaced move does not require DESCRIBE_CONFIGS, and probes no listener.
-                Unreadable | DeniedSettings | BrokenListener => pace && strict,
+                HarmfulSetting | WideGap | Unreadable => strict,
+                // An unpaced move requires no permission to read, and probes no listener.
+                DeniedSettings | DeniedLogs | BrokenListener => pace && strict,
                 ExcusedGap | GapAfterRestart => false,
             },
             Self::Roll { expect, strict } => match evidence {
                 RecordedRefusal | GapAfterRestart => true,
-                HarmfulSetting | WideGap | UnprovenGap => expect || strict,
-                // With either flag alone, a broker that has become unreadable can still be reverted.
-                Unreadable | DeniedSettings => expect && strict,
+                HarmfulSetting | WideGap => expect || strict,
+                Unreadable => strict,
+                DeniedSettings | DeniedLogs => expect && strict,
                 // A roll compares a node's listeners with those from before its restart instead.
                 ExcusedGap | BrokenListener => false,
             },
             Self::Reassignment { strict } => match evidence {
                 HarmfulSetting | WideGap | RecordedRefusal | BrokenListener => true,
-                UnprovenGap | Unreadable | DeniedSettings => strict,
+                Unreadable | DeniedSettings | DeniedLogs => strict,
                 ExcusedGap | GapAfterRestart => false,
             },
             Self::CheckStop { strict } => match evidence {
-                HarmfulSetting | WideGap | UnprovenGap | Unreadable => strict,
+                HarmfulSetting | WideGap | Unreadable | DeniedLogs => strict,
                 // A check does not require DESCRIBE_CONFIGS on the cluster.
                 DeniedSettings => false,
                 ExcusedGap | RecordedRefusal | GapAfterRestart | BrokenListener => false,

@@ -252,7 +252,7 @@ fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
 
     let is_lenient_approval = outcome.passed && !args.stop.is_empty() && !args.evidence.strict;
     if is_lenient_approval
-        && report.has_caveats()
+        && (!report.unverified.is_empty() || successors::is_refusable(outcome))
         && let Some(step) = confirm_stop(view, &args.stop)
     {
         report.steps.push(view, step, args.strict_command());

@@ -18,8 +18,8 @@ use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
 pub(crate) use admission::{
-    AdmissionRow, Trials, caveats, note_untested, proven_leaders, refusal_problem, repair,
-    untested, warn_about_preview,
+    AdmissionRow, Trials, caveats, harm, note_untested, proven_leaders, refusal_problem, repair,
+    untested, warn_about_preview, warnings,
 };
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
 pub(crate) use journal::{Journal, open_problem, save_problem};

@@ -58,9 +58,9 @@ pub(super) use self::compare::{Accepted, Role, compare, is_retention, logs};
 use self::compare::{Comparison, compare_listeners};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
-pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords};
+pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords, PossibleLoss};
 pub(super) use self::screen::{
-    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, screen, successors,
+    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, preview, screen, successors,
 };
 pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
 use self::traffic::{Search, Traffic};

@@ -264,7 +264,7 @@ impl<'a> Check<'a> {
         read_elrs(admin, outcome).await;
 
         if self.options.stop.is_empty() {
-            outcome.profiles = survey(admin, &outcome.view).await;
+            boxed(add_profiles(admin, outcome)).await;
             boxed(racks::read_fenced(admin, outcome)).await;
         } else {
             boxed(successors::screen(admin, &self.options, outcome)).await;
@@ -389,6 +389,23 @@ impl<'a> Check<'a> {
         } else {
             view.check_health_allowing_reassignments()
         }
+    }
+}
+
+/// Adds the nodes' profiles, and one note if the user may not read them.
+async fn add_profiles(admin: &Admin, outcome: &mut CheckOutcome) {
+    let mut is_denied = false;
+    for (id, result) in survey(admin, &outcome.view).await {
+        match result {
+            Ok(profile) => outcome.profiles.extend([(id, profile)]),
+            Err(error) => is_denied |= error.is_denied() && outcome.view.brokers.contains_key(&id),
+        }
+    }
+
+    if is_denied {
+        let subject = "that the brokers' settings agree";
+        let reason = "the user lacks DESCRIBE_CONFIGS on the cluster";
+        outcome.notes.push(Unverified::new(None, subject, reason));
     }
 }
 

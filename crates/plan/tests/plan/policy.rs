@@ -1,69 +1,80 @@
-//! The manual's table of refusals is the policy.
+//! The policy is the four rules of "What klamm refuses" in the manual, with their exceptions.
 
-use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::policy::Command::{self, CheckStop, Move, Reassignment, Roll};
+use klamm_plan::policy::Evidence;
 
-const PAGE: &str = include_str!("../../../../docs/guides/safety.md");
-
-const HEADER: &str =
-    "| The new leader | A move | `roll` | `reassignments --execute` | `check --stop` |";
-
-/// The evidence of each row, with a part of its description.
-const ROWS: [(Evidence, &str); 8] = [
-    (Evidence::HarmfulSetting, "would delete or reject records"),
-    (Evidence::WideGap, "has a wide gap"),
-    (Evidence::UnprovenGap, "seems to have a wide gap"),
-    (Evidence::ExcusedGap, "only narrow gaps"),
-    (Evidence::RecordedRefusal, "recorded refusal"),
-    (Evidence::GapAfterRestart, "restarted by this roll"),
-    (Evidence::Unreadable, "a request for settings or logs fails"),
-    (Evidence::BrokenListener, "listener"),
-];
-
-/// Whether `cell` says that a command with these flags refuses the broker.
-fn predicts_refusal(cell: &str, [pace, expect, strict]: [bool; 3]) -> bool {
-    match cell {
-        "always" => true,
-        "never" | "n/a" | "see below" => false,
-        "`--strict`" => strict,
-        "`--pace` or `--strict`" => pace || strict,
-        "`--pace` and `--strict`" => pace && strict,
-        "`--expect` or `--strict`" => expect || strict,
-        "`--expect` and `--strict`" => expect && strict,
-        _ => panic!("unknown cell: {cell}"),
+/// Requires that `evidence` refuses a broker in exactly the commands that `rule` selects. `rule`
+/// also receives whether the command is strict.
+fn assert_rule(evidence: Evidence, rule: impl Fn(Command, bool) -> bool) {
+    for (flag, strict) in [(false, false), (false, true), (true, false), (true, true)] {
+        for command in [
+            Move { pace: flag, strict },
+            Roll {
+                expect: flag,
+                strict,
+            },
+            Reassignment { strict },
+            CheckStop { strict },
+        ] {
+            let is_refused = command.refuses(evidence);
+            assert_eq!(
+                is_refused,
+                rule(command, strict),
+                "{command:?}: {evidence:?}"
+            );
+        }
     }
 }
 
 #[test]
-fn table_in_the_manual_predicts_every_decision() {
-    let table = PAGE.lines().skip_while(|&line| line != HEADER);
-    let rows: Vec<_> = table.skip(2).take_while(|line| !line.is_empty()).collect();
-    assert_eq!(rows.len(), ROWS.len());
+fn narrow_gap_only_warns() {
+    assert_rule(Evidence::ExcusedGap, |_, _| false);
+}
 
-    for (row, (evidence, description)) in rows.into_iter().zip(ROWS) {
-        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
-        assert!(cells[0].contains(description), "{evidence:?}: {row}");
+#[test]
+fn only_strict_refuses_a_failed_comparison() {
+    assert_rule(Evidence::Unreadable, |_, strict| strict);
+}
 
-        for bits in 0..8 {
-            let flags @ [pace, expect, strict] = [1, 2, 4].map(|bit| bits & bit != 0);
-            let columns = [
-                Command::Move { pace, strict },
-                Command::Roll { expect, strict },
-                Command::Reassignment { strict },
-                Command::CheckStop { strict },
-            ];
-            for (index, command) in (1..).zip(columns) {
-                let predicted = predicts_refusal(cells[index], flags);
-                assert_eq!(command.refuses(evidence), predicted, "{command:?}: {row}");
-
-                // A missing permission is a failed request, which only a check excuses.
-                if evidence == Evidence::Unreadable {
-                    let is_check = matches!(command, Command::CheckStop { .. });
-                    assert_eq!(
-                        command.refuses(Evidence::DeniedSettings),
-                        predicted && !is_check
-                    );
-                }
-            }
-        }
+#[test]
+fn reassignment_and_declared_roll_refuse_harm_without_strict() {
+    for harm in [Evidence::HarmfulSetting, Evidence::WideGap] {
+        assert_rule(harm, |command, strict| {
+            strict || matches!(command, Reassignment { .. } | Roll { expect: true, .. })
+        });
     }
+}
+
+#[test]
+fn only_the_override_ignores_a_recorded_refusal() {
+    // A check has no file.
+    assert_rule(Evidence::RecordedRefusal, |command, _| {
+        command != Command::OVERRIDE && !matches!(command, CheckStop { .. })
+    });
+}
+
+#[test]
+fn missing_permission_takes_a_second_flag() {
+    for denial in [Evidence::DeniedSettings, Evidence::DeniedLogs] {
+        assert_rule(denial, |command, strict| match command {
+            Move { pace: flag, .. } | Roll { expect: flag, .. } => flag && strict,
+            Reassignment { .. } => strict,
+            CheckStop { .. } => strict && denial == Evidence::DeniedLogs,
+        });
+    }
+}
+
+#[test]
+fn broken_listener_refuses_in_a_reassignment_and_a_paced_strict_move() {
+    assert_rule(Evidence::BrokenListener, |command, strict| match command {
+        Move { pace, .. } => pace && strict,
+        _ => matches!(command, Reassignment { .. }),
+    });
+}
+
+#[test]
+fn gap_after_a_restart_stops_every_roll() {
+    assert_rule(Evidence::GapAfterRestart, |command, _| {
+        matches!(command, Roll { .. })
+    });
 }

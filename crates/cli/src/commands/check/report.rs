@@ -17,6 +17,7 @@ use super::causes::Diagnosis;
 use super::risks::Risks;
 use super::steps::Steps;
 use super::{effects, sections, successors};
+use crate::engines::leadership::AdmissionRow;
 use crate::engines::reassignment::UnfinishedRun;
 use crate::engines::remedy::StepList;
 use crate::ui::drained;
@@ -45,6 +46,8 @@ pub(super) struct Report {
     /// Missing evidence that does not change the verdict.
     #[serde(serialize_with = "as_strings", skip_serializing_if = "Vec::is_empty")]
     pub(super) notes: Vec<Unverified>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    successors: Vec<AdmissionRow>,
     causes: Vec<Diagnosis>,
     #[serde(skip)]
     effects: Vec<TopicEffect>,
@@ -125,6 +128,7 @@ impl Report {
         Self {
             ok: outcome.passed,
             notes: outcome.notes.clone(),
+            successors: outcome.successors.iter().map(Into::into).collect(),
             ..Self::of(situation, &outcome.assessment, steps, reassignment)
         }
     }
@@ -170,6 +174,7 @@ impl Report {
             unverified: assessment.unverified.clone(),
             unverified_advice: Steps(steps.select(BTreeSet::is_empty)),
             notes: Vec::new(),
+            successors: Vec::new(),
             causes: causes.iter().map(diagnosis).collect(),
             effects: advice::effects(situation),
             down_rack: down_rack(unfiltered, &causes),

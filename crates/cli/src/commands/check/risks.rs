@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use klamm_plan::advice::{
     Action, MAX_RISKS_PER_KIND, Mitigation, Situation, UnfinishedWork, risk_steps,
 };
-use klamm_plan::{BrokerId, Correction, FindingKind};
+use klamm_plan::{BrokerId, Cluster, Correction, FindingKind};
 use serde::Serialize;
 
 use super::steps::Steps;
@@ -53,7 +53,7 @@ impl Risks {
         };
         let steps = risk_steps(situation, &standing, &maintenance, &unfinished);
         let steps = StepList::new(view, steps)
-            .with_procedures(retention_procedure)
+            .with_procedures(|action| retention_procedure(action, &unfiltered.cluster))
             .continuing_with(reassignment.and_then(UnfinishedRun::command));
 
         let rows = standing
@@ -107,7 +107,7 @@ impl Risks {
     }
 }
 
-fn retention_procedure(action: &Action) -> Option<Remedy> {
+fn retention_procedure(action: &Action, cluster: &Cluster) -> Option<Remedy> {
     let Action::Mitigate(Mitigation::Correct(corrections)) = action else {
         return None;
     };
@@ -120,7 +120,8 @@ fn retention_procedure(action: &Action) -> Option<Remedy> {
         return None;
     };
 
-    let mut procedure = Procedure::new(broker, Fault::Retention, is_drained);
+    let mut procedure =
+        Procedure::new(broker, Fault::Retention, is_drained).without_record(cluster);
     procedure.last_step = match is_drained {
         true => "return its leadership only with --pace --strict, which compares its logs",
         false => "repeat this check",

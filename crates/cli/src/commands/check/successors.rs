@@ -3,7 +3,7 @@
 use klamm_client::leadership::CheckOutcome;
 use klamm_plan::advice::Action;
 
-use crate::engines::leadership::{Procedure, caveats};
+use crate::engines::leadership::{self, Procedure, caveats};
 use crate::engines::remedy::Remedy;
 
 /// Returns the next step for a successor that a strict check has refused.
@@ -16,7 +16,8 @@ pub(super) fn remedy(outcome: &CheckOutcome, action: &Action) -> Option<Remedy> 
         .successors
         .iter()
         .find(|admission| admission.broker == broker)?;
-    let procedure = Procedure::of(refusal, &outcome.unfiltered().cluster)?;
+    let cluster = &outcome.unfiltered().cluster;
+    let procedure = Procedure::of(refusal, cluster)?.without_record(cluster);
     Some(Remedy {
         advice: procedure.advice(),
         commands: procedure.lines(),
@@ -27,11 +28,17 @@ pub(super) fn warnings(outcome: &CheckOutcome) -> Vec<String> {
     outcome
         .successors
         .iter()
-        .flat_map(|admission| admission.warnings.clone())
+        .flat_map(leadership::warnings)
         .collect()
 }
 
-/// Returns a suffix for the closing line, if a strict check would refuse a successor.
+/// Returns a suffix for the closing line, if a successor would delete or reject records.
 pub(super) fn caveat(outcome: &CheckOutcome) -> String {
     caveats(&outcome.successors, &[].into())
+}
+
+/// Whether a strict check would refuse a successor for its settings or its logs.
+pub(super) fn is_refusable(outcome: &CheckOutcome) -> bool {
+    let mut successors = outcome.successors.iter();
+    successors.any(|found| !found.settings.is_empty() || found.missing_records.is_some())
 }

@@ -164,6 +164,12 @@ pub(crate) fn recorded_problem(
         return problem.next(next).commands(vec![command::restore(path)]);
     }
 
+    if refusal.needs_topic_configs {
+        let apply = command::planned(&format!("apply {}", command::operand(path)));
+        let next = "apply this election's plan file instead, which reads those configs:";
+        return problem.next(next).commands(vec![apply]);
+    }
+
     match Procedure::of(refusal, cluster) {
         // A file that has another broker's drain can take no further one, and applies no election.
         Some(mut procedure) if drained.is_empty() => {

@@ -11,8 +11,8 @@ use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
-    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_drains,
-    warn_about_lag,
+    Trials, caveats, note_backoff, note_untested, proven_leaders, refusal_problem,
+    warn_about_drains, warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -196,6 +196,8 @@ impl PlannedElection<'_> {
         if self.request.pace {
             proven.extend(before.into_iter().flat_map(proven_leaders));
             report.add_caveats(&proven, &admissions);
+        } else {
+            report.caveats = caveats(&admissions, &[].into());
         }
         report
     }

@@ -159,7 +159,9 @@ impl Advisor<'_> {
         let advice = roll.advice();
         let mut lines = Vec::new();
         for choice in &advice.choices {
-            lines.extend(self.lines(choice, !advice.not_restarted.is_empty()));
+            let has_failed_command = !advice.not_restarted.is_empty();
+            let revert = self.unreadable_revert(choice, &advice.unreadable);
+            lines.extend(revert.unwrap_or_else(|| self.lines(choice, has_failed_command)));
             if let RollChoice::Recopy(id) = *choice
                 && roll.current_plan().refusals.may_be_compacted(id)
             {
@@ -176,6 +178,26 @@ impl Advisor<'_> {
             Some(StopCause::Mismatch(it)) if is_harmless(it) => [accepting, lines].concat(),
             _ => [lines, accepting].concat(),
         }
+    }
+
+    /// Returns the lines of a strict roll's revert without `--strict`, if a broker is `unreadable`.
+    fn unreadable_revert(
+        &self,
+        choice: &RollChoice,
+        unreadable: &BTreeSet<BrokerId>,
+    ) -> Option<Vec<String>> {
+        let is_revert = matches!(choice, RollChoice::Revert(_));
+        if !is_revert || unreadable.is_empty() || !self.args.options().strict {
+            return None;
+        }
+
+        let args = &self.args.with_waiver(&Waiver::OmitStrict)?;
+        let mut lines = Advisor { args, ..*self }.lines(choice, false);
+        *lines.first_mut()? += &format!(
+            "; this omits --strict, which could refuse it because klamm cannot read {}",
+            named(unreadable)
+        );
+        Some(lines)
     }
 
     /// Returns the command that continues with a `waiver`, below a comment that says what it accepts.

@@ -9,7 +9,7 @@ use klamm_plan::{BrokerId, RollPhase, RollProgress};
 
 use super::advice::named;
 use super::changes::Printed;
-use crate::engines::leadership::Trials;
+use crate::engines::leadership::{Trials, harm, warnings};
 use crate::ui::command::{self, flag};
 use crate::ui::output::Output;
 use crate::ui::progress::left_suffix;
@@ -27,7 +27,7 @@ const SLOW_START: Duration = Duration::from_secs(60);
 pub(super) struct Progress<'a> {
     out: &'a Output,
     trials: &'a Trials<'a>,
-    /// The brokers that have received leadership despite their settings.
+    /// The brokers that have received leadership despite their settings or their logs.
     pub(super) differing: Vec<Admission>,
     /// The steps that this run has begun.
     pub(super) steps: Vec<BTreeSet<BrokerId>>,
@@ -157,12 +157,12 @@ impl<'a> Progress<'a> {
     }
 
     fn warn_about(&mut self, admission: Admission) {
-        for warning in &admission.warnings {
+        for warning in warnings(&admission) {
             if self.warned.insert(warning.clone()) {
-                self.out.warn(warning);
+                self.out.warn(&warning);
             }
         }
-        if !admission.settings.is_empty() || admission.missing_records.is_some() {
+        if harm(&admission).is_some() {
             self.differing.retain(|it| it.broker != admission.broker);
             self.differing.push(admission);
         }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use klamm_client::leadership::{Admission, RollPart};
 use klamm_plan::{BrokerId, Change, RollPlan, RollState};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::changes;
-use crate::engines::leadership::caveats;
+use crate::engines::leadership::{AdmissionRow, caveats};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{Align, Look, Style, Table, closing, first_rows, plural, word};
@@ -25,8 +25,12 @@ pub(super) struct Report<'a> {
     /// The part that has succeeded. The plan of half a step lacks the caller's later nodes.
     #[serde(skip)]
     pub(super) completed: Option<RollPart>,
-    /// The brokers that have received leadership despite their settings.
-    #[serde(skip)]
+    /// The brokers that have received leadership despite their settings or their logs.
+    #[serde(
+        rename = "admissions",
+        serialize_with = "as_rows",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub(super) differing: Vec<Admission>,
     #[serde(skip)]
     untested: BTreeSet<BrokerId>,
@@ -173,4 +177,8 @@ impl Row<'_> {
             self.state
         )
     }
+}
+
+fn as_rows<S: Serializer>(admissions: &[Admission], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(admissions.iter().map(AdmissionRow::from))
 }

@@ -1,9 +1,10 @@
 //! Reports how a paced command has tested its new leaders.
 
 use std::collections::BTreeSet;
+use std::ops::Not;
 
 use klamm_client::BrokerId;
-use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event};
+use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event, PossibleLoss};
 use klamm_plan::{Cluster, View};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -27,6 +28,8 @@ pub(crate) struct AdmissionRow {
     step: Option<&'static str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Not::not")]
+    may_lose_records: bool,
 }
 
 impl From<&Admission> for AdmissionRow {
@@ -38,6 +41,8 @@ impl From<&Admission> for AdmissionRow {
             stranded: admission.stranded.as_ref().map(ToString::to_string),
             step: admission.step.map(AdmissionStep::name),
             warnings: admission.warnings.clone(),
+            may_lose_records: admission.is_admitted()
+                && (admission.deletes_as_leader() || admission.possible_loss.is_some()),
         }
     }
 }
@@ -123,10 +128,24 @@ impl<'a> Trials<'a> {
     }
 }
 
+/// Iterates over the warnings about a broker, and then the repair of replicas that it only follows.
+pub(crate) fn warnings(admission: &Admission) -> impl Iterator<Item = String> {
+    let broker = admission.broker;
+    let repair = (admission.possible_loss == Some(PossibleLoss::Failover)).then(|| {
+        format!(
+            "to keep those records: if 'klamm check --stop {broker} --strict' passes, stop broker \
+             {broker}, move the directories of its incomplete replicas out of its log.dirs, and \
+             start it"
+        )
+    });
+
+    admission.warnings.iter().cloned().chain(repair)
+}
+
 /// Names the brokers that have received their leaderships without a test, or despite a difference.
 pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
     for admission in admissions {
-        admission.warnings.iter().for_each(|it| out.warn(it));
+        warnings(admission).for_each(|warning| out.warn(&warning));
         if admission.result == AdmissionResult::Untested {
             out.note(&admission.to_string());
         }
@@ -136,7 +155,7 @@ pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
 /// Shows what the comparison of a dry run or a prompt has found.
 pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
     for admission in admissions {
-        admission.warnings.iter().for_each(|it| out.warn(it));
+        warnings(admission).for_each(|warning| out.warn(&warning));
         if !admission.is_admitted() {
             let Admission { broker, detail, .. } = admission;
             let condition = if admission.is_transient {
@@ -190,12 +209,9 @@ pub(crate) fn proven_leaders(cluster: &Cluster) -> BTreeSet<BrokerId> {
 /// or their logs, and those that are `untested`.
 pub(crate) fn caveats(admissions: &[Admission], untested: &BTreeSet<BrokerId>) -> String {
     let mut text = String::new();
-    for it in admissions {
-        if it.is_admitted() && !it.settings.is_empty() {
-            let (broker, keys) = (it.broker, it.settings.join(", "));
-            text += &format!("; warning: broker {broker} deletes or rejects records ({keys})");
-        } else if it.is_admitted() && it.missing_records.is_some() {
-            text += &format!("; warning: electing broker {} deletes records", it.broker);
+    for admission in admissions {
+        if let Some(harm) = harm(admission).filter(|_| admission.is_admitted()) {
+            text += &format!("; warning: {harm}");
         }
     }
     if !untested.is_empty() {
@@ -204,13 +220,32 @@ pub(crate) fn caveats(admissions: &[Admission], untested: &BTreeSet<BrokerId>) -
     text
 }
 
+/// Describes the worst that a broker does to records, if it does anything.
+pub(crate) fn harm(admission: &Admission) -> Option<String> {
+    let broker = admission.broker;
+    if !admission.settings.is_empty() {
+        let keys = admission.settings.join(", ");
+        return Some(format!(
+            "broker {broker} deletes or rejects records ({keys})"
+        ));
+    }
+    if admission.missing_records.is_some() {
+        return Some(format!("electing broker {broker} deletes records"));
+    }
+
+    Some(match admission.possible_loss? {
+        PossibleLoss::Failover => format!("a failover to broker {broker} would delete records"),
+        _ => format!("broker {broker} lacks old records, which its election deletes"),
+    })
+}
+
 /// Explains why a broker was not admitted. `cluster` is the state after the run.
 pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Problem {
     let broker = admission.broker;
     let problem = Problem::failure(format!("broker {broker} was not admitted as a leader"))
         .because(&admission.detail);
     if let Some(procedure) = Procedure::of(admission, cluster) {
-        return procedure.add_to(problem);
+        return procedure.without_record(cluster).add_to(problem);
     }
 
     if admission.is_transient {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionStep, MissingRecords};
+use klamm_plan::advice::is_internal_topic;
 use klamm_plan::{Cluster, Gap};
 use serde_json::json;
 
@@ -14,6 +15,8 @@ use crate::ui::escape::quoted;
 
 /// The number of partitions in a printed deletion, which must fit on a command line.
 const MAX_DELETIONS: usize = 50;
+/// The number of replicas that are listed as suspects. `klamm check` must fit on a screen.
+const MAX_SUSPECTS: usize = 20;
 
 /// Why a broker must not lead.
 #[derive(Clone, Copy)]
@@ -48,6 +51,8 @@ pub(crate) struct Procedure<'a> {
     pub(crate) last_step: &'static str,
     /// The command that makes the refused elections without a check.
     unchecked: Option<String>,
+    /// The replicas that may be incomplete, if no later command can list those that are.
+    suspects: Vec<String>,
 }
 
 impl<'a> Procedure<'a> {
@@ -65,6 +70,7 @@ impl<'a> Procedure<'a> {
             stop_check: command::klamm(&format!("check --stop {broker} --strict")),
             last_step: "repeat this command",
             unchecked: None,
+            suspects: Vec::new(),
         }
     }
 
@@ -81,6 +87,21 @@ impl<'a> Procedure<'a> {
             fault,
             !cluster.prefers(admission.broker),
         ))
+    }
+
+    /// Adapts the steps to a command that has recorded the refusal in no file. Without a drain, they
+    /// have no file either, and list every replica that the broker follows.
+    pub(crate) fn without_record(mut self, cluster: &Cluster) -> Self {
+        let broker = self.broker;
+        self.suspects = cluster
+            .partitions()
+            // Kafka's internal topics are compacted, whatever the broker's defaults are.
+            .filter(|(topic, ..)| !is_internal_topic(topic))
+            .filter(|(.., partition)| partition.replicas.contains(&broker))
+            .filter(|(.., partition)| partition.leader.is_some_and(|id| id != broker))
+            .map(|(topic, _, partition)| format!("{topic}-{}", partition.index))
+            .collect();
+        self
     }
 
     /// Offers to apply or to restore the plan at `path` without a check.
@@ -140,7 +161,7 @@ impl<'a> Procedure<'a> {
         };
 
         let mut steps = Vec::from_iter(plan.as_deref().map(|path| self.drain_step(path)));
-        steps.extend(self.repair_steps());
+        steps.extend(self.repair_steps(plan.as_deref()));
         steps.push(match &plan {
             Some(path) => (
                 format!("restore it, and then {}", self.last_step),
@@ -165,7 +186,7 @@ impl<'a> Procedure<'a> {
 
         // After the correction, only this record would reveal a narrow gap or a compaction.
         if let (Fault::Retention, Drain::Separate) = (self.fault, self.drain) {
-            comment += "; if the dry run warns, it records the refusal in that file";
+            comment += "; the dry run records its retention in that file";
             commands.push(command::planned(&format!("restore {path} --dry-run")));
         }
 
@@ -180,7 +201,8 @@ impl<'a> Procedure<'a> {
         (comment, commands)
     }
 
-    fn repair_steps(&self) -> Vec<(String, Vec<String>)> {
+    /// `plan` is the file of the broker's drain, if the steps have one.
+    fn repair_steps(&self, plan: Option<&Path>) -> Vec<(String, Vec<String>)> {
         let broker = self.broker;
         let correction = (
             format!("correct the setting on broker {broker}"),
@@ -188,29 +210,54 @@ impl<'a> Procedure<'a> {
         );
         match self.fault {
             Fault::Limits => vec![correction],
-            Fault::Retention => {
-                let copy = "copy its incomplete replicas again, if the next step lists any, even in a warning";
-                // Without that record, the next step compares only the partitions that it elects.
-                let otherwise = "#    if no plan file or journal has recorded the refusal, copy every \
-                                 replica that it follows in a topic that uses this default";
-                vec![correction, (copy.to_owned(), vec![otherwise.to_owned()])]
-            }
+            Fault::Retention => vec![correction, self.unlisted_copy_step(plan)],
             Fault::Logs(missing) => {
                 let review = format!(
                     "make sure that broker {broker} keeps the correct retention after a restart"
                 );
                 let names: Vec<_> = missing.replicas.iter().map(ToString::to_string).collect();
-                let copy = format!(
-                    "if this check passes, stop broker {broker}, move the directories below out of \
-                     its log.dirs, start it, and wait until it is in sync"
-                );
-                let list = format!("#    incomplete on broker {broker}: {}", names.join(" "));
-                vec![
-                    (review, Vec::new()),
-                    (copy, vec![self.stop_check.clone(), list]),
-                ]
+                let list = format!("incomplete on broker {broker}: {}", names.join(" "));
+                vec![(review, Vec::new()), self.copy_step(&list)]
             }
         }
+    }
+
+    /// Returns the copy for a broker whose logs can be compared only after its correction.
+    fn unlisted_copy_step(&self, plan: Option<&Path>) -> (String, Vec<String>) {
+        let copy = "copy its incomplete replicas again";
+        if let Some(path) = plan {
+            let dry_run =
+                command::planned(&format!("restore {} --dry-run", command::operand(path)));
+            return (format!("{copy}, if this dry run lists any"), vec![dry_run]);
+        }
+        if self.suspects.is_empty() {
+            let comment = format!("{copy}, if the next step lists any, even in a warning");
+            return (comment, Vec::new());
+        }
+
+        let (listed, others) = self
+            .suspects
+            .split_at(self.suspects.len().min(MAX_SUSPECTS));
+        let mut list = format!(
+            "may be incomplete, unless the topic sets its own value: {}",
+            listed.join(" ")
+        );
+        if !others.is_empty() {
+            list += &format!(" and the {} other replicas that it follows", others.len());
+        }
+        self.copy_step(&list)
+    }
+
+    fn copy_step(&self, list: &str) -> (String, Vec<String>) {
+        let comment = format!(
+            "if this check passes, stop broker {}, move the directories below out of its log.dirs, \
+             start it, and wait until it is in sync",
+            self.broker
+        );
+        (
+            comment,
+            vec![self.stop_check.clone(), format!("#    {list}")],
+        )
     }
 
     /// Returns the commands that accept the loss, each below a comment that says so.

@@ -143,6 +143,7 @@ impl<'a> Report<'a> {
         let unverified = execution.view.unverified.iter();
         report.unverified = unverified.map(ToString::to_string).collect();
         report.admissions = execution.admissions.iter().map(Into::into).collect();
+        report.caveats = caveats(&execution.admissions, &BTreeSet::new());
         report.is_complete = execution.is_complete(is_selected);
 
         let drained = plan.drained();

@@ -265,7 +265,7 @@ async fn refusal_outlasts_other_topics_and_plans() {
     case.set_retention(7).await;
     let lines = refusal.stderr.lines();
     let mut printed = lines.filter_map(|it| it.trim().strip_prefix("klamm "));
-    for (verb, status) in [("drain 2", 0), ("restore", 1)] {
+    for (verb, status) in [("drain 2", 0), ("restore", 0), ("restore", 1)] {
         let line = printed.next().unwrap();
         assert!(
             line.starts_with(verb) && line.contains("--pace --strict"),

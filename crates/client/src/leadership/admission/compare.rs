@@ -1,6 +1,7 @@
 //! Compares a broker with the present leaders of the partitions that it is to receive. This changes
 //! nothing in the cluster.
 
+mod effective;
 mod listeners;
 pub(crate) mod logs;
 mod settings;
@@ -8,7 +9,9 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Command, Evidence};
-use klamm_plan::{BrokerStatus, Expectations, ReassignmentPlan, Refusals, Unverified, View};
+use klamm_plan::{
+    BrokerStatus, Cluster, Expectations, ReassignmentPlan, Refusals, Unverified, View,
+};
 use klamm_protocol::SmallString;
 
 use self::logs::LogFindings;
@@ -44,6 +47,8 @@ pub(crate) struct Comparison {
     pub(crate) unverified: Vec<Unverified>,
     /// The brokers whose settings are unverified because the user may not read them.
     denied: BTreeSet<BrokerId>,
+    /// Whether [`Self::deleting`] may lack a broker, because a retention was not read.
+    has_unread_retention: bool,
     /// The listeners that klamm cannot probe on a present leader either, as behind a firewall.
     pub(crate) inconclusive: Vec<Unverified>,
     /// The objection to the listener that a trial is about to test.
@@ -85,7 +90,7 @@ pub(crate) async fn compare(
     policy: &Policy,
     role: Role<'_>,
 ) -> Comparison {
-    let pairs = find_pairs(view, incoming);
+    let pairs = find_pairs(view, &view.cluster, incoming);
     let mut result = Comparison::default();
     settings::compare(admin, view, &pairs, policy, role, &mut result).await;
     if let Role::Replica(_) = role {
@@ -103,20 +108,42 @@ pub(super) async fn compare_listeners(
     accepted: &Accepted,
     tested: Option<&str>,
 ) -> Comparison {
-    let pairs = find_pairs(view, incoming);
+    let pairs = find_pairs(view, &view.cluster, incoming);
     let excluded = &accepted.listeners;
     let mut result = Comparison::default();
     listeners::compare(admin, view, &pairs, excluded, tested, &mut result).await;
     Comparison { pairs, ..result }
 }
 
+/// Compares the settings of `broker` for every partition of `cluster` that it follows.
+pub(super) async fn compare_hosted(
+    admin: &Admin,
+    view: &View,
+    cluster: &Cluster,
+    broker: BrokerId,
+    policy: &Policy,
+) -> Comparison {
+    let pairs = find_pairs(view, cluster, &[(broker, hosted(cluster, broker))].into());
+    let mut result = Comparison::default();
+    settings::compare(admin, view, &pairs, policy, Role::Leader, &mut result).await;
+    Comparison { pairs, ..result }
+}
+
+fn hosted(cluster: &Cluster, broker: BrokerId) -> Vec<TopicPartition> {
+    cluster
+        .partitions()
+        .filter(|(.., partition)| partition.replicas.contains(&broker))
+        .map(|(name, _, partition)| TopicPartition::new(name.clone(), partition.index))
+        .collect()
+}
+
 /// An in-sync follower stands in for a leader that does not respond. Without one, the leader stays
 /// in the pair, and is reported as not verified.
-fn find_pairs(view: &View, incoming: &Incoming) -> Pairs {
+fn find_pairs(view: &View, cluster: &Cluster, incoming: &Incoming) -> Pairs {
     let mut pairs = Pairs::new();
     for (&broker, names) in incoming {
         for name in names {
-            let Some(partition) = find(&view.cluster, name) else {
+            let Some(partition) = find(cluster, name) else {
                 continue;
             };
             if partition.leader == Some(broker) {
@@ -176,7 +203,11 @@ impl Comparison {
                 let is_incoming = |name: &TopicPartition| names.contains(name);
                 let found =
                     logs::compare_refused(admin, view, broker, is_incoming, policy, refusals);
-                self.logs.insert(broker, boxed(found).await);
+                let mut found = boxed(found).await;
+                if let Some((evidence, _)) = &mut found.unverified {
+                    *evidence = Evidence::RecordedRefusal;
+                }
+                self.logs.insert(broker, found);
             } else {
                 unrecorded.insert(broker, names.clone());
             }
@@ -200,7 +231,9 @@ impl Comparison {
         }
         if !grounds.is_empty() {
             let awaits_logs = self.logs.get(&broker).is_some_and(|logs| {
-                logs.is_transient && command.refuses(logs.unverified_evidence())
+                let unverified = logs.unverified.as_ref();
+                logs.is_transient
+                    && unverified.is_some_and(|(evidence, _)| command.refuses(*evidence))
             });
             admission.is_transient = awaits_logs && grounds.len() == 1;
             admission.result = AdmissionResult::Deferred;
@@ -214,11 +247,34 @@ impl Comparison {
             .collect();
         if let Some(logs) = self.logs.get(&broker) {
             admission.missing_records = logs.objection.clone().map(|(missing, _)| missing.into());
+            admission.possible_loss = logs.warning.as_ref().map(|(loss, _)| *loss);
+            admission.needs_topic_configs = logs.needs_topic_configs;
         }
         admission
             .warnings
             .extend(self.inconclusive.iter().map(not_verified));
         admission
+    }
+
+    /// Returns the warning about a `broker` that deletes records of partitions that it follows, and
+    /// records it in `refusals`.
+    pub(super) fn record_follower(
+        &self,
+        broker: BrokerId,
+        refusals: &mut Refusals,
+    ) -> Option<Admission> {
+        refusals.insert(broker, *self.deleting.get(&broker)?);
+
+        let (settings, warnings): (Vec<_>, _) = self
+            .objections_to(broker)
+            .filter(|objection| is_retention(&objection.name))
+            .filter_map(|found| Some((settings::key(&found.name)?, found.detail.clone())))
+            .unzip();
+        Some(Admission {
+            settings: settings.into(),
+            warnings,
+            ..Admission::compared(broker)
+        })
     }
 
     /// Classifies an item of [`Self::unverified`].
@@ -244,8 +300,8 @@ impl Comparison {
             let step = Some(AdmissionStep::Logs);
             findings.push((logs.objection_evidence(), step, detail.clone()));
         }
-        if let Some(item) = &logs.unverified {
-            findings.push((logs.unverified_evidence(), None, not_verified(item)));
+        if let Some((evidence, item)) = &logs.unverified {
+            findings.push((*evidence, None, not_verified(item)));
         }
 
         let leaders = self.pairs.get(&broker);
@@ -256,7 +312,7 @@ impl Comparison {
             }
         }
 
-        if let Some(detail) = &logs.warning {
+        if let Some((_, detail)) = &logs.warning {
             findings.push((Evidence::ExcusedGap, None, detail.clone()));
         }
         findings

@@ -33,6 +33,13 @@ pub struct Admission {
     pub has_accepted_records: bool,
     /// The evidence in the broker's logs, if a strict run refuses the broker for it.
     pub missing_records: Option<Box<MissingRecords>>,
+    /// Set if the broker lacks records, but not even a strict run refuses it for that.
+    /// [`Self::warnings`] names the partitions.
+    pub possible_loss: Option<PossibleLoss>,
+    /// Whether the broker's recorded refusal can only be ended by a command that reads topic
+    /// configs. This field is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub needs_topic_configs: bool,
     /// Whether the broker is refused only for a state of its logs that ends by itself if it is
     /// healthy. This field is only for `klamm-cli`.
     #[doc(hidden)]
@@ -52,6 +59,17 @@ pub struct MissingRecords {
     pub replicas: BTreeSet<TopicPartition>,
     /// Whether the broker has compacted topics by default. No offset shows that, or its repair.
     pub may_be_compacted: bool,
+}
+
+/// What would make the other replicas delete the records that an admitted broker lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum PossibleLoss {
+    /// A later failover. The broker only follows those partitions, and can still copy them again.
+    Failover,
+    /// The election for which the broker was compared. Its [`Gap`]s are narrow, so that a raised
+    /// retention may explain them, or the present leader is faulty.
+    Election,
 }
 
 /// A step of an [`Admission`].
@@ -102,12 +120,14 @@ impl Admission {
             settings: Box::default(),
             has_accepted_records: false,
             missing_records: None,
+            possible_loss: None,
+            needs_topic_configs: false,
             is_transient: false,
             is_interrupted: false,
         }
     }
 
-    pub(super) fn compared(broker: BrokerId) -> Self {
+    pub(crate) fn compared(broker: BrokerId) -> Self {
         Self::new(broker, AdmissionResult::Compared, "it had no trial")
     }
 
@@ -134,6 +154,7 @@ impl Admission {
         // The findings of the other decision are kept.
         let mut other = self;
         known.missing_records = known.missing_records.take().or(other.missing_records);
+        known.possible_loss = known.possible_loss.max(other.possible_loss);
         other
             .warnings
             .retain(|warning| !known.warnings.contains(warning));

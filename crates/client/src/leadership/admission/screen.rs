@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::policy::Command;
-use klamm_plan::{Move, Obstacle, Plan, Refusals, Step, View};
+use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::{BrokerStatus, Move, Obstacle, Plan, Refusals, Step, View};
 
-use super::compare::{Role, compare, find_peer};
+use super::compare::{Role, compare, compare_hosted, find_peer};
 use super::{Admission, Policy, find};
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -36,9 +36,8 @@ pub(crate) async fn screen(
         // Such a run verifies nothing, so its preview shows only what it has found.
         comparison.unverified.clear();
         for logs in comparison.logs.values_mut() {
-            if !logs.has_refusal {
-                logs.unverified = None;
-            }
+            logs.unverified
+                .take_if(|(evidence, _)| *evidence != Evidence::RecordedRefusal);
         }
     }
 
@@ -47,6 +46,37 @@ pub(crate) async fn screen(
         .map(|&broker| comparison.decide(broker, policy.command))
         .filter(|decision| !decision.is_admitted() || !decision.warnings.is_empty())
         .collect()
+}
+
+/// Like [`screen`], for the preview of `plan`.
+///
+/// The preview of a restore also covers the partitions that the drained brokers only follow,
+/// because it guides their repair. Before the correction, a strict one records a broker that
+/// deletes their records. Afterwards, that record makes any preview list the incomplete replicas.
+pub(crate) async fn preview(
+    admin: &Admin,
+    view: &View,
+    plan: &Plan,
+    policy: &Policy,
+    refusals: &mut Refusals,
+) -> Vec<Admission> {
+    let mut restored = plan.drained();
+    restored.retain(|&id| plan.is_restore() && view.status(id) == Some(BrokerStatus::Responding));
+
+    let mut incoming = incoming_of(plan, view);
+    for &broker in &restored {
+        incoming.entry(broker).or_default();
+    }
+    let mut admissions = screen(admin, view, &incoming, policy, refusals).await;
+
+    restored.retain(|&id| policy.refuses(Evidence::HarmfulSetting) && !refusals.contains(id));
+    for broker in restored {
+        let comparison = compare_hosted(admin, view, &view.cluster, broker, policy).await;
+        if let Some(warning) = comparison.record_follower(broker, refusals) {
+            warning.merge_into(&mut admissions);
+        }
+    }
+    admissions
 }
 
 /// Whether `broker` can be compared with the leader of a partition, or with a follower in place of

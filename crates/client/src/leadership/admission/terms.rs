@@ -91,11 +91,14 @@ impl Policy {
     }
 
     pub(super) fn topic_configs(&self, admin: &Admin, view: &View) -> TopicConfigs {
-        let uses_zookeeper = view.uses_zookeeper || admin.client.pool().has_zookeeper_broker();
-        if uses_zookeeper {
+        if uses_zookeeper(admin, view) {
             self.zookeeper_topic_configs
         } else {
             TopicConfigs::Always
         }
     }
+}
+
+pub(super) fn uses_zookeeper(admin: &Admin, view: &View) -> bool {
+    view.uses_zookeeper || admin.client.pool().has_zookeeper_broker()
 }

@@ -51,10 +51,10 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             }
         }
         for logs in comparison.logs.values_mut() {
-            if strict_form.refuses(logs.unverified_evidence()) {
-                unverified.extend(logs.unverified.take());
-            } else {
-                outcome.notes.extend(logs.unverified.take());
+            match logs.unverified.take() {
+                Some((evidence, item)) if strict_form.refuses(evidence) => unverified.push(item),
+                Some((_, item)) => outcome.notes.push(item),
+                None => {}
             }
         }
 

@@ -267,7 +267,7 @@ impl<'a> Election<'a> {
             });
         self.stops_at_fault = health.is_some();
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
-        let gate = Gate::new(health, wait);
+        let mut gate = Gate::new(health, wait);
 
         let waves = (options.batch_size, options.pause);
         if options.pace {
@@ -281,11 +281,28 @@ impl<'a> Election<'a> {
 
         if options.strict && self.election_type == ElectionType::Preferred {
             self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
-            screen_unpaced(self, &policy, &gate, &mut sorted, &mut notify).await?;
+            self.settle_unusable(&mut sorted)?;
+            screen_unpaced(self, &policy, &mut gate, &mut sorted, &mut notify).await?;
             // The first wave needs a view with the offsets.
             self.view = None;
         }
         run_waves(self, &sorted, waves, gate, notify).await
+    }
+
+    /// Gives the partitions whose new leader is down or faulty their outcomes, and removes them.
+    /// That broker cannot be screened, so it must not be elected if it recovers before its wave.
+    fn settle_unusable(
+        &mut self,
+        partitions: &mut Vec<&TopicPartition>,
+    ) -> Result<(), LeadershipError> {
+        let is_unusable = |id: &&TopicPartition| {
+            let is_usable = |broker| self.view().is_usable(broker);
+            self.must_wait(id) && self.is_blocked(id) && !self.new_leader(id).is_some_and(is_usable)
+        };
+        let (unusable, others): (Vec<_>, _) = partitions.iter().copied().partition(is_unusable);
+
+        *partitions = others;
+        self.electable(&unusable).map(drop)
     }
 
     /// Elects leaders for the whole cluster at once, including topics that the user cannot

@@ -23,7 +23,7 @@ use super::health::{
 use super::paced::{PacedWork, Pacer, run_paced};
 use super::screening::{is_screened, require_admitted, screen_unpaced};
 use crate::client::Route;
-use crate::leadership::admission::{Policy, Terms, incoming_of, screen};
+use crate::leadership::admission::{Policy, Terms, preview};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
@@ -253,9 +253,8 @@ impl<'a> Executor<'a> {
     /// the cluster.
     pub async fn compare_leaders(&mut self, options: ExecuteOptions) {
         let policy = options.policy();
-        let incoming = incoming_of(&self.plan, &self.view);
         let refusals = &mut self.refusals;
-        self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
+        self.admissions = preview(self.admin, &self.view, &self.plan, &policy, refusals).await;
     }
 
     /// Reorders replicas and elects leaders as planned. Per-partition errors do not stop the run;
@@ -310,7 +309,7 @@ impl<'a> Executor<'a> {
         terms: Terms,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let gate = self.begin_run(options, &terms, &mut notify).await?;
+        let mut gate = self.begin_run(options, &terms, &mut notify).await?;
         let plan = Arc::clone(&self.plan);
         let mut open = self.open_moves(&plan);
 
@@ -318,7 +317,7 @@ impl<'a> Executor<'a> {
         let mut overridden = Vec::new();
         match &terms.policy {
             Some(policy) if policy.command != Command::OVERRIDE => {
-                screen_unpaced(self, policy, &gate, &mut open, &mut notify).await?;
+                screen_unpaced(self, policy, &mut gate, &mut open, &mut notify).await?;
             }
             _ => overridden.extend(open.iter().copied().filter(|change| self.must_wait(change))),
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::Obstacle;
+use klamm_plan::{BrokerState, Obstacle};
 use tokio::time::sleep;
 
 use super::health::{Gate, Stage};
@@ -53,10 +53,12 @@ pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
 pub(super) async fn screen_unpaced<W: PacedWork>(
     work: &mut W,
     policy: &Policy,
-    gate: &Gate,
+    gate: &mut Gate,
     changes: &mut Vec<&W::Change>,
     notify: &mut impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
+    Box::pin(await_addresses(work, gate, changes, notify)).await?;
+
     let mut retries = Retries::new(gate);
     loop {
         // Every running broker is screened now, because it may join an ISR before a later wave.
@@ -83,6 +85,29 @@ pub(super) async fn screen_unpaced<W: PacedWork>(
         let everything = Scope::Everything.into();
         Box::pin(work.observe(Stage::BeforeWave, &everything)).await?;
     }
+}
+
+/// Lets `gate` wait for the new leaders that have a bad address, because they cannot be screened
+/// before its repair. The gate of a strict run fails once its wait is over.
+async fn await_addresses<W: PacedWork>(
+    work: &mut W,
+    gate: &mut Gate,
+    changes: &[&W::Change],
+    notify: &mut impl FnMut(Event),
+) -> Result<(), LeadershipError> {
+    let mut held = changes.to_vec();
+    held.retain(|change| {
+        let broker = work
+            .new_leader(change)
+            .and_then(|id| work.view().brokers.get(&id));
+        work.elects(change) && broker.is_some_and(BrokerState::has_bad_address)
+    });
+
+    while !held.is_empty() {
+        let reading = gate.read(work, &held, &BTreeSet::new(), notify).await?;
+        gate.take_ready(work, reading, &mut held, notify).await?;
+    }
+    Ok(())
 }
 
 /// Screens `brokers` for the `changes` that elect them, and records the final results in `work`.

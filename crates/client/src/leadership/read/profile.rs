@@ -72,7 +72,7 @@ async fn read_profile(
 
 /// Reads the responding brokers. Dedicated controllers often reject clients, so they are read only
 /// while an upgrade is not finalized.
-pub(crate) async fn survey(admin: &Admin, view: &View) -> BTreeMap<BrokerId, NodeProfile> {
+pub(crate) async fn survey(admin: &Admin, view: &View) -> Profiles {
     let brokers = view
         .brokers
         .keys()
@@ -94,12 +94,10 @@ pub(crate) async fn survey(admin: &Admin, view: &View) -> BTreeMap<BrokerId, Nod
     }
 
     profiles
-        .into_iter()
-        .filter_map(|(id, profile)| Some((id, profile.ok()?)))
-        .collect()
 }
 
-fn client_for(
+/// Returns a client that is pinned to node `id`, if klamm can connect to it.
+pub(crate) fn client_for(
     admin: &Admin,
     view: &View,
     quorum: Option<&QuorumDescription>,

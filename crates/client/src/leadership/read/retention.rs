@@ -9,6 +9,7 @@
 //! | It lacks a record within its time limit | Its log size |
 //! | It has a gap | The leader's topic configs, log size and log start, and two more lookups |
 
+mod error;
 mod logs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +19,9 @@ use klamm_plan::{Cluster, Gap, LogLimits};
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::task::JoinSet;
 
+pub(crate) use self::error::LogError;
 use self::logs::{EARLIEST, LATEST, Logs, StartResults, Unreadable};
-use crate::{Admin, ConfigSource, ErrorCode, PartitionError, TopicPartition};
-
-/// Why a query with [`TopicConfigs::Never`] cannot end a recorded refusal.
-const NEEDS_TOPIC_CONFIGS: &str = "its recorded refusal requires the topic configs, which an \
-    election does not read in ZooKeeper mode; run 'klamm apply FILE --pace --strict' with this \
-    plan file";
+use crate::{Admin, ConfigSource, ErrorCode, ItemError, PartitionError, TopicPartition};
 
 /// The compared partitions, by the broker that has their reference logs: usually the leader.
 pub(crate) type References = BTreeMap<BrokerId, Vec<TopicPartition>>;
@@ -58,7 +55,7 @@ pub(crate) struct LogReport {
     /// The topics whose configs were not read, so that the broker's defaults are assumed.
     pub(crate) assumed: BTreeSet<SmallString>,
     /// Why some partitions were not compared.
-    pub(crate) failure: Option<String>,
+    pub(crate) failure: Option<LogError>,
     /// The partitions for which a broker has returned an error. They have no gap.
     pub(crate) unreadable: Unreadable,
 }
@@ -137,12 +134,11 @@ impl LogQuery {
         follower: Logs,
         references: ReferenceLogs,
         report: &mut LogReport,
-    ) -> Result<(), String> {
+    ) -> Result<(), LogError> {
         let later = later_starts(&follower, references, report).await?;
         let partitions = later.iter().flat_map(|(_, starts)| starts.keys());
         let topics = partitions.map(|name| name.topic.clone()).collect();
-        let (limits, assumed) = self.read_limits(&follower, topics).await?;
-        report.assumed = assumed;
+        let limits = self.read_limits(&follower, topics, report).await?;
 
         let mut searches = JoinSet::new();
         for (leader, starts) in later {
@@ -158,31 +154,33 @@ impl LogQuery {
 
         for result in searches.join_all().await {
             if let Some(found) = report.keep(result) {
-                report.gaps.extend(found.gaps);
-                report.assumed.extend(found.assumed);
-                report.unreadable.extend(found.unreadable);
+                report.merge(found);
             }
         }
         Ok(())
     }
 
-    /// Returns the limits of all `topics` on one broker, and the topics for which its defaults are
-    /// assumed.
+    /// Returns the limits of all `topics` on one broker. Adds those for which its defaults are
+    /// assumed to `report`.
     async fn read_limits(
         self,
         logs: &Logs,
         mut topics: Topics,
-    ) -> Result<(BTreeMap<SmallString, LogLimits>, Topics), String> {
+        report: &mut LogReport,
+    ) -> Result<BTreeMap<SmallString, LogLimits>, LogError> {
         let mut limits = BTreeMap::new();
         if self.topic_configs == TopicConfigs::Always || self.has_refusal {
             self.require_readable(&topics)?;
             for (topic, result) in logs.topic_limits(&topics).await? {
                 match result {
-                    Ok((own, _)) => limits.insert(topic, own),
-                    Err(cause) if self.has_refusal => return Err(cause),
-                    // An election needs no permission on the topics' configs.
-                    Err(_) => continue,
-                };
+                    Ok((own, _)) => limits.extend([(topic, own)]),
+                    Err(error) if self.has_refusal => {
+                        return Err(logs.topic_failure(&topic, &error));
+                    }
+                    Err(error) if is_unavailable_topic(&error) => {}
+                    // The defaults may hide a gap, so they can only add evidence.
+                    Err(error) => report.fail(logs.topic_failure(&topic, &error)),
+                }
             }
         }
 
@@ -191,12 +189,13 @@ impl LogQuery {
             let defaults = logs.default_limits().await?;
             limits.extend(topics.iter().map(|topic| (topic.clone(), defaults)));
         }
-        Ok((limits, topics))
+        report.assumed.extend(topics);
+        Ok(limits)
     }
 
-    fn require_readable(self, topics: &Topics) -> Result<(), String> {
+    fn require_readable(self, topics: &Topics) -> Result<(), LogError> {
         if self.topic_configs == TopicConfigs::Never && !topics.is_empty() {
-            return Err(NEEDS_TOPIC_CONFIGS.to_owned());
+            return Err(LogError::NeedsTopicConfigs);
         }
         Ok(())
     }
@@ -206,7 +205,7 @@ impl LogQuery {
         follower: Logs,
         leader: Logs,
         replicas: BTreeMap<TopicPartition, LateReplica>,
-    ) -> Result<LogReport, String> {
+    ) -> Result<LogReport, LogError> {
         let mut unreadable = Unreadable::new();
         let covered_since = |name: &_| replicas[name].limits.covered_since(self.now_ms);
         let found = leader
@@ -235,7 +234,8 @@ impl LogQuery {
         });
 
         let topics = gaps.keys().map(|name| name.topic.clone()).collect();
-        let (leader_limits, assumed) = self.read_limits(&leader, topics).await?;
+        let mut report = LogReport::default();
+        let leader_limits = self.read_limits(&leader, topics, &mut report).await?;
         let leader_sizes = leader.sizes(&gaps, &mut unreadable).await?;
         let oldest = leader.look_up(&gaps, |_| 0, &mut unreadable).await?;
         let after_oldest_segment =
@@ -263,9 +263,8 @@ impl LogQuery {
         }
         Ok(LogReport {
             gaps: gaps.into_values().collect(),
-            assumed,
-            failure: None,
             unreadable,
+            ..report
         })
     }
 }
@@ -293,8 +292,21 @@ impl LogReport {
     }
 
     /// Returns the value of `result`, or records its error.
-    pub(crate) fn keep<T>(&mut self, result: Result<T, String>) -> Option<T> {
-        result.map_err(|cause| self.failure = Some(cause)).ok()
+    pub(crate) fn keep<T>(&mut self, result: Result<T, LogError>) -> Option<T> {
+        result.map_err(|error| self.fail(error)).ok()
+    }
+
+    /// Adds the result for other partitions.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.gaps.extend(other.gaps);
+        self.assumed.extend(other.assumed);
+        self.unreadable.extend(other.unreadable);
+        self.failure = self.failure.take().max(other.failure);
+    }
+
+    /// Keeps the most severe error, so that a denial hides no failure.
+    fn fail(&mut self, error: LogError) {
+        self.failure = self.failure.take().max(Some(error));
     }
 
     fn keep_starts(&mut self, results: StartResults) -> Starts {
@@ -309,12 +321,21 @@ impl LogReport {
     }
 }
 
+/// Whether a topic's configs are unavailable for a harmless reason: the topic has been deleted, or
+/// the user lacks a permission that an election does not require.
+pub(crate) fn is_unavailable_topic(error: &ItemError) -> bool {
+    matches!(
+        error.code,
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    )
+}
+
 /// Returns each reference with the offsets that it has before the follower's log starts.
 async fn later_starts(
     follower: &Logs,
     references: ReferenceLogs,
     report: &mut LogReport,
-) -> Result<Vec<(Logs, MissingOffsets)>, String> {
+) -> Result<Vec<(Logs, MissingOffsets)>, LogError> {
     // The follower is read first, because a leader's log start can only advance meanwhile.
     let all = references
         .iter()
@@ -354,7 +375,7 @@ pub(crate) async fn compactable(
     admin: &Admin,
     cluster: &Cluster,
     query: LogQuery,
-) -> Result<Vec<TopicPartition>, String> {
+) -> Result<Vec<TopicPartition>, LogError> {
     let id = query.follower;
     let mut hosted = BTreeMap::new();
     for (name, _, partition) in cluster.partitions() {
@@ -369,7 +390,7 @@ pub(crate) async fn compactable(
 
     let mut inheriting = BTreeSet::new();
     for (topic, result) in logs.topic_limits(&topics).await? {
-        let (limits, policy_source) = result?;
+        let (limits, policy_source) = result.map_err(|error| logs.topic_failure(&topic, &error))?;
         if !limits.compacts() && policy_source != Some(ConfigSource::DynamicTopic) {
             inheriting.insert(topic);
         }
@@ -380,7 +401,7 @@ pub(crate) async fn compactable(
     let starts = logs.look_up(&hosted, |_| EARLIEST, &mut unreadable).await?;
     let ends = logs.look_up(&hosted, |_| LATEST, &mut unreadable).await?;
     if let Some((name, error)) = unreadable.pop_first() {
-        return Err(logs.failure(name, error));
+        return Err(logs.failure(name, &error));
     }
 
     hosted.retain(|name, _| starts.get(name) != ends.get(name));

@@ -160,9 +160,7 @@ impl Reassigner<'_> {
             } else if !admission.is_admitted() {
                 admitted.remove(&admission.broker);
             }
-            self.admissions
-                .retain(|earlier| earlier.broker != admission.broker);
-            self.admissions.push(admission);
+            admission.merge_into(&mut self.admissions);
         }
 
         self.schedule

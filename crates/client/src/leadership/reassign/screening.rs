@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::policy::Command;
-use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule};
+use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
 
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
@@ -14,7 +14,10 @@ use crate::leadership::admission::{
 };
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{AdmissionStep, LeadershipError, topic_partition};
+use crate::leadership::{Admission, AdmissionStep, LeadershipError, topic_partition};
+
+/// The key that accepts gaps.
+const RETENTION: &str = "log.retention.ms";
 
 impl Incompatibility {
     /// Whether this is a setting under which the broker deletes records even while it only follows.
@@ -112,6 +115,10 @@ impl Reassigner<'_> {
             .await;
         self.save(journal)?;
 
+        // A strict run checks its missing evidence only at the start, but compares at each hand-over.
+        let is_failure = |item: &&Unverified| comparison.evidence_of(item) == Evidence::Unreadable;
+        let failure = comparison.unverified.iter().find(is_failure).cloned();
+
         self.add_unverified(comparison.unverified);
         comparison
             .inconclusive
@@ -140,6 +147,9 @@ impl Reassigner<'_> {
         if !differences.is_empty() {
             return Err(ReassignError::Incompatible(differences));
         }
+        if let Some(item) = failure.filter(|_| policy.refuses(Evidence::Unreadable)) {
+            return Err(LeadershipError::unreadable(item.subject, item.reason).into());
+        }
 
         self.compared = replicas_of(&incoming);
         Ok(())
@@ -152,16 +162,22 @@ impl Reassigner<'_> {
         mut found: LogFindings,
         policy: &Policy,
     ) -> Result<Option<Incompatibility>, LeadershipError> {
-        if let Some(item) = found.unverified.take() {
-            if policy.refuses(found.unverified_evidence()) {
+        if let Some((evidence, item)) = found.unverified.take() {
+            let is_accepted =
+                evidence == Evidence::WideGap && policy.accepted.keys.covers_key(RETENTION);
+            if policy.refuses(evidence) && !is_accepted {
                 let subject = format!("the logs of broker {broker}");
                 return Err(LeadershipError::unreadable(subject, item.reason));
             }
             self.add_unverified(vec![item]);
         }
 
-        if let Some(warning) = found.warning.take() {
+        if let Some((loss, warning)) = found.warning.take() {
             self.warn(warning);
+
+            let mut admission = Admission::compared(broker);
+            admission.possible_loss = Some(loss);
+            admission.merge_into(&mut self.admissions);
         }
 
         let Some((missing, detail)) = found.objection.take() else {
@@ -175,7 +191,7 @@ impl Reassigner<'_> {
         let key = if missing.may_be_compacted {
             "log.cleanup.policy"
         } else {
-            "log.retention.ms"
+            RETENTION
         };
         if policy.accepted.keys.covers_key(key) {
             return Ok(None);

@@ -23,6 +23,9 @@ pub struct RollAdvice {
     pub waiver: Option<Waiver>,
     /// What the broker lacks, after [`StopCause::IncompleteReplicas`].
     pub missing_records: Option<MissingRecords>,
+    /// The brokers that have become unreadable with their restart. A strict run refuses to compare
+    /// any successor with them, so a revert must clear [`RollOptions::strict`].
+    pub unreadable: BTreeSet<BrokerId>,
 }
 
 /// A way to continue with the same plan file.
@@ -123,6 +126,7 @@ impl Roll<'_> {
             choices,
             waiver: self.waiver(),
             missing_records: self.missing_records.clone(),
+            unreadable: self.unreadable_brokers(),
         }
     }
 

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use klamm_plan::policy::{Command, Evidence};
 use klamm_plan::{
-    BrokerStatus, Change, Expectation, Expectations, Refusals, RollNode, RollState, View,
+    BrokerStatus, Change, Expectation, Expectations, Refusals, RollNode, RollPhase, RollState, View,
 };
 use klamm_protocol::BrokerId;
 use tokio::time::{Sleep, sleep};
 
 use super::execute::Setback;
 use super::run::Run;
-use super::{Roll, RollEvent, StopCause, Waiver};
+use super::{Roll, RollEvent, StopCause, WaitReason, Waiver};
 use crate::leadership::admission::{
     Accepted, Incoming, Policy, RETRY_PAUSE, incoming_of, is_retention, logs, replicas_of, screen,
     successors,
@@ -134,12 +134,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let found =
                 logs::compare_refused(admin, &self.view, id, |_| true, &policy, &mut refusals);
             let found = boxed(found).await;
-            let Some(item) = found.unverified else {
+            let Some((evidence, item)) = found.unverified else {
                 break found.objection;
             };
 
-            // A mere suspicion must not stop the roll, but a gap in another replica does.
-            if !has_refusal {
+            // A mere suspicion stops only a strict roll, but a gap in another replica stops any.
+            if !has_refusal && (found.objection.is_some() || !policy.refuses(evidence)) {
                 self.emit(RollEvent::Inconclusive(item));
                 break found.objection;
             }
@@ -231,6 +231,23 @@ impl Roll<'_> {
 
         let keys = refusal.settings.iter().copied();
         Some(Waiver::Expect(self.expecting(keys)))
+    }
+
+    /// Returns the brokers that could be read before their restart, and cannot be compared since.
+    pub(super) fn unreadable_brokers(&self) -> BTreeSet<BrokerId> {
+        let has_expired = self.stop_cause() == Some(&StopCause::Expired(WaitReason::Comparison));
+
+        self.select(|node| {
+            let is_unreachable =
+                self.latest_view().status(node.id) == Some(BrokerStatus::Unreachable);
+            let lacks_comparison = match node.phase() {
+                RollPhase::InSync => has_expired,
+                phase => phase > RollPhase::InSync && node.changes().is_none(),
+            };
+            let was_readable = node.is_broker && node.is_touched() && node.baseline().is_some();
+
+            was_readable && (is_unreachable || lacks_comparison)
+        })
     }
 
     /// A roll accepts the keys that it expects, and those that it has changed itself.

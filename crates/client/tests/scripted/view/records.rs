@@ -1,16 +1,19 @@
 //! The requests with which logs are compared. Broker 2 follows `t-0`, and has deleted all its records.
 
+mod denied;
 mod retries;
+mod unread;
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use klamm_client::leadership::plan::{self, Refusals};
 use klamm_client::leadership::{
-    Admission, AdmissionStep, CheckOptions, Election, Event, ExecuteOptions, Executor, WaveOptions,
-    WholeCluster,
+    Admission, AdmissionStep, CheckOptions, Election, Event, ExecuteOptions, Executor,
+    PossibleLoss, WaveOptions, WholeCluster,
 };
 use klamm_client::{ElectionType, TopicPartition};
+use klamm_protocol::messages::describe_configs::DescribeConfigsResource;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::check::{check, describe_min_isr};
@@ -91,6 +94,58 @@ fn set_offsets(
                 })
             });
     }
+}
+
+/// The keys of a resource, with their values and sources.
+type Configs = Result<Vec<(&'static str, &'static str, i8)>, ErrorCode>;
+
+/// The resource type of a topic in DescribeConfigs.
+const TOPIC: i8 = 2;
+
+/// `describe` receives the broker and each requested resource. Every result also has a min ISR.
+fn set_described(
+    cluster: &Cluster,
+    describe: impl Fn(usize, &DescribeConfigsResource) -> Configs + Clone + Send + 'static,
+) {
+    for id in 1..=3 {
+        let describe = describe.clone();
+        let respond = move |_, request: DescribeConfigsRequest| {
+            let mut response = describe_min_isr(request.clone());
+            for (resource, result) in request.resources.iter().zip(&mut response.results) {
+                let configs = describe(id, resource);
+                result.error_code = configs.as_ref().err().map_or(0, |code| code.0);
+                for (name, value, config_source) in configs.into_iter().flatten() {
+                    result.configs.push(DescribeConfigsResourceResult {
+                        name: name.into(),
+                        value: Some(value.into()),
+                        config_source,
+                        ..Default::default()
+                    });
+                }
+            }
+            Reply::Answer(response)
+        };
+        cluster.broker(id).on(respond);
+    }
+}
+
+fn requests_retention(resource: &DescribeConfigsResource) -> bool {
+    let mut keys = resource.configuration_keys.iter().flatten();
+    resource.resource_type == TOPIC && keys.any(|key| key == "retention.ms")
+}
+
+/// Compares broker 2 as the preferred leader of `t-0`, in an election that is strict but not paced.
+async fn is_admitted_unpaced(cluster: &Cluster) -> bool {
+    set_replicas(cluster, 0, &[2, 1]);
+    let admin = cluster.admin().await;
+    let election = Election::new(&admin, ElectionType::Preferred);
+    let view = election.read_view().await.unwrap();
+    let mut options = WaveOptions::default();
+    options.strict = true;
+
+    let partitions = [TopicPartition::new("t", 0)];
+    let admissions = election.compare_leaders(&view, &partitions, &options).await;
+    admissions.iter().all(Admission::is_admitted)
 }
 
 /// Returns the offset for `timestamp` in a log that has ten records, or has deleted them.
@@ -310,7 +365,8 @@ async fn recorded_refusal_warns_about_replicas_that_only_follow() {
     let cluster = two_topics(|id, topic, timestamp| offset(id == 2 && topic == "u", timestamp));
     let admission = &preview(&cluster, true).await[0];
     assert!(admission.is_admitted(), "{admission}");
-    assert!(admission.warnings[0].ends_with("log.dirs, and start it: u-0"));
+    assert!(admission.warnings[0].ends_with("incomplete on broker 2: u-0"));
+    assert_eq!(admission.possible_loss, Some(PossibleLoss::Failover));
 }
 
 #[tokio::test(start_paused = true)]

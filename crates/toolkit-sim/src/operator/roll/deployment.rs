@@ -160,6 +160,10 @@ impl<'a> Deployment<'a> {
             return;
         };
         self.options = choice.options(&self.options).expect("the choice is a run");
+        if matches!(choice, RollChoice::Revert(_)) && !advice.unreadable.is_empty() {
+            self.options.strict = false;
+            self.operator.world.checker().election_rules.is_strict = false;
+        }
         if let RollChoice::Recopy(id) = choice {
             self.options.recopied.insert(*id);
         }

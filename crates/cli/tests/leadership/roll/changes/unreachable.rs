@@ -1,4 +1,4 @@
-//! Refusals in a healthy cluster with a broker that klamm cannot connect to.
+//! Refusals and reverts in a cluster with a broker that klamm cannot connect to.
 
 use super::*;
 
@@ -43,4 +43,30 @@ async fn refusal_names_the_network_only_if_that_is_its_cause() {
             "add or repair brokers"
         ),
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_revert_of_an_unreadable_broker_omits_strict() {
+    let mut c = Campaign::start(0, Change::None, "").await;
+    let admin = c.create_topic().await;
+    let line = format!(
+        "klamm roll 1 --restart ./hook --plan roll.json --settle 500ms --wait 20s --strict \
+         --bootstrap-server 127.0.0.1:{}",
+        c.nodes[&2].ports[2]
+    );
+    let (code, text, _) = c.roll(&admin, &line, Change::ClosedPort, 1).await;
+    assert_eq!(code, Some(1), "{text}");
+
+    let printed = |heading| {
+        let mut lines = text.lines().skip_while(|line| !line.contains(heading));
+        lines.nth(1).unwrap_or_else(|| panic!("{text}"))
+    };
+    assert!(printed("# after correcting").contains("--strict"), "{text}");
+    let revert = printed("klamm cannot read node 1");
+    assert!(revert.contains("--again 1"), "{text}");
+    assert!(!revert.contains("--strict"), "{text}");
+
+    c.broken_at = None;
+    let (code, text, restarted) = c.roll(&admin, revert, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(0), vec![1]), "{text}");
 }

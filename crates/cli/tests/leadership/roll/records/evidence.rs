@@ -27,11 +27,16 @@ impl Case {
     /// Requires that the command warns and succeeds, and that records are lost.
     async fn lose(&mut self, flags: &str, text: &str) {
         let finished = self.run(flags, 0, text).await;
+
+        // An expected key accepts the loss.
+        let last = finished.stdout.lines().last().unwrap();
+        let is_named = last.contains("; warning: ") && last.contains("broker 2");
+        assert_eq!(is_named, !text.is_empty(), "{finished}");
+
         if self.command == CHECK {
-            let is_lenient = flags.is_empty();
             let has_step = finished.stdout.contains("klamm check --stop 1 --strict");
-            assert_eq!(has_step, is_lenient, "{finished}");
-            assert_ne!(finished.stdout.contains("safe to stop"), is_lenient);
+            assert_eq!(has_step, flags.is_empty(), "{finished}");
+            assert!(!finished.stdout.contains("safe to stop"), "{finished}");
 
             self.f.stop_node(BrokerId(1)).await;
         }
@@ -203,13 +208,77 @@ async fn advice_of_check_keeps_the_records_of_a_narrow_gap() {
     follow(0, 0).await;
     follow(1, 0).await;
     case.set_retention(7).await;
-    follow(2, 1).await;
-    case.recopy().await;
     follow(2, 0).await;
+    follow(3, 1).await;
+    case.recopy().await;
+    follow(3, 0).await;
     assert_eq!(
         (case.f.counts().await, case.records().await),
         ([0, 2, 0], RECORDS)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advice_of_check_lists_the_replicas_that_a_broker_only_follows() {
+    // Broker 2 leads only a topic with its own retention.
+    let mut case = Case::new(CHECK, true).await;
+    case.lengthen_segments().await;
+    let other = ConfigResource::topic("other");
+    case.f.set_config(other, "retention.ms", "-1").await;
+
+    let report = case.f.run("check").await;
+    let report = report.replace("drain-2.json", &case.f.expand("@p"));
+    let mut printed = report
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("klamm "));
+    let mut follow = async || {
+        let finished = klamm(printed.next().unwrap()).await;
+        assert_eq!(finished.code, Some(0), "{report}\n{finished}");
+        finished.stderr
+    };
+
+    follow().await;
+    assert!(follow().await.contains(SHORTER));
+    case.set_retention(7).await;
+    let listing = follow().await;
+    assert!(
+        listing.contains("incomplete on broker 2: t-0 t-1"),
+        "{listing}"
+    );
+    assert!(listing.contains("if 'klamm check --stop 2 --strict"));
+
+    case.recopy().await;
+    assert!(!follow().await.contains("incomplete"));
+    assert!(!case.has_refusal());
+    case.keep("--strict", 0, "safe to stop 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advice_without_a_drain_lists_the_followed_replicas() {
+    let mut case = Case::new("check", false).await;
+    let list = "unless the topic sets its own value: other-0 t-0 t-1";
+    case.keep("", 0, list).await;
+    case.keep("--stop 1 --strict", 1, list).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_names_the_loss_of_a_narrow_gap() {
+    for (command, key) in [
+        (CHECK, "successors"),
+        ("elect --all", "admissions"),
+        ("drain 1 --plan @p", "admissions"),
+        (PLAIN_ROLL, "admissions"),
+        (REASSIGN, "admissions"),
+    ] {
+        let mut case = Case::new(command, true).await;
+        case.plan_reassignment(&[2, 3]);
+        case.set_retention(7).await;
+        case.lengthen_segments().await;
+
+        let finished = case.run("--strict --output json", 0, NARROW).await;
+        let report: Value = finished.stdout.parse().unwrap();
+        assert_eq!(report[key][0]["may_lose_records"], true, "{finished}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,10 +13,12 @@ use klamm_plan::policy::Evidence;
 use klamm_plan::{BrokerStatus, Cluster, Gap, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
 
-use super::{Comparison, Role, find_pairs, settings};
-use crate::leadership::admission::{Admission, Incoming, MissingRecords, Policy, find};
+use super::{compare_hosted, hosted};
+use crate::leadership::admission::{
+    Admission, Incoming, MissingRecords, Policy, PossibleLoss, find,
+};
 use crate::leadership::read::retention::{
-    LogQuery, LogReport, References, TopicConfigs, compactable,
+    LogError, LogQuery, LogReport, References, TopicConfigs, compactable,
 };
 use crate::leadership::{observe, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
@@ -24,16 +26,17 @@ use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
 /// What the logs of one broker show.
 #[derive(Debug, Default)]
 pub(crate) struct LogFindings {
-    pub(crate) has_refusal: bool,
+    has_refusal: bool,
     /// The evidence against the broker, with its description.
     pub(crate) objection: Option<(MissingRecords, String)>,
-    /// Describes the gaps that refuse no broker.
-    pub(crate) warning: Option<String>,
-    pub(crate) unverified: Option<Unverified>,
-    /// Whether a wide gap is only unverified, because its topic's configs were not read.
-    has_unproven_gap: bool,
+    /// The gaps that refuse no broker, with their description.
+    pub(crate) warning: Option<(PossibleLoss, String)>,
+    /// Why some logs were not compared, with the evidence that this counts as.
+    pub(crate) unverified: Option<(Evidence, Unverified)>,
     /// Whether the cause of [`Self::unverified`] ends by itself on a healthy broker.
     pub(super) is_transient: bool,
+    /// Whether that cause is [`LogError::NeedsTopicConfigs`].
+    pub(super) needs_topic_configs: bool,
 }
 
 impl LogFindings {
@@ -43,17 +46,6 @@ impl LogFindings {
             Evidence::RecordedRefusal
         } else {
             Evidence::WideGap
-        }
-    }
-
-    /// Classifies [`Self::unverified`].
-    pub(crate) fn unverified_evidence(&self) -> Evidence {
-        if self.has_refusal {
-            Evidence::RecordedRefusal
-        } else if self.has_unproven_gap {
-            Evidence::UnprovenGap
-        } else {
-            Evidence::Unreadable
         }
     }
 }
@@ -76,13 +68,13 @@ pub(crate) async fn compare_incoming(
         // The topic's own retention may explain such a gap, so it proves nothing either way.
         let is_unproven = |gap: &&Gap| gap.is_wide && report.is_assumed(gap) && can_wait(gap);
         let doubt = report.gaps.iter().find(is_unproven).map(describe::unproven);
-        let has_unproven_gap = doubt.is_some();
-        report.failure = doubt.or(report.failure);
 
         let mut found = LogFindings {
-            has_unproven_gap,
-            is_transient: has_unproven_gap || report.awaits_creation(),
-            unverified: unverified(broker, &report),
+            is_transient: doubt.is_some() || report.awaits_creation(),
+            unverified: doubt
+                .map(|reason| (Evidence::WideGap, reason))
+                .or_else(|| failure(&report))
+                .map(|(evidence, reason)| (evidence, unverified(broker, reason))),
             ..Default::default()
         };
         // The printed deletion must not reach beyond the partitions for which the run is refused.
@@ -92,18 +84,25 @@ pub(crate) async fn compare_incoming(
             .cloned()
             .collect();
         if gaps.is_empty() {
-            found.warning = describe::tolerated(broker, &report);
+            let warning = describe::tolerated(broker, &report);
+            found.warning = warning.map(|detail| (PossibleLoss::Election, detail));
         } else {
             // One restart should repair a refused broker, so the operator needs the whole list.
+            let mut remark = String::new();
             if policy.refuses(Evidence::WideGap) {
-                add_other_gaps(admin, view, query(admin, view, broker, policy), &mut report).await;
+                let query = query(admin, view, broker, policy);
+                let others = read_other_gaps(admin, view, query, &report).await;
+                if let Some((_, reason)) = failure(&others) {
+                    remark = format!("; further replicas may be incomplete: {reason}");
+                }
+                report.merge(others);
             }
             let missing = MissingRecords {
                 gaps,
                 replicas: partitions_with_gaps(&report),
                 may_be_compacted: false,
             };
-            found.objection = Some((missing, describe::deleted(broker, &report)));
+            found.objection = Some((missing, describe::deleted(broker, &report) + &remark));
         }
         findings.insert(broker, found);
     }
@@ -120,8 +119,6 @@ pub(crate) async fn compare_refused(
     policy: &Policy,
     refusals: &mut Refusals,
 ) -> LogFindings {
-    // The settings come first, so that a correction in between cannot end the record.
-    let is_corrected = is_corrected(admin, view, broker, policy).await;
     let may_be_compacted = refusals.may_be_compacted(broker);
     let query = LogQuery {
         has_refusal: true,
@@ -130,7 +127,13 @@ pub(crate) async fn compare_refused(
 
     let mut report = LogReport::default();
     let mut replicas = BTreeSet::new();
+    let mut is_corrected = false;
     if let Some(mut cluster) = report.keep(read_all_topics(admin).await) {
+        // Until the broker retains records for as long as its leaders do, its logs are complete only
+        // by its own standard. This comes first, so that a correction in between ends no record.
+        let settings = compare_hosted(admin, view, &cluster, broker, policy).await;
+        is_corrected = settings.deleting.is_empty() && !settings.has_unread_retention;
+
         // A faulty leader gets no request, so a replica that needs its log is not verified. Another
         // follower cannot stand in, because it may lack the same records.
         for (id, _) in view.faulty_brokers().filter(|&(id, _)| id != broker) {
@@ -151,7 +154,9 @@ pub(crate) async fn compare_refused(
     let mut found = LogFindings {
         has_refusal: true,
         is_transient: report.awaits_creation(),
-        unverified: unverified(broker, &report),
+        needs_topic_configs: report.failure == Some(LogError::NeedsTopicConfigs),
+        unverified: failure(&report)
+            .map(|(evidence, reason)| (evidence, unverified(broker, reason))),
         ..Default::default()
     };
     if replicas.is_empty() && found.unverified.is_some() {
@@ -182,10 +187,8 @@ pub(crate) async fn compare_refused(
         };
         found.objection = Some((missing, detail));
     } else {
-        found.warning = Some(format!(
-            "{detail}; {}",
-            describe::copy_step(broker, &replicas)
-        ));
+        let list = describe::followed(broker, &replicas);
+        found.warning = Some((PossibleLoss::Failover, format!("{detail}; {list}")));
     }
     found
 }
@@ -197,50 +200,74 @@ pub(crate) fn excuse(broker: BrokerId, gaps: Vec<Gap>) -> Admission {
         ..Default::default()
     };
     let mut admission = Admission::compared(broker);
+    admission.possible_loss = Some(PossibleLoss::Election);
     admission
         .warnings
         .extend(describe::tolerated(broker, &report));
     admission
 }
 
-/// Finds the gaps of all brokers at once. A faulty broker gets no further load, and the comparison
-/// of settings reports an unreachable one.
+/// Finds the gaps of all brokers at once. The comparison of settings reports a broker that does not
+/// respond.
 pub(crate) async fn read_gaps(
     admin: &Admin,
     view: &View,
     incoming: &Incoming,
     policy: &Policy,
 ) -> BTreeMap<BrokerId, LogReport> {
+    let mut reports = BTreeMap::new();
     let mut queries = JoinSet::new();
     for (&broker, names) in incoming {
         let references = references(&view.cluster, names.clone(), |name, partition| {
             let is_new = !policy.compared.contains(&(broker, name.clone()));
             reference(view, partition, broker).filter(|_| is_new)
         });
-        if is_responding(view, broker) && !references.is_empty() {
+        if references.is_empty() {
+            continue;
+        }
+
+        if is_responding(view, broker) {
             let report = query(admin, view, broker, policy).run(admin, &view.cluster, references);
             queries.spawn(async move { (broker, report.await) });
+        } else if view.status(broker).is_some_and(BrokerStatus::responds) {
+            // A faulty broker gets no further load.
+            let report = LogReport {
+                failure: Some(LogError::faulty(broker)),
+                ..Default::default()
+            };
+            reports.insert(broker, report);
         }
     }
 
-    let mut reports: BTreeMap<_, _> = queries.join_all().await.into_iter().collect();
-    for (broker, report) in &mut reports {
-        // Neither a deleted topic nor an offline or unfinished replica can get a new leader.
-        report.unreadable.retain(|name, error| {
-            let partition = find(&view.cluster, name);
-            let is_in_sync = partition.is_some_and(|partition| partition.isr.contains(broker));
-            is_in_sync && error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-        });
+    for (broker, mut report) in queries.join_all().await {
+        forget_ineligible(&view.cluster, broker, &mut report);
+        reports.insert(broker, report);
     }
     reports
 }
 
-/// Extends `report` to all replicas of its broker, as far as they can be read.
-async fn add_other_gaps(admin: &Admin, view: &View, query: LogQuery, report: &mut LogReport) {
-    let Ok(cluster) = read_all_topics(admin).await else {
-        return;
+/// Drops the errors of deleted topics, and of offline or unfinished replicas. `broker` cannot be
+/// elected for those.
+fn forget_ineligible(cluster: &Cluster, broker: BrokerId, report: &mut LogReport) {
+    report.unreadable.retain(|name, error| {
+        let partition = find(cluster, name);
+        let is_in_sync = partition.is_some_and(|partition| partition.isr.contains(&broker));
+        is_in_sync && error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    });
+}
+
+/// Compares all replicas of a broker, except those for which `known` has a gap.
+async fn read_other_gaps(
+    admin: &Admin,
+    view: &View,
+    query: LogQuery,
+    known: &LogReport,
+) -> LogReport {
+    let mut report = LogReport::default();
+    let Some(cluster) = report.keep(read_all_topics(admin).await) else {
+        return report;
     };
-    let known = partitions_with_gaps(report);
+    let known = partitions_with_gaps(known);
     let references = references(
         &cluster,
         hosted(&cluster, query.follower),
@@ -255,9 +282,9 @@ async fn add_other_gaps(admin: &Admin, view: &View, query: LogQuery, report: &mu
         topic_configs: TopicConfigs::Always,
         ..query
     };
-    let others = query.run(admin, &cluster, references).await;
-    report.gaps.extend(others.gaps);
-    report.assumed.extend(others.assumed);
+    report = query.run(admin, &cluster, references).await;
+    forget_ineligible(&cluster, query.follower, &mut report);
+    report
 }
 
 /// Whether the leader of `partition` has no fault, so that replacing it can wait.
@@ -291,19 +318,10 @@ fn references(
     references
 }
 
-/// Whether `broker` retains every partition that it follows for as long as its leader does. Until
-/// then, its logs are complete only by its own standard.
-async fn is_corrected(admin: &Admin, view: &View, broker: BrokerId, policy: &Policy) -> bool {
-    let pairs = find_pairs(view, &[(broker, hosted(&view.cluster, broker))].into());
-    let mut found = Comparison::default();
-    settings::compare(admin, view, &pairs, policy, Role::Leader, &mut found).await;
-    found.deleting.is_empty() && found.unverified.is_empty()
-}
-
 /// A command's view may have only some of the topics.
-async fn read_all_topics(admin: &Admin) -> Result<Cluster, String> {
+async fn read_all_topics(admin: &Admin) -> Result<Cluster, LogError> {
     let cluster = observe(admin, &TopicSelection::All).await;
-    cluster.map_err(|error| error.to_string())
+    cluster.map_err(|error| LogError::Failed(error.to_string()))
 }
 
 fn query(admin: &Admin, view: &View, follower: BrokerId, policy: &Policy) -> LogQuery {
@@ -313,14 +331,6 @@ fn query(admin: &Admin, view: &View, follower: BrokerId, policy: &Policy) -> Log
         has_refusal: false,
         topic_configs: policy.topic_configs(admin, view),
     }
-}
-
-fn hosted(cluster: &Cluster, broker: BrokerId) -> Vec<TopicPartition> {
-    cluster
-        .partitions()
-        .filter(|(.., partition)| partition.replicas.contains(&broker))
-        .map(|(name, _, partition)| TopicPartition::new(name.clone(), partition.index))
-        .collect()
 }
 
 fn is_responding(view: &View, broker: BrokerId) -> bool {
@@ -335,11 +345,20 @@ fn partitions_with_gaps(report: &LogReport) -> BTreeSet<TopicPartition> {
         .collect()
 }
 
-fn unverified(broker: BrokerId, report: &LogReport) -> Option<Unverified> {
-    let reason = report.failure.clone().or_else(|| {
-        let (name, error) = report.unreadable.first_key_value()?;
-        Some(format!("failed to read the log of {name}: {error}"))
-    })?;
+/// Returns why `report` lacks some partitions, and the evidence that this counts as.
+fn failure(report: &LogReport) -> Option<(Evidence, String)> {
+    match (&report.failure, report.unreadable.first_key_value()) {
+        (None, None) => None,
+        (Some(LogError::Denied(reason)), None) => Some((Evidence::DeniedLogs, reason.clone())),
+        (None | Some(LogError::Denied(_)), Some((name, error))) => {
+            let reason = format!("failed to read the log of {name}: {error}");
+            Some((Evidence::Unreadable, reason))
+        }
+        (Some(error), _) => Some((Evidence::Unreadable, error.to_string())),
+    }
+}
+
+fn unverified(broker: BrokerId, reason: String) -> Unverified {
     let subject = format!("that broker {broker} has deleted no retained records");
-    Some(Unverified::new(Some(broker), subject, reason))
+    Unverified::new(Some(broker), subject, reason)
 }

@@ -2,7 +2,8 @@
 //! keeps or accepts, and the limits under which it would fail the clients of a coordinator.
 //!
 //! The topics' own configs are read only once the brokers differ, because that request can block a
-//! request handler while ZooKeeper is down.
+//! request handler while ZooKeeper is down. If the user may not read the brokers' settings,
+//! [`effective`] compares their retention instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,9 @@ use klamm_protocol::SmallString;
 
 use self::Limit::{Expiry, Max, Min, Retention};
 use self::Scope::{Coordinator, Topic};
-use super::{AdmissionStep, Comparison, Pairs, Policy, Role, brokers_of};
+use super::{AdmissionStep, Comparison, Pairs, Policy, Role, brokers_of, effective};
 use crate::leadership::admission::sample::Replica;
+use crate::leadership::admission::terms::uses_zookeeper;
 use crate::leadership::read::profile::read_profiles;
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{MIN_ISR, caps_min_isr, forwarder};
@@ -66,15 +68,15 @@ enum Scope {
 }
 
 /// The configs that each topic sets itself. A topic that could not be read is missing.
-type Overrides = BTreeMap<SmallString, BTreeMap<&'static str, String>>;
+pub(super) type Overrides = BTreeMap<SmallString, BTreeMap<&'static str, String>>;
 
 /// A setting that is harmfully stricter on `broker` than on `leader`.
-struct Difference {
-    broker: BrokerId,
-    leader: BrokerId,
-    change: Change,
+pub(super) struct Difference {
+    pub(super) broker: BrokerId,
+    pub(super) leader: BrokerId,
+    pub(super) change: Change,
     /// The incoming topics that it affects, unless they set their own value.
-    topics: BTreeSet<SmallString>,
+    pub(super) topics: BTreeSet<SmallString>,
 }
 
 /// Adds an objection for each setting under which a broker would harm one of its incoming topics.
@@ -87,15 +89,22 @@ pub(super) async fn compare(
     comparison: &mut Comparison,
 ) {
     let profiles = read_profiles(admin, view, None, &brokers_of(pairs)).await;
+    let mut denied = BTreeMap::new();
     for (&id, profile) in &profiles {
-        if let Err(reason) = profile {
-            let subject = format!("the retention and the record limits of broker {id}");
-            comparison
-                .unverified
-                .push(Unverified::new(Some(id), subject, reason));
-            if reason.is_denied() {
-                comparison.denied.insert(id);
-            }
+        match profile {
+            Ok(_) => {}
+            Err(reason) if reason.is_denied() => denied.extend([(id, reason.to_string())]),
+            Err(reason) => comparison.miss_settings(id, reason),
+        }
+    }
+
+    // In ZooKeeper mode, even a healthy cluster would get requests for the configs of all topics.
+    if !denied.is_empty() && !uses_zookeeper(admin, view) {
+        effective::compare(admin, view, pairs, policy, &denied, comparison).await;
+    } else {
+        for (id, reason) in denied {
+            comparison.miss_settings(id, reason);
+            comparison.denied.insert(id);
         }
     }
 
@@ -105,11 +114,7 @@ pub(super) async fn compare(
             let (Ok(own), Ok(other)) = (&profiles[&broker], &profiles[&leader]) else {
                 continue;
             };
-            for change in own.changes_since(other) {
-                if harm(&change).is_none() || is_accepted(&change, &policy.accepted.keys, other) {
-                    continue;
-                }
-
+            for change in harmful_changes(own, other, policy) {
                 let mut topics = topics.clone();
                 if let Some((.., Coordinator(internal))) = setting(&change.key) {
                     topics.retain(|topic| topic == internal);
@@ -141,8 +146,31 @@ pub(super) async fn compare(
     }
 }
 
+impl Comparison {
+    /// Records that none of the settings of `broker` were compared.
+    pub(super) fn miss_settings(&mut self, broker: BrokerId, reason: impl ToString) {
+        let subject = format!("the retention and the record limits of broker {broker}");
+        let item = Unverified::new(Some(broker), subject, reason.to_string());
+        self.unverified.push(item);
+        self.has_unread_retention = true;
+    }
+}
+
+/// Returns the differences from the `leader` that do harm, and that `policy` does not accept.
+pub(super) fn harmful_changes(
+    own: &NodeProfile,
+    leader: &NodeProfile,
+    policy: &Policy,
+) -> Vec<Change> {
+    let mut changes = own.changes_since(leader);
+    changes.retain(|change| {
+        harm(change).is_some() && !is_accepted(change, &policy.accepted.keys, leader)
+    });
+    changes
+}
+
 /// Objects to `difference`, unless each of its topics is known to set its own value.
-fn object(difference: &Difference, overrides: &Overrides, comparison: &mut Comparison) {
+pub(super) fn object(difference: &Difference, overrides: &Overrides, comparison: &mut Comparison) {
     let &Difference { broker, leader, .. } = difference;
     let change = &difference.change;
     let Change {
@@ -270,6 +298,16 @@ pub(crate) fn is_deleting(key: &str) -> bool {
 
 pub(crate) fn is_retention(key: &str) -> bool {
     matches!(setting(key), Some((_, Retention, _)))
+}
+
+/// Iterates over the broker's key and the topic's key of each retention setting.
+pub(super) fn retention_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
+    SETTINGS
+        .into_iter()
+        .filter_map(|(key, limit, scope)| match (limit, scope) {
+            (Retention, Topic(topic_key)) => Some((key, topic_key)),
+            _ => None,
+        })
 }
 
 fn topic_key(key: &str) -> Option<&'static str> {

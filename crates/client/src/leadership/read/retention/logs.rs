@@ -4,21 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use klamm_plan::{Cluster, LogLimits, TimedOffset};
+use klamm_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
 use klamm_protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic,
 };
 use klamm_protocol::{BrokerId, SmallString};
 
+use super::error::{Cause, LogError};
 use crate::ReplicaOffsetKind::LogStart;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
 use crate::leadership::read::profile::read_settings;
-use crate::leadership::read::view::{evidence_timeout, pinned};
-use crate::leadership::weights::{Samples, log_sizes};
+use crate::leadership::read::view::{describe_log_dirs, evidence_timeout, pinned};
+use crate::leadership::topic_partition;
 use crate::types::by_topic;
 use crate::{
-    Admin, ConfigResource, ConfigSource, DescribeConfigsOptions, ErrorCode, PartitionError,
-    ReplicaOffset, TopicPartition,
+    Admin, ConfigResource, ConfigSource, DescribeConfigsOptions, ErrorCode, ItemError,
+    PartitionError, ReplicaOffset, TopicPartition,
 };
 
 /// The ListOffsets timestamps that stand for the two ends of a log.
@@ -37,7 +40,7 @@ pub(super) type StartResults = BTreeMap<TopicPartition, Result<ReplicaOffset, Pa
 pub(super) type Unreadable = BTreeMap<TopicPartition, PartitionError>;
 
 /// A topic's limits, and the source of its cleanup policy.
-type TopicLimits = Result<(LogLimits, Option<ConfigSource>), String>;
+type TopicLimits = Result<(LogLimits, Option<ConfigSource>), ItemError>;
 
 /// The logs of one broker. An error is the reason why they are not verified.
 #[derive(Clone)]
@@ -59,7 +62,7 @@ impl Logs {
     pub(super) async fn starts(
         &self,
         partitions: Vec<TopicPartition>,
-    ) -> Result<StartResults, String> {
+    ) -> Result<StartResults, LogError> {
         if partitions.is_empty() {
             return Ok(StartResults::new());
         }
@@ -69,7 +72,7 @@ impl Logs {
         let results = admin
             .replica_offsets(self.broker, &partitions, LogStart, timeout)
             .await;
-        results.map_err(|error| self.failure("the log starts", error))
+        results.map_err(|error| self.failure("the log starts", &error))
     }
 
     /// Finds the first record of each partition whose timestamp is at least `timestamp`. The result
@@ -79,30 +82,26 @@ impl Logs {
         partitions: &BTreeMap<TopicPartition, T>,
         timestamp: impl Fn(&TopicPartition) -> i64,
         unreadable: &mut Unreadable,
-    ) -> Result<BTreeMap<TopicPartition, TimedOffset>, String> {
+    ) -> Result<BTreeMap<TopicPartition, TimedOffset>, LogError> {
         let lookups: Vec<_> = partitions
             .keys()
             .map(|name| (name, timestamp(name)))
             .collect();
-        let mut records = BTreeMap::new();
+        let mut responses = BTreeMap::new();
         for chunk in lookups.chunks(MAX_LOOKUPS) {
             for topic in self.list_offsets(chunk).await?.topics {
                 for found in topic.partitions {
                     let name = TopicPartition::new(topic.name.clone(), found.partition_index);
-                    if !partitions.contains_key(&name) {
-                        continue;
-                    }
-
-                    if let Err(error) = PartitionError::check(found.error_code, None) {
-                        unreadable.insert(name, error);
-                    } else if found.offset >= 0 {
-                        let record = TimedOffset {
-                            offset: found.offset,
-                            timestamp_ms: found.timestamp,
-                        };
-                        records.insert(name, record);
-                    }
+                    responses.insert(name, found);
                 }
+            }
+        }
+
+        let mut records = BTreeMap::new();
+        for (name, timestamp) in lookups {
+            match found_record(responses.get(name), timestamp) {
+                Ok(record) => records.extend(record.map(|record| (name.clone(), record))),
+                Err(error) => unreadable.extend([(name.clone(), error)]),
             }
         }
         Ok(records)
@@ -111,7 +110,7 @@ impl Logs {
     async fn list_offsets(
         &self,
         lookups: &[(&TopicPartition, i64)],
-    ) -> Result<ListOffsetsResponse, String> {
+    ) -> Result<ListOffsetsResponse, LogError> {
         let partition = |partition_index, timestamp| ListOffsetsPartition {
             partition_index,
             timestamp,
@@ -133,12 +132,13 @@ impl Logs {
         };
 
         let admin = self.admin()?;
-        match call(admin)
+        let call = Call::new(Route::Any, Effect::Read, admin.deadline(None));
+        match call
             .make(&admin.client, request, |_, _| Verdict::Take)
             .await
         {
             Ok(reply) => Ok(reply.response),
-            Err(error) => Err(self.failure("the offsets", error)),
+            Err(error) => Err(self.failure("the offsets", &error)),
         }
     }
 
@@ -147,16 +147,26 @@ impl Logs {
         &self,
         partitions: &BTreeMap<TopicPartition, T>,
         unreadable: &mut Unreadable,
-    ) -> Result<Samples, String> {
+    ) -> Result<BTreeMap<TopicPartition, i64>, LogError> {
+        let mut sizes = BTreeMap::new();
         if partitions.is_empty() {
-            return Ok(Samples::new());
+            return Ok(sizes);
         }
 
-        let admin = self.admin()?;
-        let names: Vec<_> = partitions.keys().cloned().collect();
-        let sizes = log_sizes(admin, call(admin), &names).await;
-        let sizes = sizes.map_err(|error| self.failure("the log sizes", error))?;
+        let topics = by_topic(partitions, |index, _| index)
+            .into_iter()
+            .map(|(topic, partitions)| DescribableLogDirTopic {
+                topic,
+                partitions: partitions.into(),
+                ..Default::default()
+            })
+            .collect();
+        let dirs = describe_log_dirs(self.admin()?, Some(topics)).await;
+        let dirs = dirs.map_err(|error| self.failure("the log sizes", &error))?;
 
+        for (id, bytes) in dirs.into_iter().flat_map(|dir| dir.replicas) {
+            sizes.insert(topic_partition(&id), bytes.try_into().unwrap_or(i64::MAX));
+        }
         for name in partitions.keys().filter(|name| !sizes.contains_key(name)) {
             let error = PartitionError {
                 code: ErrorCode::REPLICA_NOT_AVAILABLE,
@@ -172,7 +182,7 @@ impl Logs {
     pub(super) async fn topic_limits(
         &self,
         topics: &BTreeSet<SmallString>,
-    ) -> Result<BTreeMap<SmallString, TopicLimits>, String> {
+    ) -> Result<BTreeMap<SmallString, TopicLimits>, LogError> {
         if topics.is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -183,46 +193,58 @@ impl Logs {
             ..Default::default()
         };
         let described = self.admin()?.poll_topic_configs(&resources, &options).await;
-        let described = described.map_err(|error| self.failure("the topic configs", error))?;
+        let described = described.map_err(|error| self.failure("the topic configs", &error))?;
 
         let mut results = BTreeMap::new();
         for (topic, configs) in described {
-            let result = match configs {
-                Ok(configs) => {
-                    let limits = LogLimits::of_topic(|key| configs.get(key)?.value.as_deref());
-                    Ok((
-                        limits,
-                        configs.get("cleanup.policy").map(|entry| entry.source),
-                    ))
-                }
-                Err(error) => Err(self.failure(format!("the retention of {topic}"), error)),
-            };
+            let result = configs.map(|configs| {
+                let limits = LogLimits::of_topic(|key| configs.get(key)?.value.as_deref());
+                let policy_source = configs.get("cleanup.policy").map(|entry| entry.source);
+                (limits, policy_source)
+            });
             results.insert(topic.name, result);
         }
         Ok(results)
     }
 
-    pub(super) async fn default_limits(&self) -> Result<LogLimits, String> {
+    pub(super) async fn default_limits(&self) -> Result<LogLimits, LogError> {
         match read_settings(self.admin()?, self.broker).await {
             Ok(profile) => Ok(LogLimits::of_broker(&profile)),
-            Err(cause) => Err(self.failure("the retention", cause)),
+            Err(cause) => Err(self.failure("the retention", &cause)),
         }
     }
 
-    fn admin(&self) -> Result<&Admin, String> {
+    fn admin(&self) -> Result<&Admin, LogError> {
         self.admin
             .as_ref()
-            .ok_or_else(|| self.failure("the logs", "it is fenced or faulty"))
+            .ok_or_else(|| LogError::faulty(self.broker))
     }
 
-    pub(super) fn failure(&self, subject: impl Display, cause: impl Display) -> String {
-        format!(
-            "failed to read {subject} on broker {}: {cause}",
-            self.broker
-        )
+    pub(super) fn failure(&self, subject: impl Display, cause: &impl Cause) -> LogError {
+        LogError::new(self.broker, subject, cause)
+    }
+
+    pub(super) fn topic_failure(&self, topic: &str, error: &ItemError) -> LogError {
+        self.failure(format!("the retention of topic {topic}"), error)
     }
 }
 
-fn call(pinned: &Admin) -> Call {
-    Call::new(Route::Any, Effect::Read, pinned.deadline(None))
+/// Interprets the `response` to a lookup of `timestamp`. Only an explicit response shows that the
+/// log has no such record.
+fn found_record(
+    response: Option<&ListOffsetsPartitionResponse>,
+    timestamp: i64,
+) -> Result<Option<TimedOffset>, PartitionError> {
+    let response = response.ok_or_else(PartitionError::left_out)?;
+    PartitionError::check(response.error_code, None)?;
+
+    match (response.offset, timestamp) {
+        // Even an empty log has both ends.
+        (..0, EARLIEST | LATEST) => Err(PartitionError::left_out()),
+        (..0, _) => Ok(None),
+        (offset, _) => Ok(Some(TimedOffset {
+            offset,
+            timestamp_ms: response.timestamp,
+        })),
+    }
 }

@@ -155,7 +155,7 @@ async fn list_replicas(
         .map(Listing::Complete)
 }
 
-pub(super) async fn describe_log_dirs(
+pub(crate) async fn describe_log_dirs(
     broker: &Admin,
     topics: Option<Vec<DescribableLogDirTopic>>,
 ) -> Result<Vec<LogDir>, ClientError> {

@@ -5,8 +5,6 @@ use klamm_client::leadership::{LeadershipError, PlanFile};
 
 use super::*;
 
-/// The resource type of a topic in DescribeConfigs.
-const TOPIC: i8 = 2;
 const WAIT: Duration = Duration::from_secs(300);
 
 /// A cluster in ZooKeeper mode whose logs end at offset 10.

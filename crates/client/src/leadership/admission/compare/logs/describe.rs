@@ -53,13 +53,11 @@ pub(super) fn unproven(gap: &Gap) -> String {
     )
 }
 
-/// Describes the repair of incomplete `replicas` that `broker` is not about to lead.
-pub(super) fn copy_step(broker: BrokerId, replicas: &BTreeSet<TopicPartition>) -> String {
+/// Lists all incomplete `replicas` of a broker that is not about to lead them.
+pub(super) fn followed(broker: BrokerId, replicas: &BTreeSet<TopicPartition>) -> String {
     let names: Vec<_> = replicas.iter().map(ToString::to_string).collect();
     format!(
-        "it is not to lead them now, but a failover can elect it. If 'klamm check --stop {broker} \
-         --strict' passes, stop the broker, move these directories out of its log.dirs, and start \
-         it: {}",
+        "it is not to lead them now, but a failover can elect it; incomplete on broker {broker}: {}",
         names.join(" ")
     )
 }

@@ -1,0 +1,69 @@
+//! Why logs were not compared.
+
+use std::fmt::Display;
+
+use crate::leadership::read::profile::ProfileError;
+use crate::{BrokerId, ClientError, ErrorCode, ItemError, PartitionError};
+
+/// The reason why a comparison has no result. The variants are in ascending order of severity.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(crate) enum LogError {
+    /// The user lacks a permission, or the broker a request. A healthy cluster can be like that.
+    #[error("{0}")]
+    Denied(String),
+    #[error("{0}")]
+    Failed(String),
+    /// A query with [`TopicConfigs::Never`](super::TopicConfigs::Never) cannot end a recorded
+    /// refusal.
+    #[error(
+        "its recorded refusal requires the topic configs, which an election does not read in \
+         ZooKeeper mode"
+    )]
+    NeedsTopicConfigs,
+}
+
+/// The error of a request that a comparison sends.
+pub(super) trait Cause: Display {
+    /// Whether the same request would fail on a healthy broker too.
+    fn is_denial(&self) -> bool {
+        false
+    }
+}
+
+impl LogError {
+    pub(super) fn new(broker: BrokerId, subject: impl Display, cause: &impl Cause) -> Self {
+        let text = format!("failed to read {subject} on broker {broker}: {cause}");
+        if cause.is_denial() {
+            Self::Denied(text)
+        } else {
+            Self::Failed(text)
+        }
+    }
+
+    /// Returns the error of a `broker` that gets no request.
+    pub(crate) fn faulty(broker: BrokerId) -> Self {
+        Self::Failed(format!(
+            "failed to read the logs on broker {broker}: it is fenced or faulty"
+        ))
+    }
+}
+
+impl Cause for ClientError {
+    fn is_denial(&self) -> bool {
+        matches!(self, Self::NotAuthorized { .. } | Self::Unsupported { .. })
+    }
+}
+
+impl Cause for ProfileError {
+    fn is_denial(&self) -> bool {
+        self.is_denied()
+    }
+}
+
+impl Cause for ItemError {
+    fn is_denial(&self) -> bool {
+        self.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED
+    }
+}
+
+impl Cause for PartitionError {}

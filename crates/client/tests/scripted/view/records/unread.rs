@@ -1,0 +1,133 @@
+//! A read that fails, or whose response lacks a partition, is no evidence for a broker.
+
+use super::*;
+
+const FAILED: ErrorCode = ErrorCode::UNKNOWN_SERVER_ERROR;
+
+#[tokio::test(start_paused = true)]
+async fn strict_alone_refuses_a_failed_comparison() {
+    let cluster = healthy(&modern(), 1);
+    assert!(is_admitted_unpaced(&cluster).await);
+
+    set_described(&cluster, |id, resource| match resource.configuration_keys {
+        None if id == 2 => Err(FAILED),
+        _ => Ok(Vec::new()),
+    });
+    assert!(!is_admitted_unpaced(&cluster).await);
+
+    let cluster = two_topics(|id, _, timestamp| match (id, timestamp) {
+        (2, -2) => Err(FAILED),
+        _ => offset(false, timestamp),
+    });
+    assert!(!is_admitted_unpaced(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn partition_that_a_lookup_omits_is_not_verified() {
+    let (cluster, _) = emptied(ErrorCode::NONE);
+    let retention = vec![("cleanup.policy", "delete", 4), ("retention.ms", "1000", 4)];
+    set_described(&cluster, move |_, _| Ok(retention.clone()));
+    cluster.broker(1).on(|_, request: ListOffsetsRequest| {
+        let mut response = ListOffsetsResponse::default();
+        if let timestamp @ ..0 = request.topics[0].partitions[0].timestamp {
+            let found = ListOffsetsPartitionResponse {
+                offset: offset(false, timestamp).unwrap(),
+                ..Default::default()
+            };
+            response.topics.push(ListOffsetsTopicResponse {
+                name: "t".into(),
+                partitions: vec![found],
+                ..Default::default()
+            });
+        }
+        Reply::Answer(response)
+    });
+
+    let outcome = check(&cluster.admin().await, strict_stop).await;
+    assert_eq!(outcome.assessment.verdict(), Verdict::Unverified);
+}
+
+#[tokio::test(start_paused = true)]
+async fn defaults_do_not_stand_in_for_topic_configs_that_have_failed() {
+    for (code, passes) in [
+        (ErrorCode::TOPIC_AUTHORIZATION_FAILED, true),
+        (FAILED, false),
+    ] {
+        // Under the defaults, this gap is narrow, and is not even reported.
+        let cluster = two_topics(|id, _, timestamp| match (id, timestamp) {
+            (_, 1..) => Ok(-1),
+            (2, -2) => Ok(5),
+            _ => offset(false, timestamp),
+        });
+        set_described(&cluster, move |_, resource| {
+            if requests_retention(resource) {
+                return Err(code);
+            }
+            Ok(Vec::new())
+        });
+
+        assert_eq!(is_admitted_unpaced(&cluster).await, passes, "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_says_if_its_list_may_lack_replicas() {
+    let cluster = two_topics(|id, topic, timestamp| match (id, topic, timestamp) {
+        (2, "u", -2) => Err(FAILED),
+        _ => offset(id == 2, timestamp),
+    });
+
+    let refusal = &preview(&cluster, false).await[0];
+    let remark = "further replicas may be incomplete: failed to read the log of u-0";
+    assert!(refusal.detail.contains(remark), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn logs_of_a_faulty_successor_are_not_verified() {
+    let (cluster, lookups) = emptied(ErrorCode::NONE);
+    set_replicas(&cluster, 0, &[1, 2, 3]);
+    set_quorum(&cluster, &[2]);
+
+    let outcome = check(&cluster.admin().await, strict_stop).await;
+    let mut unverified = outcome.assessment.unverified.iter();
+    assert!(unverified.any(|item| item.subject.contains("broker 2 has deleted no")));
+    assert_eq!(lookups(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_that_returns_between_two_waves_is_not_elected_unscreened() {
+    let cluster = two_topics(|id, topic, timestamp| offset(id == 3 && topic == "u", timestamp));
+    set_replicas(&cluster, 0, &[2, 1]);
+    set_replicas(&cluster, 1, &[3, 1]);
+    set_isr(&cluster, 1, &[1]);
+    let returning = cluster.metadata().brokers.pop().unwrap();
+
+    for server in &cluster.brokers {
+        let (cluster, mut returning) = (cluster.clone(), Some(returning.clone()));
+        server.on(move |_, request: ElectLeadersRequest| {
+            let topic = asked(&request).unwrap().remove(0).topic;
+            set_isr(&cluster, 1, &[1, 3]);
+            let mut metadata = cluster.metadata();
+            if metadata.brokers.len() < 3 {
+                metadata.brokers.extend(returning.take());
+            }
+
+            let partition = &mut metadata.topics[usize::from(topic == "u")].partitions[0];
+            partition.leader_id = partition.replica_nodes[0];
+            partition.leader_epoch += 1;
+            Reply::Answer(elected([(topic.as_str(), 0, ErrorCode::NONE)]))
+        });
+    }
+
+    let admin = cluster.admin().await;
+    let partitions = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
+    let mut options = WaveOptions::default();
+    options.strict = true;
+    options.batch_size = NonZeroUsize::MIN;
+    options.pause = SECOND;
+    let mut election = Election::new(&admin, ElectionType::Preferred);
+    let result = election.run(&partitions, options, drop).await;
+
+    let leader = |topic: usize| cluster.metadata().topics[topic].partitions[0].leader_id;
+    assert_eq!([0, 1].map(leader), [2, 1], "{result:?}");
+}
