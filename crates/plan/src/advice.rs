@@ -30,6 +30,9 @@ pub use self::risks::{MAX_RISKS_PER_KIND, Mitigation, UnfinishedWork, risk_steps
 pub use self::step::{Action, Condition, Link, Loss, Place, Section, Shutdown, Step, Suspect};
 use crate::{BrokerStatus, Cause, Finding, FindingKind, NodeProfile, Partition, View};
 
+/// The subject of the missing evidence, if a broker that seems to be down may be starting.
+pub const NO_BROKER_IS_STARTING: &str = "that no fenced broker is starting";
+
 /// The evidence from which the steps are chosen.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {

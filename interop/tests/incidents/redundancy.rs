@@ -68,7 +68,7 @@ pub(crate) fn reassignment_target_is_dead(site: &Site) {
 
     let mut steps = site.diagnose(&["broker_down 3", "reassignment"]);
     steps.skip("Start broker 3, unless it is stopped for an ongoing repair");
-    steps.skip("If broker 3 is still running");
+    steps.skip("If its old process still runs");
     steps.skip("If broker 3 is lost for good");
     steps.run("See what the reassignments wait for", "reassignments");
     steps.confirm(

@@ -237,8 +237,8 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
              it, even if it has lost records. With a min ISR of 1, the running replicas may lack even more.
              Back up the offline partitions on all their brokers. Dump its log in each partition's
              directory, with commas between the files, and stop reading at any "isvalid: false", "invalid
-             bytes" or exception. Compare partitionLeaderEpoch and lastOffset + 1 of the last valid batch
-             with the dry run: the later epoch is better, and then the higher offset.
+             bytes" or exception after its recovery point. Compare the last valid batch with the dry run:
+             the later partitionLeaderEpoch is better, then the higher lastOffset + 1.
                kafka-dump-log.sh --files "$(ls *.log | paste -sd, -)"
                klamm recover
           2. If broker 1 lost power or has a damaged disk, recover every offline partition except those

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use super::{
-    Action, Condition, Procedure, Section, Shutdown, Situation, Step, Suspect, failed_broker,
-    leaders, min_isr, offline, partition_of, partitions, replacement, take,
+    Action, Condition, NO_BROKER_IS_STARTING, Procedure, Section, Shutdown, Situation, Step,
+    Suspect, failed_broker, leaders, min_isr, offline, partition_of, partitions, replacement, take,
 };
 use crate::hang::Hang;
 use crate::{BrokerStatus, Cause, Controllers, Finding, View};
@@ -25,7 +25,12 @@ pub(super) fn down(situation: Situation<'_>, open: &mut BTreeSet<Cause>) -> Opti
     let mut steps = vec![step(Action::Start, Condition::NotUnderRepair)];
 
     // Only the quorum shows that a fenced broker is not just recovering its logs.
-    if matches!(view.controllers, Controllers::Quorum(_)) && !view.uses_zookeeper {
+    let has_quorum = matches!(view.controllers, Controllers::Quorum(_)) && !view.uses_zookeeper;
+    let may_be_starting = view
+        .unverified
+        .iter()
+        .any(|item| item.subject == NO_BROKER_IS_STARTING);
+    if has_quorum && !may_be_starting {
         let condition = Condition::RunningUnguarded;
         steps.push(step(Action::KillFenced, condition));
         steps.push(step(Action::Repair(Suspect::Host), condition).only_in_guide());

@@ -114,10 +114,11 @@ fn corrections(
 
     // The reassignment explains the replica lists, the leaders, the throttles and the min ISRs.
     if unfinished.has_journal {
+        let continuation = Step::new(Action::ContinueReassignment, unfinished.drained.clone());
         return groups
             .filter(|group| concerns_node_settings(&group[0]))
             .map(procedure)
-            .chain([vec![Step::general(Action::ContinueReassignment)]])
+            .chain([vec![continuation]])
             .collect();
     }
 

@@ -115,7 +115,8 @@ pub enum Action {
     ListReassignments,
     /// Watch the reassignments for long enough to see one that a throttle starves.
     WatchReassignments,
-    /// Repeat the command of the reassignment whose journal is unfinished.
+    /// Repeat the command of the reassignment whose journal is unfinished. The nodes are the
+    /// brokers that appear drained.
     ContinueReassignment,
     /// Cancel the reassignments that make no progress.
     CancelReassignments,

@@ -35,6 +35,11 @@ const INCIDENTS: &[Incident] = &[
         site.view.uses_zookeeper = true;
         site.fence(3);
     }),
+    ("a broker is down, or may be starting", |site| {
+        let missing = Unverified::new(None, advice::NO_BROKER_IS_STARTING, "timed out");
+        site.view.unverified.push(missing);
+        site.fence(3);
+    }),
     ("a rack is down", |site| {
         for id in site.ids().filter(|id| id % 3 == 0) {
             site.fence(id);

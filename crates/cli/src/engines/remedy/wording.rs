@@ -74,7 +74,12 @@ fn opening(step: &Step, context: Context) -> (String, Subject) {
         Condition::Exited => about_node("is not running"),
         // That action names the guard itself.
         Condition::RunningUnguarded if step.action == Action::KillFenced => {
-            about_node("is still running")
+            // The preceding step has started a new one.
+            let process = match context {
+                Context::List if !is_plural => "its old process".to_owned(),
+                _ => format!("the old process of {node}"),
+            };
+            (format!("if {process} still runs, "), Subject::Pronoun)
         }
         Condition::RunningUnguarded if context == Context::Alone => {
             about_node("was already running, and klamm guard has not paused it")
@@ -179,9 +184,9 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
              records. With a min ISR of 1, the running replicas may lack even more. Back up the \
              offline partitions on all their brokers. Dump its log in each partition's directory, \
              with commas between the files, and stop reading at any \"isvalid: false\", \
-             \"invalid bytes\" or exception. Compare partitionLeaderEpoch and lastOffset + 1 of \
-             the last valid batch with the dry run: the later epoch is better, and then the higher \
-             offset"
+             \"invalid bytes\" or exception after its recovery point. Compare the last valid \
+             batch with the dry run: the later partitionLeaderEpoch is better, then the higher \
+             lastOffset + 1"
         ),
         Action::RecoverUnlessBehind => format!(
             "recover every offline partition except those where {node} has the better log. Without \
@@ -218,11 +223,7 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         Action::Wait => format!("wait for {node} to catch up"),
         Action::ListReassignments => "see what the reassignments wait for".into(),
         Action::WatchReassignments => "check that the reassignments make progress".into(),
-        Action::ContinueReassignment => {
-            "repeat the reassignment's --execute command, unless it is still running. It finishes \
-             the partitions, and restores the throttles and min ISRs"
-                .into()
-        }
+        Action::ContinueReassignment => continue_reassignment(&step.nodes),
         Action::ConfirmStop => {
             "read the warnings. Unless you accept them, stop only once this check passes, and \
              follow its steps until then".into()
@@ -331,6 +332,19 @@ fn start_quorum(step: &Step, addresses: Option<&str>, is_gradual: bool) -> Strin
         text += &format!(". The controllers are {}", addresses.replace(',', ", "));
     }
     text + ". Do not restart the running brokers"
+}
+
+fn continue_reassignment(drained: &BTreeSet<BrokerId>) -> String {
+    let mut text = "repeat the reassignment's --execute command, unless it is still running. It \
+                    finishes the partitions, and restores the throttles and min ISRs. For a \
+                    reassignment that was cancelled, repeat --cancel instead"
+        .to_owned();
+    if !drained.is_empty() {
+        let brokers = name_nodes("broker", drained);
+        text +=
+            &format!(". The run can undo a drain, so first finish any maintenance of {brokers}");
+    }
+    text
 }
 
 fn stop_if_safe(step: &Step, node: &Subject, shutdown: Shutdown) -> String {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use klamm_plan::advice::NO_BROKER_IS_STARTING;
 use klamm_plan::{Unverified, View};
 
 use super::brokers::forwarder;
@@ -29,8 +30,8 @@ pub(crate) async fn find_starting(admin: &Admin, view: &mut View) {
         let quorum = match describe_with_timestamps(&forwarder).await {
             Ok(quorum) => quorum,
             Err(reason) => {
-                let subject = "that no fenced broker is starting";
-                view.unverified.push(Unverified::new(None, subject, reason));
+                let missing = Unverified::new(None, NO_BROKER_IS_STARTING, reason);
+                view.unverified.push(missing);
                 return;
             }
         };
