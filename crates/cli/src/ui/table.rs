@@ -67,12 +67,6 @@ fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// Indents shell commands, one per line, for text whose destination is unknown.
-pub(crate) fn command_lines(commands: &[String]) -> String {
-    let line = |line: &String| command::wrapped(line, "    ", None);
-    commands.iter().map(line).collect()
-}
-
 /// Joins items with commas, and replaces those after the first `limit` with their number.
 pub(crate) fn abridged(items: impl IntoIterator<Item = impl ToString>, limit: usize) -> String {
     let mut items = items.into_iter();

@@ -10,7 +10,6 @@ use clap::error::ErrorKind;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
-use crate::ui::table::command_lines;
 
 const TOOL: &str = "kafka-reassign-partitions.sh";
 const FILE: &str = "--reassignment-json-file";
@@ -66,7 +65,8 @@ pub(crate) fn translate_kafka_flags(args: &[OsString]) -> Option<clap::Error> {
     }
     let (advice, commands) = flags.equivalent();
     let complete = |args| command::klamm(&format!("reassignments{args}{}", flags.others()));
-    let commands = command_lines(&Vec::from_iter(commands.iter().map(complete)));
+    let indent = |line: String| command::wrapped(&line, "    ", None);
+    let commands: String = commands.iter().map(complete).map(indent).collect();
     text += &format!("  next step: {advice}:\n{commands}");
     Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
 }
