@@ -60,8 +60,7 @@ impl Advisor<'_> {
                 "check the configuration and the installation of node {node}, and choose how to continue:"
             )
         } else if advice.not_restarted.contains(&node) {
-            commands.clear();
-            "correct the restart command, and choose how to continue:".to_owned()
+            "check the cluster, correct --restart, and choose how to continue:".to_owned()
         } else if self.has_failed_command(roll) {
             format!(
                 "read the restart command's output and the log of node {node}. If that command is \

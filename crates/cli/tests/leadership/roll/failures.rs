@@ -84,20 +84,23 @@ async fn failed_ssh_does_not_restart_a_down_node() {
 async fn failed_command_offers_a_restore_only_for_the_original_process() {
     let mut f = Fixture::rollable().await;
 
-    // After the third command, the broker may have an untested change.
-    for (restarts, is_offered) in [(false, true), (false, true), (true, false), (false, false)] {
+    // The third command fails after it has signalled the broker, which may then get the change.
+    for (stops, is_offered) in [(false, true), (false, true), (true, false), (false, false)] {
         let mut roll = start(&f.line(&format!("{ROLL} 1 --drain --settle 0s")));
         let request = f.request_of(&mut roll).await.unwrap();
-        if restarts {
-            f.stop_node(request.node).await;
-            f.revive(1).await;
-        }
         request.exit(1);
+        if stops {
+            sleep(10 * TICK).await;
+            f.stop_node(request.node).await;
+        }
 
         let finished = finish(roll).await;
         let has = |text| finished.stderr.contains(text);
         assert!(has("correct --restart"), "{finished}");
         assert_eq!(has("klamm restore "), is_offered, "{finished}");
         assert_eq!(has("--again 1"), !is_offered, "{finished}");
+        if stops {
+            f.revive(1).await;
+        }
     }
 }

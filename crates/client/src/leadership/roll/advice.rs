@@ -14,8 +14,8 @@ use crate::leadership::MissingRecords;
 pub struct RollAdvice {
     /// The nodes whose latest restart has failed. If there are none, the cause lies elsewhere.
     pub failed: BTreeSet<BrokerId>,
-    /// The failed brokers that provably still run their process from before the roll, although the
-    /// restart command has returned. That command is at fault, and they lack the change.
+    /// The failed brokers that still run their process from before the roll, and are in sync, after
+    /// the restart command has returned. That command is at fault, and they lack the change.
     pub not_restarted: BTreeSet<BrokerId>,
     /// The alternatives, of which the operator chooses one.
     pub choices: Vec<RollChoice>,

@@ -10,13 +10,16 @@ use std::time::Duration;
 use klamm_plan::{ExternalRestart, RollNode, RollPhase, RollState};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::exit_proof::{Stop, Watch};
 use super::run::{REPORT_INTERVAL, Run};
-use super::{RestartError, RollEvent, RollPart, StopCause, WaitReason};
+use super::{RestartError, RollEvent, RollPart, StopCause, Topics, WaitReason};
 use crate::ClientError;
 use crate::leadership::LeadershipError;
+
+/// The time within which a broker that a failed command has signalled leaves its ISRs.
+const SHUTDOWN_DELAY: Duration = Duration::from_secs(5);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Restarts the watched nodes together. A failure is returned once all commands have ended.
@@ -77,7 +80,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     // A command that has not returned may still restart the node.
                     if has_returned
                         && let Some(&session) = original_sessions.get(&watch.node)
-                        && watch.finds_session(session).await
+                        && self.keeps_running(&mut watch, session).await
                     {
                         // The open session lets the next run prove the same.
                         self.roll.not_restarted.insert(watch.node);
@@ -89,6 +92,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             };
             result = result.and(recorded);
         }
+    }
+
+    /// Whether the process with this fetch `session` still runs, and is not shutting down. A broker
+    /// serves Fetch throughout its controlled shutdown, but leaves its ISRs first.
+    async fn keeps_running(&mut self, watch: &mut Watch, session: i32) -> bool {
+        sleep(SHUTDOWN_DELAY).await;
+
+        let id = watch.node;
+        let is_in_sync = self.read(id, Topics::Checked).await.is_ok_and(|view| {
+            let has_left_isr = view.cluster.partitions().any(|(.., partition)| {
+                partition.replicas.contains(&id) && !partition.reported_isr.contains(&id)
+            });
+            view.brokers.contains_key(&id) && !has_left_isr
+        });
+        is_in_sync && watch.finds_session(session).await
     }
 
     fn report_running_restart(&mut self) {
