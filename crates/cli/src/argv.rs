@@ -48,6 +48,7 @@ fn topic_flags(matches: &ArgMatches) -> Option<TopicFlags> {
     let purpose = match name {
         "check" if !flags.contains_id("stop") => Purpose::Health,
         "check" | "drain" | "roll" => Purpose::Stop,
+        "balance" => Purpose::Balance,
         _ => Purpose::Other,
     };
     Some(TopicFlags {

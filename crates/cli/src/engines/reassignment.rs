@@ -39,8 +39,10 @@ impl UnfinishedRun {
 
     /// Returns the command that continues the run. A run that read its file from a pipe has none.
     pub(crate) fn command(&self) -> Option<String> {
-        let arguments = &self.journal.command;
-        (!arguments.is_empty()).then(|| command_line(arguments))
+        // The file may have changed since, so the operator must see the preview.
+        let mut arguments = self.journal.command.clone();
+        arguments.retain(|word| word != "--yes");
+        (!arguments.is_empty()).then(|| command_line(&arguments))
     }
 }
 

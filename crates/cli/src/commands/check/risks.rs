@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use klamm_plan::advice::{
     Action, MAX_RISKS_PER_KIND, Mitigation, Situation, UnfinishedWork, risk_steps,
 };
-use klamm_plan::{BrokerId, Cluster, Correction, FindingKind};
+use klamm_plan::{BrokerId, Correction, FindingKind, View};
 use serde::Serialize;
 
 use super::steps::Steps;
+use crate::connect::add_fallback_server;
 use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::reassignment::UnfinishedRun;
 use crate::engines::remedy::{Remedy, StepList};
@@ -53,7 +54,7 @@ impl Risks {
         };
         let steps = risk_steps(situation, &standing, &maintenance, &unfinished);
         let steps = StepList::new(view, steps)
-            .with_procedures(|action| retention_procedure(action, &unfiltered.cluster))
+            .with_procedures(|action| retention_procedure(action, unfiltered))
             .continuing_with(reassignment.and_then(UnfinishedRun::command));
 
         let rows = standing
@@ -107,7 +108,7 @@ impl Risks {
     }
 }
 
-fn retention_procedure(action: &Action, cluster: &Cluster) -> Option<Remedy> {
+fn retention_procedure(action: &Action, view: &View) -> Option<Remedy> {
     let Action::Mitigate(Mitigation::Correct(corrections)) = action else {
         return None;
     };
@@ -120,8 +121,9 @@ fn retention_procedure(action: &Action, cluster: &Cluster) -> Option<Remedy> {
         return None;
     };
 
+    add_fallback_server(view, &[broker].into());
     let mut procedure =
-        Procedure::new(broker, Fault::Retention, is_drained).without_record(cluster);
+        Procedure::new(broker, Fault::Retention, is_drained).without_record(&view.cluster);
     procedure.last_step = match is_drained {
         true => "return its leadership only with --pace --strict, which compares its logs",
         false => "repeat this check",

@@ -22,6 +22,8 @@ pub(crate) enum Purpose {
     Stop,
     /// They must be healthy.
     Health,
+    /// Their leaders are to be balanced.
+    Balance,
     /// They are to be changed or shown.
     #[default]
     Other,
@@ -32,9 +34,8 @@ impl TopicFlags {
     pub(super) fn for_command(&self, args: &str) -> String {
         let (selects, excludes) = match (first_word(args), self.purpose) {
             ("check", purpose) if args.contains(" --stop") => (false, purpose == Purpose::Stop),
-            ("check", Purpose::Health) | ("balance", _) => (true, true),
-            ("check", Purpose::Stop) | ("drain", Purpose::Stop | Purpose::Health) => (false, true),
-            ("elect", _) => (false, true),
+            ("check", Purpose::Health) | ("balance", Purpose::Balance) => (true, true),
+            ("check" | "drain", Purpose::Stop) | ("elect" | "balance", _) => (false, true),
             _ => (false, false),
         };
 
@@ -63,13 +64,13 @@ mod tests {
         for (args, expected) in [
             ("check --stop 1 --strict", [EXCLUDED, "", ""]),
             ("check --wait 2m", [EXCLUDED, BOTH, ""]),
-            ("drain 1 --plan p", [EXCLUDED, EXCLUDED, ""]),
+            ("drain 1 --plan p", [EXCLUDED, "", ""]),
             ("elect --all", [EXCLUDED; 3]),
-            ("balance --dry-run", [BOTH; 3]),
+            ("balance --dry-run", [EXCLUDED, EXCLUDED, BOTH]),
             ("restore p", [""; 3]),
             ("recover", [""; 3]),
         ] {
-            let found = [Purpose::Stop, Purpose::Health, Purpose::Other].map(|purpose| {
+            let found = [Purpose::Stop, Purpose::Health, Purpose::Balance].map(|purpose| {
                 let topics = TopicFlags {
                     purpose,
                     selected: vec!["-a".parse().unwrap()],

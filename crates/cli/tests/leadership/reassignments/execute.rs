@@ -333,7 +333,9 @@ async fn check_prints_the_command_that_continues_the_run() {
         .collect();
     assert_eq!(commands.len(), 1, "{report}");
 
-    let continued = run(commands[0].trim().strip_prefix("klamm ").unwrap()).await;
+    let args = commands[0].trim().strip_prefix("klamm ").unwrap();
+    assert!(!args.contains("--yes"), "{report}");
+    let continued = run(&format!("{args} --yes")).await;
     assert_eq!(continued.code, Some(0), "{continued}");
     f.assert_finished(&[1, 2, 3], "").await;
     let report = run(&check).await.stdout;
