@@ -106,7 +106,7 @@ pub use roll::{
     RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollOptions, RollPart, RollWait,
     StopCause, WaitReason, Waiver,
 };
-pub use traffic::{TrafficSample, sample_traffic};
+pub use traffic::{TrafficSample, require_readable_logs, sample_traffic};
 pub use weights::{weigh_by_rate, weigh_by_size};
 
 use crate::{Admin, BrokerId, ClientError, ElectLeadersError, ElectionType, TopicPartition};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use klamm_client::leadership::{TrafficSample, weigh_by_size};
+use klamm_client::leadership::{TrafficSample, require_readable_logs, weigh_by_size};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{
     BalanceOptions, Cluster, Goal, LoadSample, LoadUnit, Move, Plan, State, View, plan_balance,
@@ -142,6 +142,10 @@ async fn weigh(
     args: &BalanceArgs,
     out: &Output,
 ) -> Result<(Option<Weights>, Option<LoadSample>), Problem> {
+    if args.weight != Weight::Count {
+        require_readable_logs(view, selected).map_err(read_problem)?;
+    }
+
     let unit = match args.weight {
         Weight::Count => return Ok((None, None)),
         Weight::Size => {

@@ -14,16 +14,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_plan::{BrokerStatus, Cluster, LoadSample, LoadUnit, Rate, Unverified, View};
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::{Instant, sleep_until};
 
 use self::meter::{Half, Meter};
 use super::read::view::{Brokers, evidence_timeout, failure_reason, observe_merged};
 use super::weights::{Samples, led_partitions, log_sizes};
 use super::{LeadershipError, boxed};
-use crate::call::{Call, Effect};
-use crate::client::Route;
-use crate::{Admin, ClientError, ReplicaOffsetKind, TopicPartition, TopicSelection};
+use crate::{
+    Admin, ClientError, PartitionError, ReplicaOffsetKind, TopicPartition, TopicSelection,
+};
 
 /// The time between two readings of a broker. A deletion of segments spoils one such interval.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -74,6 +74,7 @@ pub async fn sample_traffic(
             partitions: led[&id].clone(),
             unit,
             timeout,
+            errors: BTreeMap::new(),
         };
         reader.measure(duration)
     });
@@ -86,7 +87,7 @@ pub async fn sample_traffic(
     let mut unverified = Vec::new();
     for (&id, partitions) in &led {
         let missing = match results.remove(&id) {
-            Some(Ok(meters)) => record_rates(id, partitions, &meters, &latest, &mut load),
+            Some(Ok((reader, meters))) => reader.record_rates(&meters, &latest, &mut load),
             Some(Err(error @ ClientError::NotAuthorized { .. })) => return Err(error.into()),
             Some(Err(error)) => Some(unmeasured(id, partitions, failure_reason(&error))),
             None => Some(unmeasured(id, partitions, describe_fault(view, id))),
@@ -94,6 +95,18 @@ pub async fn sample_traffic(
         unverified.extend(missing);
     }
     Ok(TrafficSample { load, unverified })
+}
+
+/// Fails if a partition of `selected` has a leader that [`sample_traffic`] would leave out. A caller
+/// that needs every partition can thus fail before it sends a request.
+pub fn require_readable_logs(view: &View, selected: &Cluster) -> Result<(), LeadershipError> {
+    for (id, partitions) in led_partitions(selected) {
+        if !may_read_logs(view, id) {
+            let item = unmeasured(id, &partitions, describe_fault(view, id));
+            return Err(LeadershipError::unreadable(item.subject, item.reason));
+        }
+    }
+    Ok(())
 }
 
 /// Whether nothing suggests that a request about the broker's logs would block.
@@ -117,47 +130,6 @@ fn describe_fault(view: &View, id: BrokerId) -> String {
     }
 }
 
-/// Adds the rates that a broker's `meters` prove to `load`, and describes the other partitions.
-fn record_rates(
-    broker: BrokerId,
-    partitions: &[TopicPartition],
-    meters: &[Meter],
-    latest: &Cluster,
-    load: &mut LoadSample,
-) -> Option<Unverified> {
-    let mut missing = Vec::new();
-    let mut first_reason = None;
-
-    for (id, meter) in partitions.iter().zip(meters) {
-        match proven_rate(broker, id, meter, latest) {
-            Ok(rate) => load.insert(&id.topic, id.partition.0, rate),
-            Err(reason) => {
-                missing.push(id.clone());
-                first_reason.get_or_insert(reason);
-            }
-        }
-    }
-
-    first_reason.map(|reason| unmeasured(broker, &missing, reason))
-}
-
-fn proven_rate(
-    broker: BrokerId,
-    id: &TopicPartition,
-    meter: &Meter,
-    latest: &Cluster,
-) -> Result<Rate, &'static str> {
-    let partition = latest.partition(&id.topic, id.partition.0);
-    let partition = partition.ok_or("the topic no longer exists")?;
-    if !partition.reported_isr.contains(&broker) {
-        return Err("the broker left the ISR during the sample");
-    }
-
-    meter
-        .rate()
-        .ok_or("the broker did not report the log, or the log shrank in every interval")
-}
-
 /// Describes `partitions`, which must not be empty.
 fn unmeasured(
     broker: BrokerId,
@@ -166,8 +138,8 @@ fn unmeasured(
 ) -> Unverified {
     let first = &partitions[0];
     let subject = match partitions.len() {
-        1 => format!("the traffic of {first} on broker {broker}"),
-        count => format!("the traffic of {count} partitions on broker {broker}, such as {first}"),
+        1 => format!("the load of {first} on broker {broker}"),
+        count => format!("the load of {count} partitions on broker {broker}, such as {first}"),
     };
     Unverified::new(Some(broker), subject, reason)
 }
@@ -181,11 +153,13 @@ struct LogReader {
     partitions: Vec<TopicPartition>,
     unit: LoadUnit,
     timeout: Duration,
+    /// The latest error that the broker has reported for each partition.
+    errors: BTreeMap<TopicPartition, PartitionError>,
 }
 
 impl LogReader {
     /// Returns a meter for each partition. Both halves get an interval, however slow the broker is.
-    async fn measure(self, duration: Duration) -> Result<Vec<Meter>, ClientError> {
+    async fn measure(mut self, duration: Duration) -> Result<(Self, Vec<Meter>), ClientError> {
         let mut meters = vec![Meter::default(); self.partitions.len()];
         let origin = Instant::now();
         let mut sent_at = origin;
@@ -206,35 +180,28 @@ impl LogReader {
                 }
             }
         }
-        Ok(meters)
+        Ok((self, meters))
     }
 
     async fn update(
-        &self,
+        &mut self,
         meters: &mut [Meter],
         origin: Instant,
         half: Half,
     ) -> Result<(), ClientError> {
         let values = match self.unit {
             LoadUnit::Records => self.read_end_offsets().await?,
-            _ => self.read_sizes().await?,
+            _ => log_sizes(&self.admin, &self.partitions).await?,
         };
 
         let time = origin.elapsed();
         for (id, meter) in self.partitions.iter().zip(meters) {
-            let value = values.get(id).and_then(|&value| value.try_into().ok());
-            meter.record(time, value, half);
+            meter.record(time, values.get(id).copied(), half);
         }
         Ok(())
     }
 
-    async fn read_sizes(&self) -> Result<Samples, ClientError> {
-        let mut call = Call::new(Route::Any, Effect::Read, self.admin.deadline(None));
-        call.is_polled = true;
-        log_sizes(&self.admin, call, &self.partitions).await
-    }
-
-    async fn read_end_offsets(&self) -> Result<Samples, ClientError> {
+    async fn read_end_offsets(&mut self) -> Result<Samples, ClientError> {
         let read = || {
             let kind = ReplicaOffsetKind::LogEnd;
             self.admin
@@ -246,9 +213,63 @@ impl LogReader {
             Err(ClientError::Net(_)) => read().await?,
             result => result?,
         };
-        Ok(ends
-            .into_iter()
-            .filter_map(|(id, end)| Some((id, end.ok()?.offset.0)))
-            .collect())
+
+        let mut offsets = Samples::new();
+        for (id, end) in ends {
+            match end {
+                Ok(end) => offsets.extend(u64::try_from(end.offset.0).map(|offset| (id, offset))),
+                Err(error) => {
+                    self.errors.insert(id, error);
+                }
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Adds the rates that the `meters` prove to `load`, and describes the other partitions.
+    fn record_rates(
+        &self,
+        meters: &[Meter],
+        latest: &Cluster,
+        load: &mut LoadSample,
+    ) -> Option<Unverified> {
+        let mut missing = Vec::new();
+        let mut first_reason = None;
+
+        for (id, meter) in self.partitions.iter().zip(meters) {
+            match self.proven_rate(id, meter, latest) {
+                Ok(rate) => load.insert(&id.topic, id.partition.0, rate),
+                Err(reason) => {
+                    missing.push(id.clone());
+                    first_reason.get_or_insert(reason);
+                }
+            }
+        }
+
+        first_reason.map(|reason| unmeasured(self.broker, &missing, reason))
+    }
+
+    fn proven_rate(
+        &self,
+        id: &TopicPartition,
+        meter: &Meter,
+        latest: &Cluster,
+    ) -> Result<Rate, String> {
+        let Some(partition) = latest.partition(&id.topic, id.partition.0) else {
+            return match latest.topic_errors.get(&id.topic) {
+                // A deleted topic puts no load on any broker.
+                Some(&ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(Rate::default()),
+                Some(code) => Err(code.to_string()),
+                None => Err("the metadata no longer has the partition".to_owned()),
+            };
+        };
+        if !partition.reported_isr.contains(&self.broker) {
+            return Err("the broker left the ISR during the sample".to_owned());
+        }
+
+        meter.rate().ok_or_else(|| match self.errors.get(id) {
+            Some(error) => error.to_string(),
+            None => "the broker did not report the log, or it shrank in every interval".to_owned(),
+        })
     }
 }

@@ -6,29 +6,29 @@ use std::time::Duration;
 
 use klamm_plan::{Cluster, LoadUnit, View};
 use klamm_protocol::BrokerId;
-use klamm_protocol::messages::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
-use tokio::task::JoinSet;
+use klamm_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
 
-use super::read::view::list_brokers;
+use super::read::view::{Brokers, describe_log_dirs, list_brokers};
 use super::{LeadershipError, sample_traffic};
-use crate::call::{Call, Effect, Verdict};
-use crate::client::Route;
 use crate::{Admin, ClientError, TopicPartition};
 
-pub(super) type Samples = BTreeMap<TopicPartition, i64>;
+pub(super) type Samples = BTreeMap<TopicPartition, u64>;
 
 /// Sets each partition's weight to the size of its leader's log in bytes.
+///
+/// This assumes that every leader works; see [`require_readable_logs`](super::require_readable_logs).
 pub async fn weigh_by_size(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
-    let mut requests = JoinSet::new();
-    for (leader, partitions) in led_partitions(cluster) {
-        let mut call = Call::new(Route::Node(leader), Effect::Read, admin.deadline(None));
-        call.is_polled = true;
-        let admin = admin.clone();
-        requests.spawn(async move { log_sizes(&admin, call, &partitions).await });
-    }
+    let view = View::new(list_brokers(admin).await?);
+    let led = led_partitions(cluster);
+    let mut brokers = Brokers::responding(admin, &view);
+    brokers.addresses.retain(|id, _| led.contains_key(id));
 
+    let requests = brokers.spawn(|id, broker| {
+        let partitions = led[&id].clone();
+        async move { log_sizes(&broker, &partitions).await }
+    });
     let mut sizes = Samples::new();
-    for result in requests.join_all().await {
+    for (_, result) in requests.join_all().await {
         sizes.extend(result?);
     }
     set_weights(cluster, |id| sizes.get(id).copied())
@@ -48,13 +48,13 @@ pub async fn weigh_by_rate(
 
     set_weights(cluster, |id| {
         let rate = load.rate(&id.topic, id.partition.0)?;
-        Some((rate.whole * interval.as_secs_f64()).round() as i64)
+        Some((rate.whole * interval.as_secs_f64()).round() as u64)
     })
 }
 
 fn set_weights(
     cluster: &mut Cluster,
-    weigh: impl Fn(&TopicPartition) -> Option<i64>,
+    weigh: impl Fn(&TopicPartition) -> Option<u64>,
 ) -> Result<(), LeadershipError> {
     for (name, topic) in &mut cluster.topics {
         for partition in topic
@@ -69,7 +69,7 @@ fn set_weights(
                     "its leader does not report it",
                 )
             };
-            partition.weight = weigh(&id).ok_or_else(missing)?.max(0).unsigned_abs();
+            partition.weight = weigh(&id).ok_or_else(missing)?;
         }
     }
     Ok(())
@@ -88,13 +88,13 @@ pub(super) fn led_partitions(cluster: &Cluster) -> BTreeMap<BrokerId, Vec<TopicP
     led
 }
 
-/// Reads the sizes of the sorted partitions in `led`. A log that the broker lacks is left out.
+/// Reads the sizes of the sorted partitions in `led` through a client that is pinned to their
+/// broker. A log that the broker lacks is left out.
 pub(super) async fn log_sizes(
-    admin: &Admin,
-    call: Call,
+    broker: &Admin,
     led: &[TopicPartition],
 ) -> Result<Samples, ClientError> {
-    let topics: Vec<_> = led
+    let topics = led
         .chunk_by(|a, b| a.topic == b.topic)
         .map(|names| DescribableLogDirTopic {
             topic: names[0].topic.clone(),
@@ -102,25 +102,12 @@ pub(super) async fn log_sizes(
             ..Default::default()
         })
         .collect();
-    let request = |_version, _timeout_ms| DescribeLogDirsRequest {
-        topics: Some(topics.clone()),
-        ..Default::default()
-    };
-    let reply = call
-        .make(&admin.client, request, |_, response| {
-            Verdict::of(response.error_code)
-        })
-        .await?;
-    ClientError::check::<DescribeLogDirsRequest>(&reply.server, reply.response.error_code, None)?;
+    let dirs = describe_log_dirs(broker, Some(topics)).await?;
 
-    let mut sizes = Samples::new();
-    for topic in reply.response.results.iter().flat_map(|dir| &dir.topics) {
-        for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
-            let id = TopicPartition::new(topic.name.clone(), log.partition_index);
-            if led.binary_search(&id).is_ok() {
-                sizes.insert(id, log.partition_size);
-            }
-        }
-    }
-    Ok(sizes)
+    Ok(dirs
+        .into_iter()
+        .flat_map(|dir| dir.replicas)
+        .map(|((topic, index), size)| (TopicPartition::new(topic, index), size))
+        .filter(|(id, _)| led.binary_search(id).is_ok())
+        .collect())
 }

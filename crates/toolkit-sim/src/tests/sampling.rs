@@ -68,7 +68,7 @@ fn hung_disk_fails_the_balance_and_blocks_one_request_of_the_sample() {
     for offset in [2, 5, 9] {
         let report = disturb(balance([1; 6]), Fault::HungDisk, 1, offset, 3_600);
 
-        let end = report.time_of("klamm fails: failed to read the traffic of");
+        let end = report.time_of("klamm fails: failed to read the load of");
         let blocked = report.times_of(BLOCKED).filter(|&time| Some(time) <= end);
         assert_eq!(blocked.count(), 1, "{}", report.trace.join("\n"));
         report.assert_order("HungDisk ends", "klamm sends");
@@ -77,7 +77,7 @@ fn hung_disk_fails_the_balance_and_blocks_one_request_of_the_sample() {
 }
 
 #[test]
-fn broker_with_a_known_fault_gets_no_request_of_the_sample() {
+fn known_fault_of_a_leader_fails_the_balance_before_the_sample() {
     // The view finds one disk by its timeout, and avoids the other because its broker is stale.
     for faults in [
         &[Fault::HungDisk][..],
@@ -91,11 +91,8 @@ fn broker_with_a_known_fault_gets_no_request_of_the_sample() {
         let report = simulate(0, |_| scenario);
         let trace = report.trace.join("\n");
         assert!(report.has_passed(), "{trace}\n{report}");
-        assert!(trace.contains("t0-0: the broker is "), "{trace}");
-
-        let sample = report.time_of("the sample begins")..=report.time_of("the sample ends");
-        let mut blocked = report.times_of(BLOCKED);
-        assert!(blocked.all(|time| !sample.contains(&Some(time))), "{trace}");
+        report.assert_order("t0-0: the broker is ", "HungDisk ends");
+        report.assert_order("HungDisk ends", "the sample begins");
     }
 }
 
@@ -107,7 +104,7 @@ fn election_during_the_sample_leaves_every_partition_measured() {
 
         let report = disturb(scenario, Fault::Rebalance, 1, offset, 1);
         let trace = report.trace.join("\n");
-        assert!(!trace.contains("failed to read the traffic"), "{trace}");
+        assert!(!trace.contains("failed to read the load"), "{trace}");
         report.assert_order("the sample ends", EVEN);
     }
 }
@@ -120,6 +117,6 @@ fn failover_during_the_sample_fails_the_balance() {
         scenario.sample = Some(3 * SAMPLE);
 
         let report = disturb(scenario, fault, 1, 3, 60);
-        report.assert_order("failed to read the traffic of", "klamm sends");
+        report.assert_order("failed to read the load of", "klamm sends");
     }
 }

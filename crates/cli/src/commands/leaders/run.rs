@@ -110,9 +110,9 @@ impl View<'_> {
 
     /// Samples all partitions of the selected topics, because the shares refer to their total.
     async fn measure(&self, duration: Duration) -> Result<Traffic, LeadershipError> {
-        // Only a verified view shows the stale brokers, which must not be sampled.
-        let mut options = ViewOptions::METADATA;
-        options.for_changes = false;
+        // Only a verified view shows the stale brokers, which must not be sampled. This one needs
+        // no active controller.
+        let options = ViewOptions::unprivileged(false);
         let mut view = self.read(read_view(self.admin, options)).await?;
         view.retain_topics(|name| any_matches(&self.filter.topics, name));
 

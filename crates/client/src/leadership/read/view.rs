@@ -124,7 +124,8 @@ impl ViewOptions {
     };
 
     /// Only the evidence that needs no permission.
-    pub(crate) fn unprivileged(replication: bool) -> Self {
+    #[doc(hidden)]
+    pub fn unprivileged(replication: bool) -> Self {
         Self {
             replication,
             for_changes: false,

@@ -159,6 +159,45 @@ async fn former_leader_counts_only_while_it_is_in_sync() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn deleted_topic_has_no_load_but_an_unreadable_one_is_unknown() {
+    for (code, expected) in [
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some([0; 3])),
+        (ErrorCode::TOPIC_AUTHORIZATION_FAILED, None),
+    ] {
+        let (cluster, admin, view) = written_cluster().await;
+        cluster.metadata().topics[1].error_code = code.0;
+        cluster.metadata().topics[1].partitions.clear();
+
+        let sample = sample(&admin, &view, LoadUnit::Bytes).await;
+        assert_eq!(rates(&sample, "u"), expected);
+        assert_eq!(sample.unverified.is_empty(), expected.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_of_a_partition_is_the_reason_why_it_is_unmeasured() {
+    let (cluster, admin, view) = written_cluster().await;
+    let failed = ListOffsetsPartitionResponse {
+        error_code: ErrorCode::KAFKA_STORAGE_ERROR.0,
+        ..Default::default()
+    };
+    cluster.broker(2).on(move |_, _: ListOffsetsRequest| {
+        Reply::Answer(ListOffsetsResponse {
+            topics: vec![ListOffsetsTopicResponse {
+                name: "u".into(),
+                partitions: vec![failed.clone()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        })
+    });
+
+    let sample = sample(&admin, &view, LoadUnit::Records).await;
+    let reason = &sample.unverified[0].reason;
+    assert!(reason.contains("KAFKA_STORAGE_ERROR"), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn denied_sample_fails() {
     let (cluster, admin, view) = written_cluster().await;
     set_sizes(&cluster, 2, |_| {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_client::Admin;
 use klamm_client::leadership::plan::{LoadUnit, plan_balance};
-use klamm_client::leadership::{PlanFile, sample_traffic};
+use klamm_client::leadership::{PlanFile, require_readable_logs, sample_traffic};
 
 use crate::checker::Checker;
 use crate::operator::{Exit, Operator};
@@ -13,6 +13,7 @@ impl Operator {
     pub(super) async fn balance_by_load(&self, admin: &Admin, duration: Duration) -> Exit {
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
+        require_readable_logs(&view, &view.cluster)?;
 
         self.trace("the sample begins");
         let sample = sample_traffic(admin, &view, &view.cluster, LoadUnit::Bytes, duration).await?;
