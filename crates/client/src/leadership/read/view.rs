@@ -349,7 +349,7 @@ impl<'a> ViewRead<'a> {
         certificates::record(&brokers, view);
         min_isr::read(&brokers, view, self.query).await?;
 
-        match read_controllers(&brokers, reader, view).await {
+        match read_controllers(&brokers, reader, view, self.previous.is_none()).await {
             Ok(()) => {}
             Err(error @ (ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. })) => {
                 // A reorder could otherwise replace a running reassignment.
@@ -423,6 +423,7 @@ async fn read_controllers(
     brokers: &Brokers<'_>,
     reader: MetadataReader<'_>,
     view: &mut View,
+    is_first_view: bool,
 ) -> Result<(), ClientError> {
     let admin = brokers.forwarder();
 
@@ -434,7 +435,9 @@ async fn read_controllers(
             view.controllers = Controllers::Denied(identity::dedicated_brokers(brokers).await);
         }
         Some(Err(error)) => return Err(error),
-        Some(Ok(earlier)) => record_quorum(&admin, earlier, brokers.timeout, view).await?,
+        Some(Ok(earlier)) => {
+            record_quorum(&admin, earlier, brokers.timeout, view, is_first_view).await?
+        }
     }
 
     read_reassignments(&admin, view).await
@@ -446,6 +449,7 @@ async fn record_quorum(
     mut earlier: QuorumDescription,
     timeout: Duration,
     view: &mut View,
+    is_first_view: bool,
 ) -> Result<(), ClientError> {
     let expected = observers::expected(admin, view);
     let mut missing = observers::find_missing(admin, &mut earlier, expected, timeout).await?;
@@ -461,7 +465,8 @@ async fn record_quorum(
         .iter()
         .any(|&id| view.status(id).is_some_and(BrokerStatus::responds));
     if serves_broker || missing.is_empty() {
-        confirmed.unknown_brokers = boxed(forgotten::find(admin, view, &latest)).await;
+        confirmed.unknown_brokers =
+            boxed(forgotten::find(admin, view, &latest, is_first_view)).await;
     } else {
         confirmed.unknown_brokers.clone_from(&missing);
     }

@@ -1,7 +1,7 @@
 //! Controllers that serve only broker 3, while brokers 1 and 2 keep their last metadata.
 
-use klamm_client::leadership::CheckOutcome;
 use klamm_client::leadership::plan::advice::{self, Action, Situation, Suspect};
+use klamm_client::leadership::{CheckOutcome, ViewPoller};
 use klamm_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -100,8 +100,13 @@ async fn emptied_controller_with_a_wiped_broker_fails_the_check() {
 #[tokio::test(start_paused = true)]
 async fn waiting_check_does_not_lose_sight_of_the_old_brokers() {
     let cluster = split(&[], LATEST / 2);
-    let admin = cluster.admin().await;
-    assert_forgotten(&check(&admin, |options| options.wait = Some(30 * SECOND)).await);
+    for list in BOOTSTRAP_LISTS {
+        for seed in 0..2 {
+            fastrand::seed(seed);
+            let admin = connect(&cluster.network, list).await.unwrap();
+            assert_forgotten(&check(&admin, |options| options.wait = Some(15 * SECOND)).await);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,4 +164,30 @@ async fn unreadable_registrations_are_missing_evidence() {
         view(&cluster).await.check_health().verdict(),
         Verdict::Unverified
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_brokers_that_only_a_tunnel_reaches_are_missing_evidence() {
+    let cluster = split(&[], LATEST / 2);
+    cluster.network.add(&broker(4), cluster.broker(1));
+    (1..=2).for_each(|id| cluster.network.remove(&broker(id)));
+
+    let admin = connect(&cluster.network, "broker-3:9092,broker-4:9092").await;
+    let view = health_view(&admin.unwrap()).await;
+    assert_eq!(view.check_health().verdict(), Verdict::Unverified);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_bootstrap_server_delays_only_the_first_view() {
+    let cluster = healthy(&modern(), 1);
+    cluster.network.swallow(&broker(4));
+    let list = "broker-1:9092,broker-2:9092,broker-3:9092,broker-4:9092";
+    let admin = connect(&cluster.network, list).await.unwrap();
+    let mut views = ViewPoller::new(ViewOptions::HEALTH);
+    views.poll(&admin, &[].into()).await.unwrap();
+
+    let started = Instant::now();
+    let view = views.poll(&admin, &[].into()).await.unwrap();
+    assert_eq!(view.check_health().verdict(), Verdict::Safe);
+    assert!(started.elapsed() < SECOND);
 }

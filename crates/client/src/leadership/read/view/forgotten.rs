@@ -28,13 +28,17 @@ use crate::{
 };
 
 type Addresses = BTreeMap<BrokerId, ServerAddress>;
+/// The metadata offset of each broker, if it reports one.
+type Offsets = BTreeMap<BrokerId, Option<i64>>;
 
 /// Returns the forgotten brokers, whether `view` lists them or not. If a failed request leaves that
-/// open, records it in `view`.
+/// open, records it in `view`. Only the first view of a command opens connections to other servers,
+/// which the later ones find in the pool.
 pub(super) async fn find(
     admin: &Admin,
     view: &mut View,
     quorum: &QuorumDescription,
+    is_first_view: bool,
 ) -> BTreeSet<BrokerId> {
     // During a migration, some brokers do not fetch the metadata log.
     if view.uses_zookeeper {
@@ -49,25 +53,32 @@ pub(super) async fn find(
     };
     let witness = pinned(admin, witness.clone(), evidence_timeout(admin));
 
-    suspects.extend(unlisted_brokers(admin, view).await);
+    let servers = other_servers(admin, view, is_first_view);
+    suspects.extend(unlisted_brokers(admin, view, servers).await);
     suspects.retain(|&id, _| find_replica(quorum, id).is_none());
     if suspects.is_empty() {
         return BTreeSet::new();
     }
 
-    match confirm(admin, &witness, &view.cluster.id, suspects).await {
-        Ok(forgotten) => forgotten,
-        Err(error) => {
-            let subject = "that the controllers know all running brokers";
-            view.unverified.push(Unverified::new(None, subject, error));
-            BTreeSet::new()
-        }
+    let suspects = Brokers::new(admin, suspects);
+    let (offsets, failure) = read_offsets(&suspects, &view.cluster.id).await;
+    let doubt = match confirm(admin, &witness, &suspects, offsets).await {
+        Ok(forgotten) if !forgotten.is_empty() => return forgotten,
+        // Beside a cluster with topics, a suspect that does not respond has probably been retired.
+        Ok(_) => failure.filter(|_| view.cluster.topics.is_empty()),
+        Err(error) => Some(error),
+    };
+
+    if let Some(error) = doubt {
+        let subject = "that the controllers know all running brokers";
+        view.unverified.push(Unverified::new(None, subject, error));
     }
+    BTreeSet::new()
 }
 
-/// Returns the brokers that `view` lacks, and that another server of this client lists as live.
-async fn unlisted_brokers(admin: &Admin, view: &View) -> Addresses {
-    let requests: JoinSet<_> = other_servers(admin, view)
+/// Returns the brokers that `view` lacks, and that one of the `servers` lists as live.
+async fn unlisted_brokers(admin: &Admin, view: &View, servers: Vec<ServerAddress>) -> Addresses {
+    let requests: JoinSet<_> = servers
         .into_iter()
         .map(|address| pinned(admin, address, evidence_timeout(admin)))
         .map(|server| async move { list_brokers(&server).await })
@@ -84,7 +95,7 @@ async fn unlisted_brokers(admin: &Admin, view: &View) -> Addresses {
 
 /// Returns the servers that may be old brokers. Each that does not respond costs a timeout, so this
 /// includes new connections only if the cluster is suspiciously small.
-fn other_servers(admin: &Admin, view: &View) -> Vec<ServerAddress> {
+fn other_servers(admin: &Admin, view: &View, may_connect: bool) -> Vec<ServerAddress> {
     // A broker that is down explains another server, and fails a health check anyway.
     if view.cluster.broker_ids().len() > view.brokers.len() {
         return Vec::new();
@@ -92,7 +103,8 @@ fn other_servers(admin: &Admin, view: &View) -> Vec<ServerAddress> {
 
     let mut servers = admin.client.pool().connected();
     let bootstrap = admin.client.config().bootstrap.servers();
-    if view.cluster.topics.is_empty() || view.brokers.len() < bootstrap.len() {
+    let is_small = view.cluster.topics.is_empty() || view.brokers.len() < bootstrap.len();
+    if may_connect && is_small {
         servers.retain(|server| !bootstrap.contains(server));
         servers.extend_from_slice(bootstrap);
     }
@@ -101,15 +113,13 @@ fn other_servers(admin: &Admin, view: &View) -> Vec<ServerAddress> {
     servers
 }
 
-/// Returns the `suspects` that meet all conditions. The `witness` follows the quorum.
+/// Returns the `suspects` with `offsets` that meet all conditions. The `witness` follows the quorum.
 async fn confirm(
     admin: &Admin,
     witness: &Admin,
-    cluster_id: &str,
-    suspects: Addresses,
+    suspects: &Brokers<'_>,
+    offsets: Offsets,
 ) -> Result<BTreeSet<BrokerId>, ClientError> {
-    let suspects = Brokers::new(admin, suspects);
-    let offsets = read_offsets(&suspects, cluster_id).await;
     if offsets.is_empty() {
         return Ok(BTreeSet::new());
     }
@@ -147,24 +157,28 @@ async fn confirm(
     registered.map(|_| unknown)
 }
 
-/// Returns the `brokers` that run in this cluster and list themselves as live, each with its metadata
-/// offset if it reports one.
-async fn read_offsets(brokers: &Brokers<'_>, cluster_id: &str) -> BTreeMap<BrokerId, Option<i64>> {
+/// Returns the `brokers` that run in this cluster and list themselves as live, and the error of one
+/// that could not be read.
+async fn read_offsets(brokers: &Brokers<'_>, cluster_id: &str) -> (Offsets, Option<ClientError>) {
     let requests = brokers.spawn(|_, broker| async move {
-        let listing = list_brokers(&broker).await.ok()?;
-        Some((listing, read_offset(&broker).await.ok().flatten()))
+        let listing = list_brokers(&broker).await?;
+        Ok::<_, ClientError>((listing, read_offset(&broker).await?))
     });
 
-    let mut offsets = BTreeMap::new();
+    let mut offsets = Offsets::new();
+    let mut failure = None;
     for (id, response) in requests.join_all().await {
-        if let Some((listing, offset)) = response
-            && listing.id == cluster_id
-            && listing.brokers.contains_key(&id)
-        {
-            offsets.insert(id, offset);
+        match response {
+            Ok((listing, offset))
+                if listing.id == cluster_id && listing.brokers.contains_key(&id) =>
+            {
+                offsets.insert(id, offset);
+            }
+            Ok(_) => {}
+            Err(error) => failure = Some(error),
         }
     }
-    offsets
+    (offsets, failure)
 }
 
 /// Returns the registered brokers, or `None` if `broker` does not report the fenced ones.
