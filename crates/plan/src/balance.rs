@@ -58,7 +58,7 @@ pub struct Balance {
     pub withheld: Option<Withheld>,
     /// The number of leader changes that [`BalanceOptions::max_moves`] has left out.
     pub omitted_moves: usize,
-    /// The running brokers that cannot take back some of their partitions yet, each with a reason.
+    /// The brokers that cannot take back some of their partitions yet, each with a reason.
     /// They remain the preferred leaders of these partitions.
     pub waiting: BTreeMap<BrokerId, Obstacle>,
     /// The brokers that lose a place as preferred leader while they cannot lead that partition, as
@@ -101,12 +101,12 @@ pub fn plan_balance(
     sample: Option<&LoadSample>,
     options: &BalanceOptions,
 ) -> Result<Balance, PlanError> {
-    let rules = Rules::new(cluster, options)?;
     let weights = match sample {
         Some(sample) => Some(sampled_weights(cluster, sample)?),
         None => (options.goal == Goal::Weight).then(|| stored_weights(cluster)),
     };
 
+    let rules = Rules::new(cluster, options, weights.is_some())?;
     let mut waiting = BTreeMap::new();
     let problem = Problem::with_waiting(cluster, |name, partition, candidates| {
         let awaited = rules.list_candidates(name, partition, candidates);

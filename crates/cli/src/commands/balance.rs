@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use klamm_client::leadership::{TrafficSample, require_readable_logs, weigh_by_size};
+use klamm_client::leadership::{TrafficSample, read_view, require_readable_logs, weigh_by_size};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{
-    BalanceOptions, Cluster, Goal, LoadSample, LoadUnit, Move, Plan, State, View, plan_balance,
+    BalanceOptions, Cluster, Goal, LoadSample, LoadUnit, Move, Operation, Plan, State, Step, View,
+    plan_balance,
 };
 
 use crate::connect::read_problem;
@@ -110,11 +111,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
 
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
     session.run(async |admin, view, stored| {
-        let cluster = &view.cluster;
-        let interrupted = stored.filter(|plan| plan.state() == State::Applying);
-        let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
-        options.max_moves = args.max_moves.map(|limit| limit.saturating_sub(spent));
-        let mut selected = select(cluster, &args.topic)?;
+        let mut selected = select(&view.cluster, &args.topic)?;
         warn_if_unmatched(view, &args.exclude_topic, out);
         selected
             .topics
@@ -125,13 +122,63 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             out.warn("all partitions have weight 0; use --weight count to balance idle partitions");
         }
 
-        let balance = plan_balance(&selected, sample.as_ref(), &options).map_err(plan_problem)?;
-        notes::explain(&balance, args, out);
+        // Leaders may have changed during the sample.
+        let mut newer = None;
+        if sample.is_some() {
+            let view = read_view(admin, Default::default()).await;
+            let view = newer.insert(view.map_err(read_problem)?.for_moves());
+            selected = select_again(&view.cluster, &selected);
+        }
+        let cluster = &newer.as_ref().unwrap_or(view).cluster;
+
+        let interrupted = stored.filter(|plan| plan.state() == State::Applying);
+        let plan = if let (Some(plan), Some(sample)) = (interrupted, &sample)
+            && is_worth_finishing(plan, &selected, sample, &options)
+        {
+            out.note("continuing the interrupted balance, whose result is still even");
+            plan.clone()
+        } else {
+            let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
+            options.max_moves = args.max_moves.map(|limit| limit.saturating_sub(spent));
+            let balance = plan_balance(&selected, sample.as_ref(), &options);
+            let balance = balance.map_err(plan_problem)?;
+            notes::explain(&balance, args, out);
+            balance.plan
+        };
         Ok(Planned {
             weights,
-            ..balance.plan.into()
+            view: newer,
+            ..plan.into()
         })
     })
+}
+
+/// Returns `cluster` with only the partitions of an `earlier` selection.
+fn select_again(cluster: &Cluster, earlier: &Cluster) -> Cluster {
+    let mut selected = cluster.clone();
+    selected.topics.retain(|name, topic| {
+        let partitions = &mut topic.partitions;
+        partitions.retain(|partition| earlier.partition(name, partition.index).is_some());
+        !partitions.is_empty()
+    });
+    selected
+}
+
+/// Whether an interrupted balance can finish, with a result that a new one would not change. A new
+/// plan would abandon its remaining moves if their gain alone is small.
+fn is_worth_finishing(
+    plan: &Plan,
+    selected: &Cluster,
+    sample: &LoadSample,
+    options: &BalanceOptions,
+) -> bool {
+    let is_blocked = |change: &Move| matches!(plan.step(change, selected), Step::Blocked(_));
+    if *plan.operation() != Operation::Balance || plan.moves().iter().any(is_blocked) {
+        return false;
+    }
+
+    let next = plan_balance(&plan.forecast(selected), Some(sample), options);
+    next.is_ok_and(|next| next.plan.moves().is_empty())
 }
 
 /// Measures the `selected` partitions. Returns their weights, and the sample if they are rates.

@@ -78,3 +78,29 @@ async fn balance_by_counts_warns_of_a_skewed_topic_and_of_omitted_moves() {
     )
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_sampled_balance_finishes_its_plan_without_a_new_gain() {
+    let f = Fixture::new(SKEWED).await;
+    f.interrupt("balance --plan @p", Signal::INT).await;
+
+    let repeat = "balance --weight bytes --sample 10ms --plan @p";
+    f.expect(repeat, 0, "continuing the interrupted").await;
+    assert_eq!(f.counts().await, [4, 4, 4]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sampled_balance_plans_with_the_leaders_after_its_sample() {
+    let f = Fixture::new(EVEN).await;
+    let balance = "balance --weight bytes --sample 2s --exclude-broker 1 --dry-run";
+    let child = f.start_until(balance, "sampling").await;
+    signal(&child, Signal::STOP);
+    f.run("drain 1 --plan @p").await;
+    signal(&child, Signal::CONT);
+
+    let finished = finish(child).await;
+    assert!(
+        finished.stdout.contains("0 partitions would change"),
+        "{finished}"
+    );
+}

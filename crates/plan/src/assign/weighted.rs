@@ -33,6 +33,14 @@ impl Problem<'_> {
 
         if weights.halves.is_some() {
             self.move_lightest(&weights.whole, &mut leaders, &baseline, 0);
+
+            // After a failover, any plan has a large gain. New replica orders need their own.
+            let returned = self.with_load_returned(&weights.whole, &baseline);
+            let has_gain =
+                |from: &[usize], to: &[usize]| self.reason_to_withhold(weights, from, to).is_none();
+            if has_gain(&baseline, &returned) && !has_gain(&returned, &leaders) {
+                leaders = returned;
+            }
         }
         let withheld = self.reason_to_withhold(weights, &baseline, &leaders);
         if withheld.is_some() {
@@ -101,6 +109,15 @@ impl Problem<'_> {
                 _ => leader,
             })
             .collect()
+    }
+
+    /// Like [`Self::election_result`], but the idle partitions stay.
+    fn with_load_returned(&self, weights: &[u64], leaders: &[usize]) -> Vec<usize> {
+        let mut returned = self.election_result(leaders);
+        for item in (0..leaders.len()).filter(|&item| weights[item] == 0) {
+            returned[item] = leaders[item];
+        }
+        returned
     }
 
     /// Like [`Self::election_result`], but without the elections that would undo the balance.

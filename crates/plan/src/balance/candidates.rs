@@ -13,6 +13,9 @@ pub(super) struct Rules<'a> {
     cluster: &'a Cluster,
     excluded: &'a BTreeSet<BrokerId>,
     in_preferred_rack: BTreeSet<BrokerId>,
+    /// Whether a partition also waits for a preferred replica that is down. A balance by counts
+    /// evens out the remaining brokers instead.
+    waits_for_any: bool,
     /// The preferred racks that have no live broker.
     pub(super) missing_racks: Vec<String>,
 }
@@ -21,6 +24,7 @@ impl<'a> Rules<'a> {
     pub(super) fn new(
         cluster: &'a Cluster,
         options: &'a BalanceOptions,
+        is_weighted: bool,
     ) -> Result<Self, PlanError> {
         require_other_broker(cluster, &options.excluded)?;
 
@@ -51,6 +55,7 @@ impl<'a> Rules<'a> {
             cluster,
             excluded: &options.excluded,
             in_preferred_rack,
+            waits_for_any: is_weighted,
             missing_racks,
         })
     }
@@ -87,13 +92,14 @@ impl<'a> Rules<'a> {
         None
     }
 
-    /// Whether a replica is running, and only its present state keeps it from being a candidate.
+    /// Whether a replica is worth waiting for, and only its present state rules it out.
     fn is_unready(&self, partition: &Partition, id: BrokerId, candidates: &[BrokerId]) -> bool {
         let is_running =
             self.cluster.evidence.contains_key(&id) && self.cluster.is_online(partition, id);
         let is_in_rack = |id: &BrokerId| self.in_preferred_rack.contains(id);
         let is_in_wrong_rack = !is_in_rack(&id) && candidates.iter().any(is_in_rack);
+        let is_awaited = is_running || self.waits_for_any;
 
-        is_running && !candidates.contains(&id) && !self.excluded.contains(&id) && !is_in_wrong_rack
+        is_awaited && !candidates.contains(&id) && !self.excluded.contains(&id) && !is_in_wrong_rack
     }
 }

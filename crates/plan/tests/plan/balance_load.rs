@@ -254,6 +254,38 @@ fn balance_after_a_restart_changes_no_replica_order() {
 }
 
 #[test]
+fn failover_does_not_justify_a_small_gain() {
+    let placed = weighted(2, &[(&[1, 2], 50), (&[1, 2], 4), (&[2, 1], 46)]);
+    let mut before = placed.clone();
+    fail_over(&mut before, 2);
+
+    let mut plan = by_steady_rates(&before, &Default::default()).plan;
+    assert_eq!(apply(&mut plan, &before), placed);
+}
+
+#[test]
+fn load_of_a_stopped_broker_is_balanced_only_if_it_is_excluded() {
+    let mut before = weighted(
+        3,
+        &[(&[1, 2], 50), (&[1, 2], 50), (&[2, 3], 100), (&[3, 1], 100)],
+    );
+    fail_over(&mut before, 3);
+    before.brokers.remove(&BrokerId(3));
+    partitions_mut(&mut before).for_each(|partition| partition.isr.retain(|id| id.0 != 3));
+
+    for planner in [by_steady_rates, by_weights] {
+        let mut options = BalanceOptions::default();
+        let result = planner(&before, &options);
+        assert_eq!(result.plan.moves(), []);
+        assert!(result.waiting.contains_key(&BrokerId(3)));
+
+        options.excluded = ids(&[3]);
+        let after = apply(&mut planner(&before, &options).plan, &before);
+        assert_eq!(peak(&after), 150);
+    }
+}
+
+#[test]
 fn gain_must_hold_in_both_halves() {
     let before = cluster(2, &[&[1, 2], &[1, 2]]);
     for (halves, withheld) in [

@@ -58,8 +58,8 @@ fn warn_about_brokers(balance: &Balance, out: &Output) {
 
     if !balance.demoted.is_empty() {
         out.warn(&format!(
-            "this balance replaces preferred leaders that cannot lead now ({}), so a later election \
-             will not return those partitions; balance again after the recovery",
+            "this balance replaces preferred leaders that cannot lead now ({}), so a later \
+             election will not return those partitions; balance again after the recovery",
             named_brokers(&balance.demoted)
         ));
     }
@@ -109,7 +109,7 @@ fn note_withheld(withheld: Withheld, has_moves: bool, args: &BalanceArgs, out: &
     let reason = match withheld {
         Withheld::Waiting => {
             "some of the load has yet to return to its preferred leader; repeat this command after \
-             that election"
+             that election, or with --exclude-broker for a broker that will not return"
                 .to_owned()
         }
         Withheld::UnsteadyGain => format!(

@@ -52,6 +52,8 @@ pub(crate) struct Planned {
     pub(crate) scope: Option<Scope>,
     /// The loads that a weighted balance has measured.
     pub(crate) weights: Option<Weights>,
+    /// The view that the plan is based on, if the planner has read a newer one.
+    pub(crate) view: Option<View>,
 }
 
 impl From<Plan> for Planned {
@@ -60,6 +62,7 @@ impl From<Plan> for Planned {
             plan,
             scope: None,
             weights: None,
+            view: None,
         }
     }
 }
@@ -132,6 +135,7 @@ impl<'a> Session<'a> {
                 let planned: Planned = planner(&admin, &view, stored).await?.into();
                 self.scope = planned.scope;
                 self.weights = planned.weights;
+                let view = planned.view.unwrap_or(view);
                 self.prepare(&admin, planned.plan, view, read_at).await
             });
             match prepared.await.map_err(interrupted)?? {
