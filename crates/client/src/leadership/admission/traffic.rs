@@ -54,6 +54,7 @@ struct Rank {
     may_lead: bool,
     is_isr_complete: bool,
     is_conclusive_for_producers: bool,
+    may_be_conclusive_for_producers: bool,
     is_conclusive_application_topic: bool,
     has_two_followers: bool,
     needs_no_election: bool,
@@ -205,6 +206,10 @@ impl Search {
 
     /// Whether the trial of a partition would show if the broker accepts the producers' records.
     fn tests_producers(&self, (name, traffic): &(TopicPartition, Traffic)) -> bool {
+        if self.topics.is_pending(&name.topic) {
+            return false;
+        }
+
         // Offset commits and transaction markers continue while a producer pauses, and a broker
         // that rejects its records still accepts those.
         let may_show_producers = |name: &TopicPartition| self.topics.may_be_plain(&name.topic);
@@ -264,7 +269,8 @@ impl Search {
             is_written: traffic > Traffic::Idle,
             may_lead: view.may_lead(&name.topic, partition, id).is_ok(),
             is_isr_complete,
-            is_conclusive_for_producers: is_conclusive && self.topics.may_be_plain(&name.topic),
+            is_conclusive_for_producers: is_conclusive && self.shows_producers(name),
+            may_be_conclusive_for_producers: is_conclusive && self.topics.may_be_plain(&name.topic),
             is_conclusive_application_topic: is_conclusive && is_application_topic,
             has_two_followers,
             needs_no_election: partition.leader == Some(id),

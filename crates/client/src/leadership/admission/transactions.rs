@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{View, has_internal_prefix};
-use klamm_protocol::SmallString;
 use klamm_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use klamm_protocol::{ErrorCode, SmallString};
 use tokio::task::JoinSet;
 
 use super::find;
@@ -13,7 +13,8 @@ use super::sample::{READ_TIMEOUT, Replica};
 use crate::ReplicaOffsetKind::{HighWatermark, LastStable};
 use crate::call::{Call, Effect};
 use crate::client::Route;
-use crate::{Admin, TopicPartition};
+use crate::error::is_authorization;
+use crate::{Admin, ClientError, TopicPartition};
 
 /// The number of topics in one inspection.
 const MAX_TOPICS: usize = 50;
@@ -21,8 +22,10 @@ const MAX_TOPICS: usize = 50;
 /// What the inspections of a topic have shown. A greater kind replaces a lesser one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// All reads have failed.
-    Unknown,
+    /// DescribeProducers has failed, and the next inspection repeats it.
+    Pending,
+    /// DescribeProducers is denied or unsupported, and the offsets have not been read.
+    Undescribed,
     /// No transaction has been open at the time of a read.
     NoOpenTransaction,
     /// Its producer state has no transactional producer.
@@ -45,14 +48,21 @@ impl InspectedTopics {
 
     /// Like [`Self::is_plain`], but also for a topic whose inspection has failed.
     pub(super) fn may_be_plain(&self, topic: &str) -> bool {
-        self.is_plain(topic) || self.0.get(topic) == Some(&Kind::Unknown)
+        self.0
+            .get(topic)
+            .is_some_and(|&kind| kind != Kind::Transactional)
+    }
+
+    /// Whether another inspection may still read the producer state of `topic`.
+    pub(super) fn is_pending(&self, topic: &str) -> bool {
+        self.0.get(topic) == Some(&Kind::Pending)
     }
 
     /// Inspects the first topics of `names` that are not internal.
     ///
-    /// The producer state of `replica` decides, but reading it needs READ on the topic. It is
-    /// requested only once, because a broker logs every denial. Otherwise, only a transaction that
-    /// is open at this moment shows.
+    /// The producer state of `replica` decides, but reading it needs READ on the topic. A denied
+    /// request is not repeated, because a broker logs every denial. Only a transaction that is open
+    /// at this moment shows then.
     pub(super) async fn inspect(
         &mut self,
         admin: &Admin,
@@ -67,14 +77,19 @@ impl InspectedTopics {
             .cloned()
             .collect();
 
-        let mut new = samples.clone();
-        new.retain(|name| !self.0.contains_key(&name.topic));
-        self.learn(describe_producers(replica, &new).await);
+        self.learn(
+            samples
+                .iter()
+                .map(|name| (name.topic.clone(), Kind::Pending)),
+        );
+        let mut pending = samples.clone();
+        pending.retain(|name| self.is_pending(&name.topic));
+        self.learn(describe_producers(replica, &pending).await);
 
         let mut undecided = BTreeMap::<_, Vec<_>>::new();
         for name in samples {
-            let kind = *self.0.entry(name.topic.clone()).or_insert(Kind::Unknown);
-            if kind < Kind::Plain
+            let kind = self.0[&name.topic];
+            if matches!(kind, Kind::Undescribed | Kind::NoOpenTransaction)
                 && let Some(leader) = find(&view.cluster, &name).and_then(|found| found.leader)
             {
                 undecided.entry(leader).or_default().push(name);
@@ -96,7 +111,7 @@ impl InspectedTopics {
     }
 }
 
-/// Returns the kind of each topic whose producer state can be read.
+/// Returns what the producer state shows about each topic. A failed request shows nothing.
 async fn describe_producers(
     replica: &Replica,
     samples: &[TopicPartition],
@@ -117,30 +132,35 @@ async fn describe_producers(
     let deadline = replica.admin.deadline(Some(READ_TIMEOUT));
     let call = Call::new(Route::Node(replica.id), Effect::Read, deadline);
     let mut failed = Vec::new();
-    let Ok(reply) = call
-        .once(&replica.admin.client, &mut failed, |_, _| request)
-        .await
-    else {
-        return BTreeMap::new();
-    };
-
-    let mut readable = BTreeMap::new();
-    for topic in reply.response.topics {
-        if let Some(partition) = topic.partitions.first()
-            && partition.error_code == 0
-        {
-            let is_transactional = partition.active_producers.iter().any(|producer| {
-                producer.coordinator_epoch >= 0 || producer.current_txn_start_offset >= 0
+    let reply = call.once(&replica.admin.client, &mut failed, |_, _| request);
+    match reply.await {
+        Ok(reply) => {
+            let topics = reply.response.topics.into_iter();
+            let kinds = topics.filter_map(|topic| {
+                let partition = topic.partitions.first()?;
+                let has_transaction = partition.active_producers.iter().any(|producer| {
+                    producer.coordinator_epoch >= 0 || producer.current_txn_start_offset >= 0
+                });
+                let kind = described_kind(ErrorCode(partition.error_code), has_transaction);
+                Some((topic.name, kind))
             });
-            let kind = if is_transactional {
-                Kind::Transactional
-            } else {
-                Kind::Plain
-            };
-            readable.insert(topic.name, kind);
+            kinds.collect()
         }
+        Err(ClientError::Unsupported { .. }) => samples
+            .iter()
+            .map(|name| (name.topic.clone(), Kind::Undescribed))
+            .collect(),
+        Err(_) => BTreeMap::new(),
     }
-    readable
+}
+
+fn described_kind(code: ErrorCode, has_transaction: bool) -> Kind {
+    match code {
+        ErrorCode::NONE if has_transaction => Kind::Transactional,
+        ErrorCode::NONE => Kind::Plain,
+        code if is_authorization(code) => Kind::Undescribed,
+        _ => Kind::Pending,
+    }
 }
 
 /// Returns the kind of each topic whose offsets can be read.
@@ -168,10 +188,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn failed_inspection_is_repeated_unless_it_is_denied() {
+        for (code, is_pending) in [
+            (ErrorCode::KAFKA_STORAGE_ERROR, true),
+            (ErrorCode::TOPIC_AUTHORIZATION_FAILED, false),
+        ] {
+            let mut topics = InspectedTopics::default();
+            topics.learn([("t".into(), described_kind(code, false))]);
+            assert_eq!(topics.is_pending("t"), is_pending, "{code}");
+            assert!(!topics.is_plain("t"), "{code}");
+        }
+    }
+
+    #[test]
     fn later_inspection_forgets_no_transaction() {
         let mut topics = InspectedTopics::default();
         for (kind, is_plain, may_be_plain) in [
-            (Kind::Unknown, false, true),
+            (Kind::Pending, false, true),
+            (Kind::Undescribed, false, true),
             (Kind::NoOpenTransaction, true, true),
             (Kind::Transactional, false, false),
             (Kind::NoOpenTransaction, false, false),
