@@ -68,6 +68,18 @@ async fn lasting_error_of_a_leader_is_not_verified() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unreadable_high_watermark_is_not_verified() {
+    let cluster = healthy(&modern(), 1);
+    set_end_offset(&cluster, 2, || 20);
+    set_leader_error(&cluster, |request| {
+        (request.replica_id == -1).then_some(ErrorCode::UNKNOWN_SERVER_ERROR)
+    });
+
+    let verdict = view(&cluster).await.check_health().verdict();
+    assert_eq!(verdict, Verdict::Unverified);
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_read_clears_no_leader_that_rejects_requests() {
     let cluster = healthy(&modern(), 1);
     set_leader_error(&cluster, |request| {

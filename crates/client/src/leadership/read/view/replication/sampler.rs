@@ -24,8 +24,7 @@ pub(super) type Replica<'a> = (&'a SmallString, i32, BrokerId);
 pub(super) struct Sampler<'a> {
     pub(super) brokers: Brokers<'a>,
     pub(super) failures: BTreeMap<BrokerId, ClientError>,
-    /// The leaders that have failed to read a partition for the whole evidence timeout, each with
-    /// the reason.
+    /// The leaders that have failed to read a partition even after a retry, each with the reason.
     pub(super) unread_leaders: BTreeMap<BrokerId, String>,
     /// Whether a sample has waited for a leader's failed read to succeed.
     pub(super) has_waited: bool,
@@ -68,30 +67,29 @@ impl<'a> Sampler<'a> {
         partitions: &[(&SmallString, &Partition)],
     ) -> PartitionSample {
         let mut replicas = Vec::new();
+        let mut leaders = Vec::new();
         for &(name, partition) in partitions {
-            if partition.leader.is_some() {
-                replicas.extend(
-                    partition
-                        .replicas
-                        .iter()
-                        .map(|&id| (name, partition.index, id)),
-                );
+            if let Some(leader) = partition.leader {
+                let replica = |&id| (name, partition.index, id);
+                replicas.extend(partition.replicas.iter().map(replica));
+                leaders.push(replica(&leader));
             }
         }
-        let log_ends = self.read_log_ends(partitions, &replicas).await;
+        let log_ends = self.read_with_leaders(&replicas, &leaders, LogEnd).await;
 
-        // The reused list now holds only leaders.
-        replicas.clear();
+        leaders.clear();
         for &(name, partition) in partitions {
             let is_replicated = partition.replicas.len() > 1;
             let has_full_isr = partition.reported_isr.len() == partition.replicas.len();
             let has_records = |&id: &BrokerId| log_ends.offset(name, partition.index, id) > Some(0);
 
             if is_replicated && has_full_isr && partition.replicas.iter().any(has_records) {
-                replicas.extend(partition.leader.map(|id| (name, partition.index, id)));
+                leaders.extend(partition.leader.map(|id| (name, partition.index, id)));
             }
         }
-        let high_watermarks = self.read(&replicas, HighWatermark).await;
+        let high_watermarks = self
+            .read_with_leaders(&leaders, &leaders, HighWatermark)
+            .await;
 
         PartitionSample {
             log_ends,
@@ -99,25 +97,43 @@ impl<'a> Sampler<'a> {
         }
     }
 
-    /// Reads the `replicas` of `partitions`. No follower can show a lag without its leader's
-    /// offset, so a leader's failed read is repeated, and then recorded.
-    async fn read_log_ends(
+    /// Reads `replicas`, which include the `leaders`. No lag shows without the leader's offset, so
+    /// a leader's failed read is repeated, and then recorded.
+    async fn read_with_leaders(
         &mut self,
-        partitions: &[(&SmallString, &Partition)],
         replicas: &[Replica<'_>],
+        leaders: &[Replica<'_>],
+        kind: ReplicaOffsetKind,
     ) -> Sample {
-        let mut poller = Poller::new(self.brokers.timeout);
-        loop {
-            let log_ends = self.read(replicas, LogEnd).await;
-            let mut unread = log_ends.unread_leaders(partitions);
-            unread.retain(|id, _| !self.unread_leaders.contains_key(id));
-
-            if unread.is_empty() || !poller.tick().await {
-                self.unread_leaders.extend(unread);
-                return log_ends;
-            }
-            self.has_waited = true;
+        let sample = self.read(replicas, kind).await;
+        let mut failed: Vec<_> = leaders
+            .iter()
+            .copied()
+            .filter(|(.., id)| !self.unread_leaders.contains_key(id))
+            .filter(|&leader| sample.failure(leader).is_some())
+            .collect();
+        if failed.is_empty() {
+            return sample;
         }
+
+        let mut poller = Poller::new(self.brokers.timeout);
+        while !failed.is_empty() && poller.tick().await {
+            let retried = self.read(&failed, kind).await;
+            failed.retain(|&leader| retried.failure(leader).is_some());
+        }
+        self.has_waited = true;
+
+        // The offsets of a partition's replicas must be from the same moment.
+        let sample = self.read(replicas, kind).await;
+        for &(topic, index, id) in leaders {
+            if let Some(error) = sample.failure((topic, index, id)) {
+                let partition = TopicPartition::new(topic.clone(), index);
+                self.unread_leaders
+                    .entry(id)
+                    .or_insert_with(|| describe_failed_read(&partition, error));
+            }
+        }
+        sample
     }
 
     /// Reads `replicas`, which must be distinct, and sorted by topic and partition.
@@ -214,24 +230,13 @@ impl Sample {
         Some(end.offset.0)
     }
 
-    /// Returns the leaders that have failed to read one of `partitions`, each with the reason.
-    fn unread_leaders(
-        &self,
-        partitions: &[(&SmallString, &Partition)],
-    ) -> BTreeMap<BrokerId, String> {
-        let mut unread = BTreeMap::new();
-        for &(name, partition) in partitions {
-            if let Some(leader) = partition.leader
-                && let Some(Err(error)) = self.get(name, partition.index, leader)
-                && is_failed_read(error)
-            {
-                let name = TopicPartition::new(name.clone(), partition.index);
-                unread
-                    .entry(leader)
-                    .or_insert_with(|| describe_failed_read(&name, error));
-            }
-        }
-        unread
+    /// Returns the error with which a responding broker has failed to read a requested replica.
+    fn failure(&self, (topic, index, broker): Replica<'_>) -> Option<&PartitionError> {
+        let result = match self.get(topic, index, broker)? {
+            Ok(end) if end.offset.0 < 0 => &self.missing,
+            result => result,
+        };
+        result.as_ref().err().filter(|error| is_failed_read(error))
     }
 }
 
