@@ -15,7 +15,7 @@ use crate::ui::escape::quoted;
 
 /// The number of partitions in a printed deletion, which must fit on a command line.
 const MAX_DELETIONS: usize = 50;
-/// The number of replicas that are listed as suspects. `klamm check` must fit on a screen.
+/// More suspects are listed by a printed command, because `klamm check` must fit on a screen.
 const MAX_SUSPECTS: usize = 20;
 
 /// Why a broker must not lead.
@@ -235,17 +235,18 @@ impl<'a> Procedure<'a> {
             return (comment, Vec::new());
         }
 
-        let (listed, others) = self
-            .suspects
-            .split_at(self.suspects.len().min(MAX_SUSPECTS));
-        let mut list = format!(
-            "may be incomplete, unless the topic sets its own value: {}",
-            listed.join(" ")
-        );
-        if !others.is_empty() {
-            list += &format!(" and the {} other replicas that it follows", others.len());
+        let label = "may be incomplete, unless the topic sets its own value";
+        if self.suspects.len() <= MAX_SUSPECTS {
+            return self.copy_step(&format!("{label}: {}", self.suspects.join(" ")));
         }
-        self.copy_step(&list)
+
+        // A partial list would leave incomplete replicas behind.
+        let broker = self.broker;
+        let list = format!("{label}: every partition in this list that another broker leads");
+        let (comment, mut commands) = self.copy_step(&list);
+        let listing = format!("leaders --partitions --broker {broker}");
+        commands.push(command::for_all_topics(&listing));
+        (comment, commands)
     }
 
     fn copy_step(&self, list: &str) -> (String, Vec<String>) {

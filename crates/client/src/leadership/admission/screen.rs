@@ -51,8 +51,9 @@ pub(crate) async fn screen(
 /// Like [`screen`], for the preview of `plan`.
 ///
 /// The preview of a restore also covers the partitions that the drained brokers only follow,
-/// because it guides their repair. Before the correction, a strict one records a broker that
-/// deletes their records. Afterwards, that record makes any preview list the incomplete replicas.
+/// because it guides their repair. Until the correction, a strict one warns of a broker that
+/// deletes their records, and records it. That record makes any preview list the incomplete
+/// replicas.
 pub(crate) async fn preview(
     admin: &Admin,
     view: &View,
@@ -69,7 +70,12 @@ pub(crate) async fn preview(
     }
     let mut admissions = screen(admin, view, &incoming, policy, refusals).await;
 
-    restored.retain(|&id| policy.refuses(Evidence::HarmfulSetting) && !refusals.contains(id));
+    // A recorded broker is compared again, because its correction may not have taken effect.
+    let is_named = |id| {
+        let mut decisions = admissions.iter();
+        decisions.any(|admission| admission.broker == id && admission.deletes_as_follower())
+    };
+    restored.retain(|&id| policy.refuses(Evidence::HarmfulSetting) && !is_named(id));
     for broker in restored {
         let comparison = compare_hosted(admin, view, &view.cluster, broker, policy).await;
         if let Some(warning) = comparison.record_follower(broker, refusals) {

@@ -108,7 +108,7 @@ impl Reassigner<'_> {
 
         let has_advanced = execution.outcomes.contains(&Outcome::Changed);
         let failure = first_failure(&execution);
-        // This must precede `record`, which replaces the earlier admissions.
+        // This must precede `record`, which adds these to the earlier admissions.
         let may_repeat = execution
             .admissions
             .iter()

@@ -239,6 +239,9 @@ async fn advice_of_check_lists_the_replicas_that_a_broker_only_follows() {
 
     follow().await;
     assert!(follow().await.contains(SHORTER));
+    // The record must not silence the warning while the setting still differs.
+    let dry_run = "restore @p --dry-run --pace --strict";
+    case.f.expect(dry_run, 0, SHORTER).await;
     case.set_retention(7).await;
     let listing = follow().await;
     assert!(
@@ -259,6 +262,14 @@ async fn advice_without_a_drain_lists_the_followed_replicas() {
     let list = "unless the topic sets its own value: other-0 t-0 t-1";
     case.keep("", 0, list).await;
     case.keep("--stop 1 --strict", 1, list).await;
+
+    // A long list is not cut, but replaced by the command that prints it.
+    case.f.create("wide", &[&[1, 2][..]; 20]).await;
+    let report = case.f.run("check").await;
+    let mut printed = report.lines().map(str::trim);
+    let command = printed.find_map(|line| line.strip_prefix("klamm leaders"));
+    let listing = klamm(&format!("leaders{}", command.expect(&report))).await;
+    assert!(listing.stdout.contains("wide-19"), "{listing}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
