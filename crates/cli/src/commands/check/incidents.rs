@@ -86,6 +86,15 @@ const INCIDENTS: &[Incident] = &[
         let path = "/state/klamm/reassignments-test.json".into();
         site.reassignment = Some(UnfinishedRun { path, journal });
     }),
+    ("a new broker's copies await their hand-over", |site| {
+        site.drain(3);
+        let journal = r#"{"klamm_reassignment_version": 1, "cluster_id": "test", "throttle": null,
+            "configs": [], "partitions": [{"topic": "orders", "partition": 0, "topic_id": null,
+            "original": [1, 2], "target": [3, 2]}]}"#;
+        let journal = ReassignmentJournal::from_json(journal).unwrap();
+        let path = "/state/klamm/reassignments-test.json".into();
+        site.reassignment = Some(UnfinishedRun { path, journal });
+    }),
     ("a topic's only replica is down", |site| {
         site.add_topic("scratch", &[3]);
         site.add_topic("__consumer_offsets", &[3]);

@@ -147,7 +147,13 @@ impl Report {
             ..
         } = situation;
         let verdict = assessment.verdict();
-        let drained = unfiltered.apparent_drains();
+        let mut drained = unfiltered.apparent_drains();
+        // A copied replica stays at the end of its list until the run finishes that partition.
+        if let Some(run) = reassignment {
+            for copied in run.journal.copied(unfiltered).values() {
+                drained.retain(|id| !copied.adding.contains(id));
+            }
+        }
 
         let mut causes = BTreeSet::new();
         let mut counts = BTreeMap::new();

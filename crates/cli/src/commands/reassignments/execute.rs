@@ -24,7 +24,7 @@ use self::summary::Summary;
 use super::file::{File, Targets};
 use super::volume::Volume;
 use super::{MAX_NAMED, ReassignmentsArgs, journal, read_cluster_id};
-use crate::connect::{block_on, broker_target};
+use crate::connect::{add_fallback_server, block_on, broker_target};
 use crate::engines::leadership::{Trials, conclude, note_untested};
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -138,6 +138,9 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             return summary.show(args.output, out).map(|()| Exit::Done);
         }
 
+        let goal = file.goal();
+        add_fallback_server(reassigner.view(), &goal.remove_brokers);
+
         let lowered = unrecorded::problem(&file, path, &reassigner);
         let rollback = rollback::keep(&reassigner, &targets, &journal)?;
         if let Some(path) = &rollback {
@@ -176,7 +179,6 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         };
         let report = reassigner.report();
         warn_of_deleted(&report, &prepared, out);
-        let goal = file.goal();
         let omission = if targets.is_empty() && !reassigner.view().reassignments.is_empty() {
             // --generate omits the partitions that are already on their way.
             let what = "the file has no partitions, but reassignments are still running";

@@ -64,7 +64,8 @@ impl Advisor<'_> {
         } else if self.has_failed_command(roll) {
             format!(
                 "read the restart command's output and the log of node {node}. If that command is \
-                 at fault, correct --restart in the command that you choose:"
+                 at fault, correct --restart in the command that you choose. Only one with --again \
+                 starts a node that is down:"
             )
         } else if advice.failed.contains(&node) {
             format!("read the log of node {node}, check the cluster, and choose how to continue:")

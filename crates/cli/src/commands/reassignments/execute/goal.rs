@@ -6,7 +6,6 @@ use klamm_client::leadership::ReassignReport;
 use klamm_plan::{BrokerId, Controllers, ReassignmentGoal, View};
 
 use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
-use crate::connect::add_fallback_server;
 use crate::engines::reassignment::command_line;
 use crate::engines::remedy::goals::{generate_args, level_factors};
 use crate::ui::command;
@@ -88,7 +87,6 @@ pub(super) fn show_last_steps(
         out.commands(&[generate_again(goal, args)]);
     }
 
-    add_fallback_server(view, &goal.remove_brokers);
     let mut everywhere = ReassignmentGoal::default();
     everywhere.remove_brokers.clone_from(&goal.remove_brokers);
     let hosted = everywhere.remaining_replicas(view);
