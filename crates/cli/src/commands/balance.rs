@@ -111,6 +111,9 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
 
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
     session.run(async |admin, view, stored| {
+        // A mistyped id must not cost a sample.
+        view.require_nodes(&options.excluded)
+            .map_err(plan_problem)?;
         let mut selected = select(&view.cluster, &args.topic)?;
         warn_if_unmatched(view, &args.exclude_topic, out);
         selected

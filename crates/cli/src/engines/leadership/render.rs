@@ -480,7 +480,7 @@ fn advice(row: &Row<'_>) -> &'static str {
              command from a host that reaches the brokers as applications do"
         }
         Outcome::Skipped(Obstacle::NotAdmitted(_)) => {
-            "repair the broker's fault, which is named separately, then repeat this command; drain \
+            "remove the cause, which is named separately, then repeat this command; drain \
              and balance can also avoid the broker with --exclude-broker"
         }
         Outcome::Skipped(Obstacle::Offline) => {
