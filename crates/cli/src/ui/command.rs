@@ -177,6 +177,11 @@ impl Connection {
 
     /// Returns the flags for a subcommand or a tool, each with a leading space.
     fn flags(&self, command: &str) -> String {
+        // This tool reads local files.
+        if command == "kafka-dump-log.sh" {
+            return String::new();
+        }
+
         let servers = self.all_servers().join(",");
         let servers = quoted(&servers);
         let mut flags = match self.is_controllers {
@@ -299,6 +304,18 @@ mod tests {
             connection.require_server(remaining);
         }
         assert_eq!(connection.flags("check"), " --bootstrap-server a:1,b:1,d:1");
+    }
+
+    #[test]
+    fn dump_tool_gets_no_connection_flags() {
+        let connection = Connection {
+            servers: "b:9092".into(),
+            added_servers: Vec::new(),
+            is_controllers: false,
+            config: Some("file".into()),
+            is_librdkafka: false,
+        };
+        assert_eq!(connection.flags("kafka-dump-log.sh"), "");
     }
 
     #[test]

@@ -18,8 +18,8 @@ const MAX_TRANSFERS: usize = 5;
 
 const IF_START_FAILS: &str = "If a start fails, read the log, and check free disk space and memory";
 
-/// Kafka's tool takes one list of files, and silently ignores any further argument.
-const DUMP_LOG: &str = r#"kafka-dump-log.sh --files "$(ls *.log | paste -sd, -)""#;
+/// Kafka's dump tool takes one list of files, and silently ignores any further argument.
+const ALL_SEGMENTS: &str = r#"--files "$(ls *.log | paste -sd, -)""#;
 
 /// Where a step is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -258,7 +258,8 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
 
 fn with_commands(mut advice: String, step: &Step) -> Remedy {
     if let Some(command) = recovery(&step.action, "recover") {
-        let dump = (step.action == Action::CompareLogs).then(|| DUMP_LOG.to_owned());
+        let dump = (step.action == Action::CompareLogs)
+            .then(|| command::kafka("kafka-dump-log.sh", ALL_SEGMENTS));
         let commands = dump.into_iter().chain([command]).collect();
         return Remedy { advice, commands };
     }
