@@ -114,9 +114,13 @@ impl Roll<'_> {
         };
 
         // A broker that may have the change must pass the roll's checks before it leads.
-        let unverified =
-            self.select(|node| node.is_touched() && node.phase() != RollPhase::Verified);
-        if !self.drained().is_empty() && unverified.is_subset(&self.not_restarted) {
+        let has_unverified_node = self
+            .nodes()
+            .iter()
+            .any(|node| node.is_touched() && node.phase() != RollPhase::Verified);
+        // Once any node has the change, a strict restore could refuse a broker for lacking it.
+        let may_restore = !has_unverified_node || self.has_restarted_no_node();
+        if !self.drained().is_empty() && may_restore {
             choices.push(RollChoice::Restore);
         }
 
@@ -146,10 +150,10 @@ impl Roll<'_> {
                 .collect();
         }
 
-        let changed = self.select(RollNode::is_touched);
-        if changed.is_subset(&self.not_restarted) {
+        if self.has_restarted_no_node() {
             return Vec::new();
         }
+        let changed = self.select(RollNode::is_touched);
 
         // No node may keep the faulty change. After a mismatch, a verified node is known to lack
         // it.
@@ -159,6 +163,11 @@ impl Roll<'_> {
             RollChoice::Correct(&changed - &unaffected),
             RollChoice::Revert(changed),
         ]
+    }
+
+    fn has_restarted_no_node(&self) -> bool {
+        let touched = self.select(RollNode::is_touched);
+        touched.is_subset(&self.not_restarted)
     }
 
     fn continuation(&self) -> RollChoice {
