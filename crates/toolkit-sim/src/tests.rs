@@ -78,6 +78,10 @@ fn regression_seeds_pass() {
         41_001_871, 41_003_450, 41_004_055, 41_004_137, 41_005_587, 41_006_431, 41_007_201,
         41_007_287, 41_007_554, 41_009_801, 41_010_366, 41_010_918, 41_011_001, 41_011_405,
         41_011_984,
+        // A restart command fails after another node has received the change.
+        9_302_850,
+        // A reorder times out on a paused broker, while another tool reassigns the partition.
+        9_307_600,
     ] {
         let report = crate::run(seed);
         assert!(report.has_passed(), "seed {seed}: {report}");
