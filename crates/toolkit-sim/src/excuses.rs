@@ -8,22 +8,21 @@ use crate::report::{Limit, Milestone, Report};
 
 /// How often the default run uses each excuse. It never uses the others.
 const USUAL_COUNTS: &[(Milestone, u64)] = &[
-    (Milestone::TooRecent(Check::Stop), 3),
-    (Milestone::TooRecent(Check::Election), 17),
-    (Milestone::TooRecent(Check::Success), 6),
-    (Milestone::TooRecent(Check::Reorder), 2),
+    (Milestone::TooRecent(Check::Stop), 9),
+    (Milestone::TooRecent(Check::Election), 19),
+    (Milestone::TooRecent(Check::Success), 5),
     (Milestone::Unverified(Check::Commit), 3),
     (Milestone::Unverified(Check::BadChange), 9),
     (Milestone::Unverified(Check::Outage), 2),
-    (Milestone::Unverified(Check::Reorder), 1),
+    (Milestone::Unverified(Check::Reorder), 2),
     (Milestone::OtherFault(Check::Durability), 3),
     (Milestone::OtherFault(Check::Election), 2),
-    (Milestone::OtherFault(Check::Success), 64),
-    (Milestone::OtherFault(Check::BadChange), 35),
-    (Milestone::OtherFault(Check::Outage), 155),
-    (Milestone::OtherFault(Check::Relocation), 1_002),
+    (Milestone::OtherFault(Check::Success), 73),
+    (Milestone::OtherFault(Check::BadChange), 31),
+    (Milestone::OtherFault(Check::Outage), 150),
+    (Milestone::OtherFault(Check::Relocation), 116),
     (Milestone::Limit(Limit::ProvenLeader), 1),
-    (Milestone::Limit(Limit::LostJournal), 174),
+    (Milestone::Limit(Limit::LostJournal), 184),
 ];
 
 /// A harmless change moves the steps of the sweep, and so the cases in its sample.
