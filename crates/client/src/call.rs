@@ -146,6 +146,10 @@ impl Call {
                         if code.is_invalid_metadata() {
                             client.invalidate_cluster();
                         }
+                        // This broker may be cut off from the controller, so another is tried next.
+                        if code == ErrorCode::REQUEST_TIMED_OUT {
+                            failed.push(answer.server);
+                        }
                     }
                     _ => return Ok(answer),
                 },

@@ -12,6 +12,9 @@ use klamm_protocol::messages::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
+use klamm_protocol::messages::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+};
 use tokio::time::Instant;
 
 use crate::support::*;
@@ -306,4 +309,23 @@ async fn concurrent_admin_calls_share_one_broker_connection() {
         result.all().await.unwrap();
     }
     assert_eq!(cluster.broker(2).connections(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_that_reports_a_timeout_is_not_tried_again_first() {
+    // The bootstrap broker is cut off from the controller.
+    let cluster = Cluster::new(2);
+    for (id, code) in [(1, ErrorCode::REQUEST_TIMED_OUT), (2, ErrorCode::NONE)] {
+        let response = ListPartitionReassignmentsResponse {
+            error_code: code.0,
+            ..Default::default()
+        };
+        let respond =
+            move |_, _: ListPartitionReassignmentsRequest| Reply::Answer(response.clone());
+        cluster.broker(id).on(respond);
+    }
+
+    let admin = cluster.admin().await;
+    let listed = admin.list_partition_reassignments(None, Default::default());
+    assert!(listed.await.unwrap().is_empty());
 }
