@@ -232,10 +232,7 @@ impl Sample {
 
     /// Returns the error with which a responding broker has failed to read a requested replica.
     fn failure(&self, (topic, index, broker): Replica<'_>) -> Option<&PartitionError> {
-        let result = match self.get(topic, index, broker)? {
-            Ok(end) if end.offset.0 < 0 => &self.missing,
-            result => result,
-        };
+        let result = self.get(topic, index, broker)?;
         result.as_ref().err().filter(|error| is_failed_read(error))
     }
 }
