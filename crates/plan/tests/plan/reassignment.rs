@@ -65,5 +65,5 @@ fn reassignment_cancellation_is_unsafe_if_the_isr_would_drop_below_min_isr() {
 #[test]
 fn reassignment_cancellation_is_skipped_for_an_offline_partition() {
     // Without eligible leader replicas, the last leader stays in the ISR.
-    assert!(hazard(&[3], &view((-1, &[4]), &[])).contains("klamm recover"));
+    assert!(hazard(&[3], &view((-1, &[4]), &[])).contains("cancelling could lose records"));
 }

@@ -117,6 +117,9 @@ fn failover_during_the_sample_fails_the_balance() {
         scenario.sample = Some(3 * SAMPLE);
 
         let report = disturb(scenario, fault, 1, 3, 60);
-        report.assert_order("failed to read the load of", "klamm sends");
+        let failed_at = report.time_of("failed to read the load of");
+        let failed_at = failed_at.unwrap_or_else(|| panic!("{}", report.trace.join("\n")));
+        // The repeated balance may change nothing either, while the broker is down.
+        assert!(report.times_of("klamm sends").all(|time| time > failed_at));
     }
 }

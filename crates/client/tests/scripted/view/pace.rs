@@ -13,6 +13,9 @@ use klamm_client::leadership::plan::{self, Obstacle};
 use klamm_client::leadership::{
     Election, ExecuteOptions, Executor, LeadershipError, Outcome, WaveOptions,
 };
+use klamm_protocol::messages::describe_producers::{
+    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
+};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
@@ -45,6 +48,21 @@ struct Finished {
     outcomes: Vec<Outcome>,
     unverified: String,
     lagging_leaders: Vec<BrokerId>,
+}
+
+fn without_transactions(
+    _version: i16,
+    request: DescribeProducersRequest,
+) -> Reply<DescribeProducersResponse> {
+    let topics = request.topics.into_iter().map(|topic| TopicResponse {
+        name: topic.name,
+        partitions: vec![PartitionResponse::default()],
+        ..Default::default()
+    });
+    Reply::Answer(DescribeProducersResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    })
 }
 
 impl Fixture {
@@ -83,6 +101,7 @@ impl Fixture {
                         ids.map(|id| ("t", id.partition.0, f.elect(id.partition.0))),
                     ))
                 });
+            fixture.cluster.broker(id).on(without_transactions);
             fixture.on_probe(id, |f, index| {
                 let is_applied = f.elections.lock().unwrap()[&index].elapsed() >= APPLY_TIME;
                 if is_applied {
