@@ -3,7 +3,6 @@
 
 mod authorization;
 mod auto_creation;
-mod backups;
 mod combined;
 mod crashes;
 mod directories;
