@@ -1,5 +1,13 @@
 //! The AllocateProducerIds handler.
+//!
+//! Kafka continues after the last block in the metadata log. If that log has lost its end, as after
+//! the restore of a backup, a new producer then gets the id of an earlier one. A partition leader
+//! takes its batch for a retry, and acknowledges it without appending it.
+//!
+//! A controller cannot detect such a loss, so each one that inherits a log skips ahead to an id that
+//! it derives from the wall clock.
 
+use klamm_metadata::Image;
 use klamm_protocol::data::metadata::ProducerIdsRecord;
 use klamm_protocol::messages::allocate_producer_ids::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse,
@@ -29,7 +37,7 @@ pub fn allocate_producer_ids(
     if broker.is_none_or(|broker| broker.epoch.0 != request.broker_epoch) {
         return refuse(ErrorCode::STALE_BROKER_EPOCH);
     }
-    let producer_id_start = view.image().next_producer_id();
+    let producer_id_start = view.next_producer_id();
     let Some(next_producer_id) = producer_id_start.checked_add(BLOCK_LEN.into()) else {
         return refuse(ErrorCode::UNKNOWN_SERVER_ERROR);
     };
@@ -46,4 +54,15 @@ pub fn allocate_producer_ids(
     };
     decision.records.push(record.into());
     decision
+}
+
+/// Returns the lowest producer id for a controller that becomes active with `image` at this time.
+/// Its predecessors have stayed below it, unless they allocated over one block per millisecond.
+pub(crate) fn min_producer_id(image: &Image, timestamp_ms: i64) -> i64 {
+    let is_new_cluster = image.features().metadata_version().is_none();
+    if is_new_cluster {
+        return 0;
+    }
+
+    timestamp_ms.saturating_mul(BLOCK_LEN.into())
 }

@@ -79,6 +79,7 @@ pub struct View<'a> {
     coming: Option<BrokerId>,
     leaving: Option<BrokerId>,
     retries_elections: bool,
+    min_producer_id: i64,
 }
 
 impl<'a> View<'a> {
@@ -95,6 +96,7 @@ impl<'a> View<'a> {
             coming: None,
             leaving: None,
             retries_elections: true,
+            min_producer_id: 0,
         })
     }
 
@@ -103,6 +105,19 @@ impl<'a> View<'a> {
     pub fn awaiting(self, lost: &'a Lost) -> Self {
         let lost = Some(lost);
         Self { lost, ..self }
+    }
+
+    /// Returns a view that allocates no producer id below `min_producer_id`.
+    pub(crate) fn with_min_producer_id(self, min_producer_id: i64) -> Self {
+        Self {
+            min_producer_id,
+            ..self
+        }
+    }
+
+    /// The start of the next block of producer ids.
+    pub(crate) fn next_producer_id(&self) -> i64 {
+        self.image.next_producer_id().max(self.min_producer_id)
     }
 
     /// Returns a view that defers unclean elections until the replicas' logs have been compared.

@@ -26,6 +26,7 @@ use super::successors::Successors;
 use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
+use crate::allocate_producer_ids::min_producer_id;
 use crate::heartbeat::heartbeat_retaining;
 use crate::{
     Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Reason, Registration, RegistrationError,
@@ -117,6 +118,7 @@ pub(super) struct ActiveState {
     pub(super) replicas: Option<ReplicaMonitor>,
     /// The brokers whose logs are compared before an unclean election.
     pub(super) comparable: BTreeSet<BrokerId>,
+    pub(super) min_producer_id: i64,
     /// Counts the changes of the state that request handlers read.
     pub(super) changes: u64,
     /// Whether the driver is computing a decision. Periodic tasks wait for it, because their writes
@@ -137,6 +139,7 @@ impl ActiveState {
         raft: &Raft,
         now: klamm_raft::Now,
     ) -> Self {
+        let min_producer_id = min_producer_id(&image, now.timestamp_ms);
         let (end, now) = (raft.log().end(), Now(now.elapsed));
         let replicas = ReplicaMonitor::new(config, &image, raft.epoch(), now);
         Self {
@@ -146,6 +149,7 @@ impl ActiveState {
                 .flat_map(ReplicaMonitor::comparable)
                 .collect(),
             replicas,
+            min_producer_id,
             successors: Successors::new(config),
             rebalancer: Rebalancer::new(config.min_rebalance_wave),
             leaderless: LeaderlessScan::default(),
@@ -181,7 +185,8 @@ impl ActiveState {
         let view = view.ok_or(WriteError::NoMetadataVersion)?;
         Ok(view
             .awaiting(&self.detector.early_fenced)
-            .comparing(&self.comparable))
+            .comparing(&self.comparable)
+            .with_min_producer_id(self.min_producer_id))
     }
 
     fn rebalance(&mut self, config: &Config, now: Now) -> Result<Decision<bool>, WriteError> {

@@ -19,6 +19,7 @@ pub struct Basis {
     image: Image,
     early_fenced: Lost,
     comparable: BTreeSet<BrokerId>,
+    min_producer_id: i64,
     revision: Revision,
 }
 
@@ -37,8 +38,11 @@ impl Basis {
 
     /// The input of a request handler; `None` on a standby that has not replayed any metadata.
     pub fn view<'a>(&'a self, config: &'a ControllerConfig) -> Option<View<'a>> {
-        let view = View::new(&self.image, config)?.awaiting(&self.early_fenced);
-        Some(view.comparing(&self.comparable))
+        let view = View::new(&self.image, config)?
+            .awaiting(&self.early_fenced)
+            .comparing(&self.comparable)
+            .with_min_producer_id(self.min_producer_id);
+        Some(view)
     }
 
     /// Whether this is the state of the active controller. A standby must not write.
@@ -56,18 +60,20 @@ impl<T> Runtime<T> {
     /// Copies the state for a decision, and suspends periodic tasks. The caller must call
     /// [`Runtime::end_decision`] before it begins another decision.
     pub fn begin_decision(&mut self) -> Basis {
-        let deferrals = self.active.as_mut().map(|state| {
+        let active = self.active.as_mut().map(|state| {
             state.is_deciding = true;
             (
                 state.detector.early_fenced.clone(),
                 state.comparable.clone(),
+                state.min_producer_id,
             )
         });
-        let (early_fenced, comparable) = deferrals.unwrap_or_default();
+        let (early_fenced, comparable, min_producer_id) = active.unwrap_or_default();
         Basis {
             image: self.image().clone(),
             early_fenced,
             comparable,
+            min_producer_id,
             revision: self.revision(),
         }
     }

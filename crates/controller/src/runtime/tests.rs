@@ -7,6 +7,7 @@ use klamm_metadata::{Loader, Record};
 use klamm_protocol::data::metadata::{
     FeatureLevelRecord, PartitionChangeRecord, ProducerIdsRecord, RemoveTopicRecord,
 };
+use klamm_protocol::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 use klamm_protocol::messages::vote::VoteRequest;
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch};
 use klamm_protocol::{BrokerId, Uuid, VersionRange};
@@ -17,7 +18,7 @@ use klamm_raft::{
 
 use super::*;
 use crate::testing::{Fixture, NODE, topic_id};
-use crate::{Decision, Why, fence};
+use crate::{Decision, Why, allocate_producer_ids, fence};
 
 /// The metadata batches in `bytes`, each with its records.
 pub(super) fn decode(bytes: Bytes) -> Vec<(RecordBatch, Vec<Record>)> {
@@ -216,6 +217,31 @@ impl Node {
                 None,
             )
             .map(drop)
+    }
+
+    /// Activates the controller anew, with this time on its wall clock.
+    fn activate_at(&mut self, timestamp_ms: i64) {
+        self.now.timestamp_ms = timestamp_ms;
+        self.runtime.active = None;
+        self.drain();
+    }
+
+    /// Allocates a block of producer ids to broker 1, and returns its first id.
+    fn allocate_block(&mut self) -> i64 {
+        let request = AllocateProducerIdsRequest {
+            broker_id: 1,
+            broker_epoch: 1,
+            ..Default::default()
+        };
+        let basis = self.runtime.begin_decision();
+        let view = basis.view(&self.runtime.config.controller).unwrap();
+        let decision = allocate_producer_ids(&view, &request);
+        assert_eq!(decision.response.error_code, 0);
+
+        assert!(self.runtime.end_decision(basis.revision()));
+        self.write(decision.records).unwrap();
+        self.drain();
+        decision.response.producer_id_start
     }
 
     fn fence_broker_1(&mut self) {
@@ -532,4 +558,18 @@ fn periodic_tasks_are_deferred_while_a_request_is_being_processed() {
     assert!(node.runtime.end_decision(basis.revision()));
     node.tick(21, None);
     assert!(node.raft.log().end() > end);
+}
+
+#[test]
+fn controller_that_inherits_a_log_skips_the_producer_ids_that_the_log_may_have_lost() {
+    let mut node = Node::new(1, &Fixture::new(1));
+    node.activate_at(5_000);
+    assert_eq!(node.allocate_block(), 0, "a new cluster has lost none");
+
+    node.activate_at(7_000);
+    assert_eq!(node.allocate_block(), 7_000_000);
+    assert_eq!(node.allocate_block(), 7_001_000);
+
+    node.activate_at(6_000);
+    assert_eq!(node.allocate_block(), 7_002_000, "the clock is behind");
 }
