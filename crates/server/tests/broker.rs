@@ -3,6 +3,7 @@
 
 mod authorization;
 mod auto_creation;
+mod backups;
 mod combined;
 mod crashes;
 mod directories;

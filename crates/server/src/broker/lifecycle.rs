@@ -78,10 +78,13 @@ pub enum LifecycleError {
         failed_text(.0)
     )]
     NoLogDir(Vec<(PathBuf, String)>),
-    /// Another process has registered with the same id.
+    /// The controller no longer has this broker's registration. Its response does not say whether
+    /// the registration was lost, removed, or replaced by that of another process.
     #[error(
-        "another process has registered as node {0}, so this one stops; give each broker a \
-         unique node.id"
+        "the controller no longer has this broker's registration (STALE_BROKER_EPOCH): the \
+         controller has lost its metadata, node {0} was unregistered, or another process has \
+         registered with that id; if a controller was reformatted or restored, follow \
+         docs/nodes/quorum-recovery.md before you restart the broker or change its directories"
     )]
     Replaced(BrokerId),
 }
