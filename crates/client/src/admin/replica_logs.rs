@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
 use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset, SmallString};
 
@@ -86,7 +86,7 @@ pub struct ReplicaLog {
 
 impl Admin {
     /// Reads an offset of `broker`'s replicas with one ListOffsets request, which is never retried.
-    /// This needs DESCRIBE on the topics.
+    /// This needs DESCRIBE on the topics. A partition fails if the response has no offset for it.
     ///
     /// Without a broker id, the request goes to the first bootstrap server. That also reaches a
     /// fenced broker, which Metadata responses omit.
@@ -241,14 +241,10 @@ impl Admin {
         let reply = call.once(&self.client, &mut Vec::new(), request).await?;
         let mut results = OffsetsByTopic::new();
         for topic in reply.response.topics {
-            let offsets = topic.partitions.iter().map(|found| {
-                let offset = ReplicaOffset {
-                    offset: Offset(found.offset),
-                    leader_epoch: known_epoch(found.leader_epoch),
-                };
-                let result = PartitionError::check(found.error_code, None).map(|()| offset);
-                (found.partition_index, result)
-            });
+            let offsets = topic
+                .partitions
+                .iter()
+                .map(|found| (found.partition_index, replica_offset(found)));
             results.push((topic.name, offsets.collect()));
         }
         Ok(results)
@@ -323,6 +319,20 @@ impl Admin {
 fn unanswered<'a, T>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Results<T> {
     let entry = |id: &TopicPartition| (id.clone(), Err(PartitionError::left_out()));
     partitions.into_iter().map(entry).collect()
+}
+
+fn replica_offset(found: &ListOffsetsPartitionResponse) -> Result<ReplicaOffset, PartitionError> {
+    PartitionError::check(found.error_code, None)?;
+
+    // Apache Kafka returns -1 without an error if its log manager no longer has the log.
+    if found.offset < 0 {
+        return Err(PartitionError::left_out());
+    }
+
+    Ok(ReplicaOffset {
+        offset: Offset(found.offset),
+        leader_epoch: known_epoch(found.leader_epoch),
+    })
 }
 
 fn known_epoch(epoch: i32) -> Option<LeaderEpoch> {

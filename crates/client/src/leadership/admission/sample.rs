@@ -14,8 +14,8 @@ use crate::error::is_authorization;
 use crate::leadership::observe;
 use crate::leadership::read::view::{Brokers, evidence_timeout, failure_reason, forwarder};
 use crate::{
-    Admin, ClientError, ConfigResource, DescribeConfigsOptions, PartitionError, ReplicaOffset,
-    ServerAddress, TopicPartition, TopicSelection,
+    Admin, ClientError, ConfigResource, DescribeConfigsOptions, ReplicaOffset, ServerAddress,
+    TopicPartition, TopicSelection,
 };
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -134,14 +134,10 @@ impl Replica {
     ) -> Result<Offsets, ClientError> {
         let timeout = evidence_timeout(&self.admin);
         let response = self.admin.replica_offsets(self.id, names, kind, timeout);
-        let results = response.await?.into_iter().map(|(name, result)| {
-            let offset = match result {
-                // A broker returns -1 if it has found no offset.
-                Ok(found) if found.offset.0 < 0 => Err(PartitionError::left_out()),
-                result => result.map(|found| found.offset),
-            };
-            (name, offset)
-        });
+        let results = response
+            .await?
+            .into_iter()
+            .map(|(name, result)| (name, result.map(|found| found.offset)));
         Ok(results.collect())
     }
 

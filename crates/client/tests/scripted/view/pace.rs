@@ -130,7 +130,7 @@ impl Fixture {
         has_changed
     }
 
-    /// Sets a broker's error for a consumer's ListOffsets. Those of the health check succeed.
+    /// Sets a broker's error for a consumer's ListOffsets, but not for those of the health check.
     fn on_probe(&self, id: usize, error: fn(&Self, i32) -> ErrorCode) {
         self.on_late_probe(id, Duration::ZERO, error);
     }
@@ -153,10 +153,11 @@ impl Fixture {
                     partition_index,
                     error_code: match request.replica_id {
                         -1 => error(&f, partition_index).0,
+                        // The partitions count as written while their old leader has no offset.
+                        _ if id == 3 => ErrorCode::OFFSET_NOT_AVAILABLE.0,
                         _ => 0,
                     },
-                    // The partitions count as written while their old leader reports no offset.
-                    offset: if id == 3 { -1 } else { 0 },
+                    offset: 0,
                     ..Default::default()
                 });
                 Reply::After(latency, offsets_response(partitions))

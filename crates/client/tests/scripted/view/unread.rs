@@ -68,6 +68,15 @@ async fn lasting_error_of_a_leader_is_not_verified() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn missing_log_end_of_a_leader_is_not_verified() {
+    let cluster = healthy(&modern(), 1);
+    set_end_offset(&cluster, 1, || -1);
+
+    let verdict = view(&cluster).await.check_health().verdict();
+    assert_eq!(verdict, Verdict::Unverified);
+}
+
+#[tokio::test(start_paused = true)]
 async fn unreadable_high_watermark_is_not_verified() {
     let cluster = healthy(&modern(), 1);
     set_end_offset(&cluster, 2, || 20);

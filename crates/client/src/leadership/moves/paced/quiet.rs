@@ -79,6 +79,5 @@ async fn log_ends(
     let results = response.await.into_iter().flatten();
     results
         .filter_map(|(name, result)| Some((name, result.ok()?.offset)))
-        .filter(|(_, end)| end.0 >= 0)
         .collect()
 }

@@ -129,13 +129,22 @@ async fn second_backoff_extends_the_rest() {
         let f = Fixture::with(200, DEFAULT);
         (1..=2).for_each(|id| set_end_offset(&f.cluster, id, || 10));
         let elections = f.elections.clone();
-        set_end_offsets(&f.cluster, 3, move |index| {
-            match elections.lock().unwrap().get(&index) {
-                Some(at) if at.elapsed() < 3 * SECOND => 9,
-                Some(_) => 10,
-                // An unknown log end counts as written.
-                None => -1,
-            }
+        let old_leader = f.cluster.broker(3);
+        old_leader.on(move |_, request: ListOffsetsRequest| {
+            let partitions = request.topics[0].partitions.iter().map(|requested| {
+                let mut response = ListOffsetsPartitionResponse {
+                    partition_index: requested.partition_index,
+                    ..Default::default()
+                };
+                match elections.lock().unwrap().get(&requested.partition_index) {
+                    Some(at) if at.elapsed() < 3 * SECOND => response.offset = 9,
+                    Some(_) => response.offset = 10,
+                    // An unknown log end counts as written.
+                    None => response.error_code = ErrorCode::OFFSET_NOT_AVAILABLE.0,
+                }
+                response
+            });
+            Reply::Answer(offsets_response(partitions))
         });
         f.run(api).await.assert_complete();
         assert_eq!(f.rounds().1.as_secs(), 5);

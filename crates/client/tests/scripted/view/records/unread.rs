@@ -23,6 +23,15 @@ async fn strict_alone_refuses_a_failed_comparison() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn missing_log_start_hides_no_gap() {
+    let cluster = two_topics(|id, _, timestamp| match (id, timestamp) {
+        (2, -2) => Ok(-1),
+        _ => offset(id == 2, timestamp),
+    });
+    assert!(!is_admitted_unpaced(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn partition_that_a_lookup_omits_is_not_verified() {
     let (cluster, _) = emptied(ErrorCode::NONE);
     let retention = vec![("cleanup.policy", "delete", 4), ("retention.ms", "1000", 4)];

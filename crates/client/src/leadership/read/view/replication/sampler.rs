@@ -262,7 +262,6 @@ fn batch_len(replicas: &[Replica<'_>]) -> usize {
 
 fn convert(result: &EndOffset) -> OffsetResult {
     match result {
-        Ok(end) if end.offset.0 < 0 => Err(PartitionError::left_out().code),
         Ok(end) => Ok((end.offset.0, end.leader_epoch)),
         Err(error) => Err(error.code),
     }
