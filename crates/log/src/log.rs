@@ -276,7 +276,7 @@ impl Log {
     /// Does nothing unless the epoch is newer than the latest one.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) -> Result<(), LogError> {
         self.check()?;
-        if self.epochs.assign(epoch, self.end) {
+        if self.add_epoch(epoch) {
             let written = self.write_epochs();
             return self.or_failed(written);
         }
@@ -287,7 +287,11 @@ impl Log {
     /// append. Nothing is lost in a crash, because [`Log::open`] discards an epoch that has no
     /// records.
     pub fn begin_epoch_lazily(&mut self, epoch: LeaderEpoch) {
-        self.has_unsaved_epoch |= self.epochs.assign(epoch, self.end);
+        self.has_unsaved_epoch |= self.add_epoch(epoch);
+    }
+
+    fn add_epoch(&mut self, epoch: LeaderEpoch) -> bool {
+        self.last_epoch() < Some(epoch) && self.epochs.assign(epoch, self.end)
     }
 
     /// Applies new options to future appends. Existing segments are unchanged.

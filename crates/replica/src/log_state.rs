@@ -68,7 +68,9 @@ impl LogState {
     }
 
     pub(crate) fn begin_epoch(&mut self, epoch: LeaderEpoch) -> bool {
-        self.epochs.assign(epoch, self.end)
+        // Metadata from a backup can have an earlier epoch. If that replaced the log's epochs, the
+        // followers would appear to have diverged, and would truncate committed records.
+        self.last_epoch() < Some(epoch) && self.epochs.assign(epoch, self.end)
     }
 
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, base: Offset, end: Offset) {

@@ -34,6 +34,20 @@ fn new_leader_epoch_is_checkpointed_before_its_first_batch() {
 }
 
 #[test]
+fn earlier_leader_epoch_does_not_begin_and_cannot_append() {
+    let dir = MemDir::default();
+    let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
+    log.append(batch(0, 5, 3, 10, 0).into_bytes(), 0).unwrap();
+
+    log.begin_epoch(LeaderEpoch(2)).unwrap();
+    log.begin_epoch_lazily(LeaderEpoch(3));
+    assert_eq!(log.last_epoch(), Some(LeaderEpoch(5)));
+
+    let result = log.append(batch(3, 3, 1, 10, 0).into_bytes(), 0);
+    assert!(matches!(result, Err(LogError::Refused(_))), "{result:?}");
+}
+
+#[test]
 fn leader_epoch_checkpoint_write_can_be_deferred_until_the_first_append() {
     let dir = MemDir::default();
     let checkpoint = || String::from_utf8(dir.bytes("leader-epoch-checkpoint").unwrap()).unwrap();

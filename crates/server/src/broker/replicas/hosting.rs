@@ -217,6 +217,7 @@ impl Shared {
         let updated = self.with(&hosted, context, |state| {
             state.set_topic(settings);
             state.update(partition, context);
+            report_outdated_epoch(&hosted.name, &state.replica);
             Ok(state.replica.role() == RoleKind::Follower)
         });
         match partition.leader().known() {
@@ -403,4 +404,19 @@ fn places_of(topic: &Topic) -> impl Iterator<Item = Place> {
         topic: topic.id(),
         index,
     })
+}
+
+/// Logs why a leader's appends will fail if its log already has a later leader epoch.
+fn report_outdated_epoch(name: &PartitionDir, replica: &Replica) {
+    let leader_epoch = replica.leader_epoch();
+    if replica.role() == RoleKind::Leader
+        && let Some(log_epoch) = replica.log().last_epoch()
+        && log_epoch > leader_epoch
+    {
+        tracing::error!(
+            partition = %name.name(), %leader_epoch, %log_epoch,
+            "the log has a later leader epoch than the metadata, so writes fail; see \"Backups\" in \
+             docs/nodes/quorum-recovery.md"
+        );
+    }
 }
