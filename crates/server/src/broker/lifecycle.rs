@@ -83,8 +83,9 @@ pub enum LifecycleError {
     #[error(
         "the controller no longer has this broker's registration (STALE_BROKER_EPOCH): the \
          controller has lost its metadata, node {0} was unregistered, or another process has \
-         registered with that id; if a controller was reformatted or restored, follow \
-         docs/nodes/quorum-recovery.md before you restart the broker or change its directories"
+         registered with that id; if a controller was reformatted or restored, copy this \
+         broker's __cluster_metadata-0 before a restart can truncate it, and follow \
+         docs/nodes/quorum-recovery.md"
     )]
     Replaced(BrokerId),
 }

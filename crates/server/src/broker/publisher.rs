@@ -31,15 +31,15 @@ impl Publisher {
     /// Waits until the broker has caught up, creates its replicas and starts its listeners. Then
     /// applies metadata updates until the broker stops.
     pub(crate) async fn run(mut self) {
-        self.catch_up().await;
-        // Serve no metadata until the controller confirms that the broker has caught up.
         let broker = Arc::clone(&self.service.0);
-        let mut epoch = self.signals.epoch.subscribe();
-        if let Ok(epoch) = epoch.wait_for(Option::is_some).await
-            && let Some(epoch) = *epoch
-        {
-            broker.replicas.set_broker_epoch(epoch);
-        }
+        let signals = Arc::clone(&self.signals);
+
+        // Serve no metadata until the controller confirms that the broker has caught up.
+        tokio::join!(
+            set_broker_epoch(&broker.replicas, &signals),
+            self.catch_up()
+        );
+
         let known = broker.published();
         if let Some(dynamic_configs) = &mut self.dynamic_configs
             && let Err(error) = dynamic_configs.apply_at_startup(known.image.configs())
@@ -66,7 +66,6 @@ impl Publisher {
             closing,
         );
 
-        let signals = Arc::clone(&self.signals);
         tokio::join!(
             request_unfencing(&broker.replicas, &signals),
             self.apply_updates()
@@ -98,12 +97,31 @@ impl Publisher {
     /// heartbeats report the current metadata offset.
     async fn catch_up(&mut self) {
         let mut stage = self.signals.stage.subscribe();
+
+        // A broker can stop without having caught up. Its incomplete metadata would make logs stray.
+        let has_caught_up = |stage: &Stage| {
+            matches!(
+                stage,
+                Stage::Starting | Stage::Running | Stage::ShuttingDown
+            )
+        };
         loop {
             tokio::select! {
                 (published, _) = self.feed.next() => drop(self.published.send_replace(published)),
-                _ = stage.wait_for(|stage| *stage >= Stage::Starting) => return,
+                _ = stage.wait_for(has_caught_up) => return,
             }
         }
+    }
+}
+
+/// Passes the epoch to the replicas as soon as the broker has registered. The clean shutdown file
+/// needs it even if the broker stops before it has caught up.
+async fn set_broker_epoch(replicas: &Replicas, signals: &Signals) {
+    let mut epoch = signals.epoch.subscribe();
+    if let Ok(epoch) = epoch.wait_for(Option::is_some).await
+        && let Some(epoch) = *epoch
+    {
+        replicas.set_broker_epoch(epoch);
     }
 }
 

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use klamm_client::ProducerRecord;
 use klamm_log::CleanShutdown;
+use klamm_metadata::Image;
+use klamm_protocol::BrokerId;
 use tempfile::TempDir;
 
 use crate::fixture::clients::{assigned_topic, consume, create_topic, has_isr_size};
@@ -36,10 +38,21 @@ async fn start(brokers: &[i32]) -> (Cluster, TempDir) {
 }
 
 async fn produce(cluster: &Cluster, value: &'static str) {
+    assert!(try_produce(cluster, value).await, "{value} was rejected");
+}
+
+/// Returns whether the record was acknowledged.
+async fn try_produce(cluster: &Cluster, value: &'static str) -> bool {
     let producer = cluster.producer().await;
     let record = ProducerRecord::new(TOPIC).value(value);
-    producer.send(record).await.unwrap().await.unwrap();
+    let result = producer.send(record).await.unwrap().await;
     producer.close().await;
+    result.is_ok()
+}
+
+async fn restart(cluster: &mut Cluster, id: i32) {
+    cluster.stop(id).await;
+    cluster.start(id).await;
 }
 
 async fn assert_values(cluster: &Cluster, expected: &[&str]) {
@@ -58,14 +71,21 @@ async fn lose_controller_disk(cluster: &mut Cluster) {
     fs::remove_dir_all(cluster.path(CONTROLLER)).unwrap();
 }
 
-/// Restores the backup while all nodes are stopped, and then starts them.
+/// Restores a backup, which may be outdated, while all nodes are stopped, and then starts them.
 async fn restore(cluster: &mut Cluster, backup: &TempDir, brokers: &[i32]) {
-    copy_dir(backup.path(), &cluster.path(CONTROLLER));
+    for &id in brokers {
+        remove_if_present(&cluster.path(id).join(CleanShutdown::FILE_NAME));
+    }
+    restore_current(cluster, backup, brokers).await;
+}
+
+/// Like [`restore`], for a copy that has the current ISRs.
+async fn restore_current(cluster: &mut Cluster, copy: &TempDir, brokers: &[i32]) {
+    copy_dir(copy.path(), &cluster.path(CONTROLLER));
     remove_if_present(&cluster.metadata_dir(CONTROLLER).join("voter-checkpoint"));
 
     for &id in brokers {
         fs::remove_dir_all(cluster.metadata_dir(id)).unwrap();
-        remove_if_present(&cluster.path(id).join(CleanShutdown::FILE_NAME));
     }
 
     cluster.start(CONTROLLER).await;
@@ -112,8 +132,7 @@ async fn restored_controller_does_not_reuse_the_producer_ids_of_the_lost_metadat
 async fn restore_from_the_metadata_log_of_a_broker_keeps_later_leader_epochs_and_topics() {
     let (mut cluster, backup) = start(&[1, 2]).await;
     for id in [1, 2, 1, 2] {
-        cluster.stop(id).await;
-        cluster.start(id).await;
+        restart(&mut cluster, id).await;
         cluster.wait_for(id, TOPIC, has_isr_size(2)).await;
     }
     cluster.stop(2).await;
@@ -125,12 +144,59 @@ async fn restore_from_the_metadata_log_of_a_broker_keeps_later_leader_epochs_and
     let log = backup.path().join("__cluster_metadata-0");
     fs::remove_dir_all(&log).unwrap();
     copy_dir(cluster.metadata_dir(1), &log);
-    restore(&mut cluster, &backup, &[2, 1]).await;
+    restore_current(&mut cluster, &backup, &[2, 1]).await;
 
     cluster.wait_for(1, "later", has_isr_size(1)).await;
     cluster.wait_for(1, TOPIC, has_isr_size(2)).await;
     produce(&cluster, "third").await;
     assert_values(&cluster, &["first", "second", "third"]).await;
+}
+
+/// A log with a decreasing leader epoch could not be opened again.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_rejects_records_until_the_restored_epoch_has_reached_that_of_its_log() {
+    let (mut cluster, backup) = start(&[1]).await;
+    for _ in 0..3 {
+        restart(&mut cluster, 1).await;
+    }
+    produce(&cluster, "second").await;
+    lose_controller_disk(&mut cluster).await;
+    cluster.kill(1).await;
+
+    restore(&mut cluster, &backup, &[1]).await;
+    assert!(!try_produce(&cluster, "rejected").await);
+
+    for _ in 0..3 {
+        restart(&mut cluster, 1).await;
+    }
+    produce(&cluster, "third").await;
+    assert_values(&cluster, &["first", "second", "third"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_that_stops_before_it_has_caught_up_renames_no_log() {
+    // The broker cannot fetch from an emptied controller, which is in an earlier epoch.
+    let (mut cluster, _) = start(&[1]).await;
+    restart(&mut cluster, 1).await;
+    lose_controller_disk(&mut cluster).await;
+    cluster.kill(1).await;
+    cluster.add(CONTROLLER).await;
+
+    let mut observer = cluster.observer().await;
+    let epoch = |image: &Image| Some(image.cluster().broker(BrokerId(1))?.epoch);
+
+    // A rename would race with the end of the shutdown.
+    for _ in 0..10 {
+        let previous = epoch(observer.image());
+        cluster.spawn(1).await;
+        observer
+            .fetch_until_image("a new registration", |image| epoch(image) != previous)
+            .await;
+        cluster.stop(1).await;
+
+        let names = file_names(&cluster.path(1));
+        assert!(names.contains(&format!("{TOPIC}-0")), "{names:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
