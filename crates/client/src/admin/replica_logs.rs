@@ -104,8 +104,8 @@ impl Admin {
     /// Reads the offsets of `broker`'s replicas, and the epoch of each one's last record. This needs
     /// READ on the topics, and Kafka 2.7 or later. `broker` is as in [`Admin::replica_offsets`].
     ///
-    /// The partitions share their requests: two ListOffsets, and one Fetch for each bit of the
-    /// largest leader epoch. No request returns records, and `timeout` covers all. Only a Fetch
+    /// The partitions share their requests: two ListOffsets, and about one Fetch for each bit of
+    /// the largest leader epoch. No request returns records, and `timeout` covers all. Only a Fetch
     /// that a client quota rejects is retried. A partition whose leader epoch changes meanwhile
     /// fails with FENCED_LEADER_EPOCH.
     pub async fn replica_logs(
@@ -366,7 +366,7 @@ impl Search {
                 leader_epoch: end.leader_epoch,
             },
             low: 0,
-            high: end.leader_epoch.map_or(i32::MAX, |epoch| epoch.0),
+            high: i32::MAX,
         }
     }
 
@@ -375,7 +375,14 @@ impl Search {
     }
 
     fn middle(&self) -> i32 {
-        self.low + (self.high - self.low) / 2
+        // The epochs up to the partition's current one come first. A log has a later one only if
+        // the controllers have lost metadata, as in the restore of a backup.
+        let high = match self.log.leader_epoch {
+            Some(current) if self.low <= current.0 => self.high.min(current.0),
+            _ => self.high,
+        };
+
+        self.low + (high - self.low) / 2
     }
 
     fn next_lookup(&self) -> Option<Lookup> {
@@ -433,6 +440,17 @@ mod tests {
     fn last_leader_epoch_lookup_skips_epochs_without_records() {
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..20, 7), (Some(3), 3));
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..21, 7), (Some(6), 3));
+    }
+
+    #[test]
+    fn last_leader_epoch_is_found_whether_it_precedes_or_follows_that_of_the_metadata() {
+        for last in 1..10 {
+            for current in 0..10 {
+                let (found, lookups) = search(&[(0, 0), (last, 10)], 0..20, current);
+                assert_eq!(found, Some(last), "the metadata has epoch {current}");
+                assert!(last > current || lookups <= 5, "{lookups} lookups");
+            }
+        }
     }
 
     #[test]
