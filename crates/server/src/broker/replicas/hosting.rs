@@ -415,8 +415,8 @@ fn report_outdated_epoch(name: &PartitionDir, replica: &Replica) {
     {
         tracing::error!(
             partition = %name.name(), %leader_epoch, %log_epoch,
-            "the log has a later leader epoch than the metadata, so writes fail; see \"Backups\" in \
-             docs/nodes/quorum-recovery.md"
+            "the log has a later leader epoch than the metadata, so writes fail; see \
+             docs/nodes/quorum-recovery.md#writes-fail-after-a-restore"
         );
     }
 }

@@ -316,7 +316,8 @@ pub(super) fn set_stray(dir: &LogDir, name: &PartitionDir) -> Result<(), LogErro
     for aside in dir.set_aside(&[name], SetAside::Stray)? {
         tracing::warn!(
             partition = %name.name(), dir = %dir.path().join(&aside).display(),
-            "renamed a stray log that is not in the metadata; delete it if it is not needed"
+            "renamed a stray log that is not in the metadata; delete it if it is not needed, or \
+             see docs/nodes/quorum-recovery.md#bringing-back-stray-partitions"
         );
     }
     Ok(())
