@@ -3,7 +3,7 @@
 mod client;
 
 use klamm_harness::java::json;
-use klamm_harness::{Cluster, Spec};
+use klamm_harness::{Cluster, Spec, Wire};
 
 use client::{Client, TOPIC};
 
@@ -29,6 +29,12 @@ pub(crate) fn match_apache_kafka() {
             "false",
         )
         .start();
+
+    // An Apache Kafka broker opens its port only after it has been unfenced.
+    cluster.wait("Apache Kafka's broker to listen", || {
+        Wire::try_connect(&cluster.broker(APACHE)).is_ok()
+    });
+
     cluster.create_topic(TOPIC, &[&[1, 2]], &[]);
     cluster.create_topic(OFFSETS_TOPIC, &[&[1, 2]], &[("cleanup.policy", "compact")]);
 
@@ -131,13 +137,13 @@ fn migration(client: &mut Client, checkpoint: &mut dyn FnMut(&mut Client)) {
 }
 
 /// Makes `broker` the coordinator, waits until it has loaded the log, and connects to it.
-fn move_coordinator(cluster: &Cluster, broker: u32) -> klamm_harness::Wire {
+fn move_coordinator(cluster: &Cluster, broker: u32) -> Wire {
     let replicas = [broker, APACHE + KLAMM - broker];
     cluster.admin(
         "reassign",
         json!({ "topic": OFFSETS_TOPIC, "partition": 0, "replicas": replicas }),
     );
-    let mut client = Client::new(klamm_harness::Wire::connect(&cluster.broker(broker)));
+    let mut client = Client::new(Wire::connect(&cluster.broker(broker)));
     cluster.wait(&format!("broker {broker} to load the groups"), || {
         client.try_to_become_coordinator(OFFSETS_TOPIC)
     });
