@@ -27,7 +27,7 @@
 //! | Producers | That partition was written steadily, and receives no record | `trial`, `judge` |
 //!
 //! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle.
-//! `traffic` chooses the partition of the trial, and `examine` elects and watches it. Unless the
+//! `search` chooses the partition of the trial, and `examine` elects and watches it. Unless the
 //! broker is admitted, `take_back` returns that partition at once: after `replica.lag.time.max.ms`,
 //! the broker would be alone in its ISR, and no other replica could be elected. A command with a
 //! plan file then drains a failed broker through `drains`.
@@ -40,10 +40,10 @@ mod judge;
 mod result;
 mod sample;
 mod screen;
+mod search;
 pub(super) mod standing;
 mod take_back;
 mod terms;
-mod traffic;
 mod transactions;
 mod trial;
 mod untested;
@@ -62,8 +62,8 @@ pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords
 pub(super) use self::screen::{
     Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, preview, screen, successors,
 };
+use self::search::{Search, Traffic};
 pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
-use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
 use self::untested::NoTrial;
 pub(super) use self::watch::TrafficWatch;

@@ -96,8 +96,12 @@ impl Activity {
     }
 
     /// Returns the state of `names`. A partition that has neither grown nor failed is idle after
-    /// `min_silence`.
+    /// `min_silence`. An empty list has no readings, and so proves nothing.
     pub(super) fn state(&self, names: &[TopicPartition], min_silence: Duration) -> State {
+        if names.is_empty() {
+            return State::Unknown;
+        }
+
         let mut written = Growth::new();
         let mut are_all_silent = true;
         for name in names {
@@ -234,6 +238,11 @@ mod tests {
                 "{readings}"
             );
         }
+    }
+
+    #[test]
+    fn empty_list_is_not_idle() {
+        assert_eq!(Activity::default().state(&[], MIN_SILENCE), State::Unknown);
     }
 
     #[test]

@@ -21,8 +21,8 @@ use klamm_plan::{DrainReason, Plan, View};
 use tokio::time::{sleep, timeout};
 
 use super::judge::MAX_SILENCE;
+use super::search::Search;
 use super::take_back::{TakeBack, take_back};
-use super::traffic::Search;
 use super::trial::{Limits, Trial, TrialResult};
 use super::untested::{NoTrial, Untested};
 use super::{
