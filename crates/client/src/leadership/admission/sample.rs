@@ -10,13 +10,10 @@ use tokio::task::JoinSet;
 use super::activity::Offsets;
 use super::find;
 use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
-use crate::error::is_authorization;
 use crate::leadership::observe;
-use crate::leadership::read::view::{Brokers, evidence_timeout, failure_reason, forwarder};
-use crate::{
-    Admin, ClientError, ConfigResource, DescribeConfigsOptions, ReplicaOffset, ServerAddress,
-    TopicPartition, TopicSelection,
-};
+use crate::leadership::read::profile::read_setting;
+use crate::leadership::read::view::{Brokers, evidence_timeout, forwarder};
+use crate::{Admin, ClientError, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -48,28 +45,9 @@ impl Replica {
         Some(Self { id, address, admin })
     }
 
-    /// Reads one of the broker's settings, or returns the cause of a failure. The result is `None`
-    /// if no other attempt would return a value either, as for a user without DESCRIBE_CONFIGS.
-    pub(super) async fn setting(&self, key: &'static str) -> Result<Option<String>, String> {
-        let options = DescribeConfigsOptions {
-            keys: Some(vec![key.into()]),
-            ..Default::default()
-        };
-        let own = [ConfigResource::broker(self.id)];
-        let results = match self.admin.describe_configs(&own, &options).await {
-            Ok(results) => results,
-            Err(ClientError::Unsupported { .. }) => return Ok(None),
-            Err(error) => return Err(failure_reason(&error)),
-        };
-
-        match &results[&own[0]] {
-            Ok(configs) => {
-                let value = configs.get(key).and_then(|entry| entry.value.as_ref());
-                Ok(value.map(ToString::to_string))
-            }
-            Err(error) if is_authorization(error.code) => Ok(None),
-            Err(error) => Err(error.to_string()),
-        }
+    /// Reads one of the broker's settings, with the results of [`read_setting`].
+    pub(super) async fn setting(&self, key: &str) -> Result<Option<String>, String> {
+        read_setting(&self.admin, self.id, key).await
     }
 
     /// Reads the name of the listener to which the broker's followers connect.

@@ -6,10 +6,11 @@ use klamm_plan::{BrokerStatus, Controllers, NodeProfile, SettingSource, View};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
-use super::view::{evidence_timeout, find_replica, forwarder, pinned};
+use super::view::{evidence_timeout, failure_reason, find_replica, forwarder, pinned};
 use crate::api::api_versions_request;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
+use crate::error::is_authorization;
 use crate::{
     Admin, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ErrorCode, ItemError, QuorumDescription,
@@ -136,6 +137,34 @@ pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProf
 
     let settings = configs.iter().flat_map(|(key, entry)| values(key, entry));
     Ok(NodeProfile::new(settings))
+}
+
+/// Reads one of a node's settings, or returns the cause of a failure. The result is `None` if no
+/// other attempt would return a value either, as for a user without DESCRIBE_CONFIGS.
+pub(crate) async fn read_setting(
+    node: &Admin,
+    id: BrokerId,
+    key: &str,
+) -> Result<Option<String>, String> {
+    let options = DescribeConfigsOptions {
+        keys: Some(vec![key.into()]),
+        ..Default::default()
+    };
+    let own = [ConfigResource::broker(id)];
+    let results = match node.describe_configs(&own, &options).await {
+        Ok(results) => results,
+        Err(ClientError::Unsupported { .. }) => return Ok(None),
+        Err(error) => return Err(failure_reason(&error)),
+    };
+
+    match &results[&own[0]] {
+        Ok(configs) => {
+            let value = configs.get(key).and_then(|entry| entry.value.as_ref());
+            Ok(value.map(ToString::to_string))
+        }
+        Err(error) if is_authorization(error.code) => Ok(None),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// Lists a key's value in each source. The effective one is last, and replaces its unparsed

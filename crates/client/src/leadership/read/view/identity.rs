@@ -10,6 +10,7 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::settings::Settings;
+use crate::leadership::read::profile::read_setting;
 use crate::pool::Peer;
 use crate::{
     Admin, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, ServerAddress, TopicPartition,
@@ -133,7 +134,10 @@ fn led_partitions(admin: &Admin, view: &View) -> BTreeMap<BrokerId, TopicPartiti
 
 /// Returns the brokers whose `process.roles` shows that they are not controllers.
 pub(super) async fn dedicated_brokers(brokers: &Brokers<'_>) -> BTreeSet<BrokerId> {
-    let roles = brokers.spawn(|id, broker| read_setting(broker, id, "process.roles"));
+    let roles = brokers.spawn(|id, broker| async move {
+        let roles = read_setting(&broker, id, "process.roles").await;
+        roles.ok().flatten()
+    });
 
     roles
         .join_all()
@@ -142,19 +146,6 @@ pub(super) async fn dedicated_brokers(brokers: &Brokers<'_>) -> BTreeSet<BrokerI
         .filter(|(_, roles)| roles.as_deref().map(str::trim) == Some("broker"))
         .map(|(id, _)| id)
         .collect()
-}
-
-/// Reads one of a broker's settings, if the broker and the user's permissions allow it.
-pub(crate) async fn read_setting(broker: Admin, id: BrokerId, key: &str) -> Option<String> {
-    let options = DescribeConfigsOptions {
-        keys: Some(vec![key.into()]),
-        ..Default::default()
-    };
-    let own = [ConfigResource::broker(id)];
-
-    let results = broker.describe_configs(&own, &options).await.ok()?;
-    let configs = results.into_values().next()?.ok()?;
-    Some(configs.get(key)?.value.as_ref()?.to_string())
 }
 
 /// Tests whether `broker` is connected to broker `id`, which alone describes its own configuration.

@@ -13,13 +13,14 @@ use klamm_plan::{Cluster, Partition, PartitionId, View};
 use klamm_protocol::ErrorCode;
 
 use super::brokers::{evidence_timeout, forwarder, pinned};
-use super::identity::{Identity, identify, read_setting};
+use super::identity::{Identity, identify};
 use super::liveness::Failure;
 use super::log_dirs::describe_log_dirs;
 use super::metadata::MAX_UNPUBLISHED;
 use super::round::{discover, read_offset};
 use super::{ViewOptions, observers, platform, quorum};
 use crate::leadership::read::metadata::require_complete;
+use crate::leadership::read::profile::read_setting;
 use crate::leadership::{LeadershipError, Readiness, observe, topic_partition};
 use crate::metadata::Cluster as Listing;
 use crate::{Admin, BrokerId, ClientError, DescribeClusterOptions, TopicPartition, TopicSelection};
@@ -115,10 +116,10 @@ async fn classify_unlisted(admin: &Admin, node: BrokerId) -> Result<Readiness, L
         let controller = pinned(&admin, endpoint, evidence_timeout(&admin));
         // In the shared pool, this connection would receive requests that are meant for brokers.
         let client = controller.client.with_own_pool();
-        match read_setting(Admin { client }, node, "process.roles").await {
-            Some(roles) if roles.contains("broker") => return Ok(Readiness::Unlisted),
-            Some(_) => return Ok(Readiness::NotBroker { is_confirmed: true }),
-            None => {}
+        match read_setting(&Admin { client }, node, "process.roles").await {
+            Ok(Some(roles)) if roles.contains("broker") => return Ok(Readiness::Unlisted),
+            Ok(Some(_)) => return Ok(Readiness::NotBroker { is_confirmed: true }),
+            Ok(None) | Err(_) => {}
         }
     }
     Ok(Readiness::NotBroker {
