@@ -63,14 +63,7 @@ impl Target {
         args: &ConnectionArgs,
         out: &Output,
     ) -> Result<Self, Problem> {
-        Self::load(args, out, args.bootstrap_server.is_some()).map_err(|problem| {
-            if problem != no_bootstrap_problem() {
-                return problem;
-            }
-            problem.next(
-                "use --bootstrap-server host:port, or set bootstrap.servers in --command-config",
-            )
-        })
+        Self::load(args, out, args.bootstrap_server.is_some())
     }
 
     fn load(args: &ConnectionArgs, out: &Output, use_environment: bool) -> Result<Self, Problem> {
@@ -91,7 +84,12 @@ impl Target {
             None => Properties::empty(),
         };
         let default_servers = variable(BOOTSTRAP_VARIABLE).map(|list| list.display().to_string());
-        let target = Self::merge(args, &properties, default_servers.as_deref())?;
+        let target = Self::merge(
+            args,
+            &properties,
+            default_servers.as_deref(),
+            use_environment,
+        )?;
         for warning in &target.client.warnings {
             out.warn(&warning.to_string());
         }
@@ -142,11 +140,12 @@ impl Target {
         args: &ConnectionArgs,
         properties: &Properties,
         default_servers: Option<&str>,
+        use_environment: bool,
     ) -> Result<Self, Problem> {
         let bootstrap = bootstrap_override(args, properties, default_servers)?;
         let mut client =
             ClientBuilder::from_properties(properties, bootstrap).map_err(|error| match error {
-                BuildError::NoBootstrap => no_bootstrap_problem(),
+                BuildError::NoBootstrap => no_bootstrap_problem(use_environment),
                 BuildError::InvalidBootstrap(message) => Problem::misuse(message),
                 error => Problem::misuse("invalid client configuration").because(error.to_string()),
             })?;
@@ -221,10 +220,14 @@ impl Target {
     }
 }
 
-fn no_bootstrap_problem() -> Problem {
+fn no_bootstrap_problem(use_environment: bool) -> Problem {
+    let export = if use_environment {
+        format!("export {BOOTSTRAP_VARIABLE}, ")
+    } else {
+        String::new()
+    };
     Problem::misuse("no bootstrap server specified").next(format!(
-        "use --bootstrap-server host:port, export {BOOTSTRAP_VARIABLE}, or set bootstrap.servers in \
-         --command-config"
+        "use --bootstrap-server host:port, {export}or set bootstrap.servers in --command-config"
     ))
 }
 

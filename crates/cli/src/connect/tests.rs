@@ -5,7 +5,7 @@ use super::*;
 fn join(args: &ConnectionArgs, text: &str) -> Result<(Target, Vec<String>), Problem> {
     let properties =
         Properties::parse("client.properties", text).expect("client properties should parse");
-    let target = Target::merge(args, &properties, None)?;
+    let target = Target::merge(args, &properties, None, true)?;
     let warnings = target
         .client
         .warnings
@@ -101,7 +101,7 @@ fn command_line_overrides_the_bootstrap_environment_variable() {
     ] {
         let properties =
             Properties::parse("client.properties", text).expect("client properties should parse");
-        let target = Target::merge(args, &properties, Some("variable:1"))
+        let target = Target::merge(args, &properties, Some("variable:1"), true)
             .expect("connection settings should be valid");
         assert_eq!(target.client.config.bootstrap.servers()[0].host(), host);
     }
