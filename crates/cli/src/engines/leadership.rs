@@ -6,6 +6,7 @@ mod args;
 mod journal;
 mod load;
 mod maintenance;
+mod obstacle;
 mod pace;
 mod records;
 mod render;
@@ -25,6 +26,7 @@ pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use load::Weights;
 pub(crate) use maintenance::warn_about_drains;
+pub(crate) use obstacle::obstacle_advice;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };

@@ -1,17 +1,14 @@
 use std::path::Path;
 
-use klamm_client::leadership::{Admission, LeadershipError};
+use klamm_client::leadership::{Admission, LeadershipError, Outcome};
 use klamm_client::{ClientError, ElectLeadersError};
 use klamm_plan::{BrokerId, Cluster, Partition, Plan};
 
 use super::args::ElectionType;
-use super::failure::{
-    BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, LINK_STALLED, NOT_ADMITTED, NOT_ASKED,
-    OUTCOME_UNKNOWN,
-};
+use super::failure::Failure;
 use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{
-    Drain, Procedure, not_serving_advice, refusal_problem, repair, stall_advice,
+    Drain, Procedure, not_serving_advice, obstacle_advice, refusal_problem, repair, stall_advice,
 };
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -190,41 +187,29 @@ fn advice_for_code(code: i16) -> &'static str {
 
 /// Returns advice for the operator about a partition's failed election. Covers Kafka error codes,
 /// requests that got no response, and requests that were never sent.
-pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
-    match failure.code {
-        Some(code) => advice_for_code(code),
-        None if failure.name == OUTCOME_UNKNOWN => {
+pub(crate) fn advice(outcome: &Outcome) -> String {
+    let advice = match outcome {
+        Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),
+        Outcome::Failed(error) => advice_for_code(error.code.0),
+        Outcome::Unknown => {
             "The request has no confirmed result, so the leaders may have changed or may \
              still change. Check them with 'klamm leaders --partitions', then retry; completed \
              elections are not repeated."
         }
-        None if failure.name == NOT_ASKED => {
+        Outcome::Pending => {
             "The command stopped before requesting these elections. Run it again; completed \
              elections are not repeated."
         }
-        None if failure.name == FAULTY_BROKER => {
-            "These elections were not requested, because they depend on a faulty broker. \
-             Run 'klamm check' for the cause, and repeat this command when the broker recovers."
-        }
-        None if failure.name == NOT_ADMITTED => {
-            "These partitions keep their leaders, because the preferred broker may not work as a \
-             leader. The message about that broker has the cause and the next step."
-        }
-        None if failure.name == LAGGING => {
-            "These elections were not requested, because they would lose acks=1 records. Check the \
-             broker's disk and network, then repeat this command with a longer --wait."
-        }
-        None if failure.name == LINK_STALLED => {
-            "These elections were not requested, because the partitions would stop committing. Run \
-             'klamm check' for the stalled link, repair it, and repeat this command."
-        }
-        None if failure.name == BAD_ADDRESS => {
-            "These elections were not requested, because clients may not reach the new leader. \
-             Check its advertised.listeners and any proxy in front of it, then repeat this command \
-             from a host that reaches the brokers as applications do."
-        }
-        None => "Check the controller's log.",
-    }
+        Outcome::Changed | Outcome::NotNeeded => "No action is needed.",
+    };
+    advice.to_owned()
+}
+
+/// Gives `clause` a capital letter and a final period.
+fn sentence(clause: &str) -> String {
+    let mut letters = clause.chars();
+    let first: String = letters.by_ref().take(1).collect();
+    format!("{}{}.", first.to_uppercase(), letters.as_str())
 }
 
 /// Explains why a partition's election failed, such as "preferred broker 2 is down". Returns `None`
@@ -271,7 +256,7 @@ fn ids(ids: &[BrokerId]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use klamm_client::leadership::Outcome;
+    use klamm_plan::Obstacle;
 
     use super::*;
     use crate::connect::testing::cluster;
@@ -300,9 +285,19 @@ mod tests {
                 "advice for {code} must end with a period"
             );
         }
-        assert!(advice(failure(120)).contains("controller's log"));
-        assert!(advice(Failure::of(&Outcome::Unknown).unwrap()).contains("klamm leaders"));
-        assert!(advice(Failure::of(&Outcome::Pending).unwrap()).contains("Run it again"));
+        assert!(advice_for_code(120).contains("controller's log"));
+        assert!(advice(&Outcome::Unknown).contains("klamm leaders"));
+        assert!(advice(&Outcome::Pending).contains("Run it again"));
+    }
+
+    #[test]
+    fn skipped_election_has_the_advice_of_its_obstacle() {
+        let lagging = Outcome::Skipped(Obstacle::Lagging(BrokerId(2)));
+        assert_eq!(
+            advice(&lagging),
+            "Electing it would lose acks=1 records, so check the broker's disk and network, then \
+             repeat this command with a longer --wait."
+        );
     }
 
     #[test]

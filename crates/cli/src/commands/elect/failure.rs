@@ -11,27 +11,12 @@ pub(crate) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 /// The error name for an election that was never requested because the command stopped early.
 pub(crate) const NOT_ASKED: &str = "NOT_ASKED";
 
-/// The error name for a paced election that was not requested because its broker is faulty.
-pub(crate) const FAULTY_BROKER: &str = "FAULTY_BROKER";
-
-/// The error name for an election that was not requested because its replica lags.
-pub(crate) const LAGGING: &str = "LAGGING";
-
-/// The error name for an election that was not requested because of its broker's address.
-pub(crate) const BAD_ADDRESS: &str = "BAD_ADDRESS";
-
-/// The error name for an election that was not requested because of a stalled link.
-pub(crate) const LINK_STALLED: &str = "LINK_STALLED";
-
-/// The error name for a paced election whose broker was not admitted as a leader.
-pub(crate) const NOT_ADMITTED: &str = "NOT_ADMITTED";
-
 /// How reports show an election that failed, was not requested, or has an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure<'a> {
     /// Kafka's error code, or `None` without a response.
     pub(crate) code: Option<i16>,
-    /// The name of the error code, or one of this module's constants.
+    /// The name of the error code, or of the reason why there is none.
     pub(crate) name: &'static str,
     /// The server's error message.
     pub(crate) message: Option<&'a str>,
@@ -48,11 +33,7 @@ impl<'a> Failure<'a> {
             ),
             Outcome::Unknown => (None, OUTCOME_UNKNOWN, None),
             Outcome::Pending => (None, NOT_ASKED, None),
-            Outcome::Skipped(Obstacle::Lagging(_)) => (None, LAGGING, None),
-            Outcome::Skipped(Obstacle::BadAddress(_)) => (None, BAD_ADDRESS, None),
-            Outcome::Skipped(Obstacle::NotAdmitted(_)) => (None, NOT_ADMITTED, None),
-            Outcome::Skipped(Obstacle::LinkStalled { .. }) => (None, LINK_STALLED, None),
-            Outcome::Skipped(_) => (None, FAULTY_BROKER, None),
+            Outcome::Skipped(obstacle) => (None, obstacle_name(*obstacle), None),
         };
         Some(Self {
             code,
@@ -65,6 +46,17 @@ impl<'a> Failure<'a> {
     /// describing the topic returns TOPIC_AUTHORIZATION_FAILED. A real election may still succeed.
     pub(crate) fn prevents_forecast(&self) -> bool {
         self.code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
+    }
+}
+
+/// The error name for an election that was not requested because of `obstacle`.
+fn obstacle_name(obstacle: Obstacle) -> &'static str {
+    match obstacle {
+        Obstacle::Lagging(_) => "LAGGING",
+        Obstacle::BadAddress(_) => "BAD_ADDRESS",
+        Obstacle::NotAdmitted(_) => "NOT_ADMITTED",
+        Obstacle::LinkStalled { .. } => "LINK_STALLED",
+        _ => "FAULTY_BROKER",
     }
 }
 

@@ -205,7 +205,7 @@ struct Reason<'a> {
 }
 
 fn group(rows: &[(&Row, Failure<'_>)], look: Look) -> String {
-    let Some(&(_, failure)) = rows.first() else {
+    let Some(&(first, failure)) = rows.first() else {
         return String::new();
     };
     let heading = format!("{failure}: {}", plural(rows.len(), "partition"));
@@ -235,7 +235,7 @@ fn group(rows: &[(&Row, Failure<'_>)], look: Look) -> String {
         ));
     }
     out.push_str(&wrapped(
-        &format!("What to do: {}", advice(failure)),
+        &format!("What to do: {}", advice(&first.outcome)),
         "  ",
         look.width,
     ));
@@ -388,7 +388,7 @@ fn json(report: &Report) -> String {
             error_name,
             error_message: failure.and_then(|failure| failure.message),
             detail: row.detail.as_deref(),
-            advice: failure.map(advice).map(command::complete),
+            advice: failure.map(|_| command::complete(&advice(&row.outcome))),
             leader_before: row.before.id(),
             leader_after: row.after.id(),
         }

@@ -12,7 +12,8 @@ use serde::Serialize;
 
 use super::load::LoadReport;
 use super::{
-    AdmissionRow, PartitionResult, Scope, caveats, proven_leaders, summarize_by_topic, untested,
+    AdmissionRow, PartitionResult, Scope, caveats, obstacle_advice, proven_leaders,
+    summarize_by_topic, untested,
 };
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
@@ -443,50 +444,11 @@ fn group(heading: &str, mut names: Vec<String>, advice: &str, look: Look) -> Str
 
 fn advice(row: &Row<'_>) -> &'static str {
     match row.outcome {
-        Outcome::Skipped(Obstacle::TopicDeleted) => {
-            "no action is needed, unless the topic was deleted by mistake"
-        }
+        Outcome::Skipped(obstacle @ Obstacle::TopicDeleted) => obstacle_advice(*obstacle),
         _ if row.is_settled => {
             "no action is needed, because a drained broker is only a follower there"
         }
-        Outcome::Skipped(Obstacle::UnknownPartition) => "check the partition numbers in the plan",
-        Outcome::Skipped(Obstacle::Reassigning) => {
-            "repeat this command when the reassignment has finished"
-        }
-        Outcome::Skipped(Obstacle::Reassigned) => {
-            "review the new assignment with 'klamm leaders --partitions'"
-        }
-        Outcome::Skipped(Obstacle::Reordered) => {
-            "restore overlapping plans in reverse order: restore the later plan first, then repeat \
-             this command. To keep the current order instead, delete this plan file"
-        }
-        Outcome::Skipped(Obstacle::NotInSync(_)) => {
-            "run 'klamm check' for the cause. If the broker is catching up, repeat this command \
-             with --wait"
-        }
-        Outcome::Skipped(Obstacle::NoOtherReplica) => {
-            "add a replica on another broker, or accept an outage while these brokers are down and \
-             leave the topic out with --exclude-topic"
-        }
-        Outcome::Skipped(Obstacle::Faulty(..) | Obstacle::LinkStalled { .. }) => {
-            "run 'klamm check' for the cause and the next step, then repeat this command with --wait"
-        }
-        Outcome::Skipped(Obstacle::Lagging(_)) => {
-            "electing it would lose acks=1 records, so check the broker's disk and network, then \
-             repeat this command with a longer --wait"
-        }
-        Outcome::Skipped(Obstacle::BadAddress(_)) => {
-            "check the broker's advertised.listeners and any proxy in front of it, then repeat this \
-             command from a host that reaches the brokers as applications do"
-        }
-        Outcome::Skipped(Obstacle::NotAdmitted(_)) => {
-            "remove the cause, which is named separately, then repeat this command; drain \
-             and balance can also avoid the broker with --exclude-broker"
-        }
-        Outcome::Skipped(Obstacle::Offline) => {
-            "start the partition's last leader, or run 'klamm recover' if that broker is gone or \
-             has lost power; then repeat this command"
-        }
+        Outcome::Skipped(obstacle) => obstacle_advice(*obstacle),
         Outcome::Failed(error) if error.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
             "run as a user with ALTER on the cluster"
         }
