@@ -58,8 +58,9 @@ pub(crate) struct CheckArgs {
     /// Check instead that these brokers or controllers can stop together.
     ///
     /// Fails if one of their partitions would be offline, under min ISR or left to a broker that
-    /// does not work, or if the controller quorum would have no majority. A broker that would take
-    /// over, and then delete or reject records, causes a warning, and fails the check with --strict.
+    /// does not work, or if the controller quorum would have no majority. A harmful successor
+    /// causes a warning, and fails the check with --strict: its defaults would delete or reject
+    /// records, or it lacks over a segment of old records.
     #[arg(long, value_name = "NODE", num_args = 1.., value_delimiter = ',', value_parser = node_id)]
     stop: Vec<BrokerId>,
 

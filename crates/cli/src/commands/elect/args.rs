@@ -6,6 +6,10 @@ use crate::connect::ConnectionArgs;
 use crate::engines::leadership::{ExecutionArgs, PaceArgs};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
+use crate::ui::unverified::describe_strict;
+
+const STRICT_REMARK: &str =
+    "The command also stops if the cluster gets worse, as with --stop-if-degraded.";
 
 /// Elect partition leaders.
 ///
@@ -13,6 +17,7 @@ use crate::ui::patterns::TopicArg;
 /// exactly one of --topic, --all-topic-partitions and --path-to-json-file.
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("gradual").args(["batch_size", "pace"]).multiple(true))]
+#[command(mut_arg("strict", |arg| describe_strict(arg, Some(STRICT_REMARK))))]
 #[command(after_long_help = "\
 More examples:
   All partitions of some topics (quote patterns, or the shell expands them):
@@ -93,10 +98,6 @@ pub(crate) struct ElectArgs {
     #[arg(long, requires = "gradual", help_heading = "Execution")]
     pub(crate) stop_if_degraded: bool,
 
-    /// Elect only verified brokers, and stop if anything could not be verified.
-    ///
-    /// A broker that would delete or reject records, lags or refuses connections is not elected. The
-    /// command also stops if the cluster gets worse, as with --stop-if-degraded.
     #[arg(long, help_heading = "Execution")]
     pub(crate) strict: bool,
 

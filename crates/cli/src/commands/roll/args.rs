@@ -4,8 +4,8 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Arg, Args};
 use klamm_client::leadership::{RollFile, RollOptions, RollPart, Waiver};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Expectation, Expectations};
@@ -19,7 +19,10 @@ use crate::ui::number::{between, node_id};
 use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
 use crate::ui::table::id_list;
-use crate::ui::unverified::StrictArgs;
+use crate::ui::unverified::{StrictArgs, describe_strict};
+
+const STRICT_REMARK: &str = "Use it with --expect. A roll accepts what its own restarts change, so \
+    only --expect stops a restart that shortens the retention.";
 
 /// The arguments that select and restart the nodes of a whole roll.
 const WHOLE_ROLL: [&str; 8] = [
@@ -42,7 +45,7 @@ const WHOLE_ROLL: [&str; 8] = [
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
-    mut_arg("strict", describe_strict),
+    mut_arg("strict", |arg| describe_strict(arg, Some(STRICT_REMARK))),
     after_long_help = "\
 More examples:
   klamm roll --expect none --strict --dry-run --bootstrap-server kafka-1:9092
@@ -195,17 +198,6 @@ pub(crate) struct RollArgs {
 
     #[command(flatten)]
     pub(super) connection: ConnectionArgs,
-}
-
-/// Gives `--strict` its own help, because a roll accepts what it has changed itself.
-fn describe_strict(arg: Arg) -> Arg {
-    const SUMMARY: &str =
-        "Refuse an unfit new leader, and fail if evidence is missing; use with --expect";
-    arg.help(SUMMARY).long_help(format!(
-        "{SUMMARY}.\n\nA broker is unfit if it lacks records, or if it had a shorter retention or \
-         lower limits than the present leader before this roll. Only --expect stops a restart that \
-         shortens the retention. A note, such as one about idle partitions, never fails a roll."
-    ))
 }
 
 impl RollArgs {

@@ -2,12 +2,12 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Arg, Args};
+use clap::Args;
 
 use super::PaceArgs;
 use crate::connect::ConnectionArgs;
 use crate::ui::output::Format;
-use crate::ui::unverified::StrictArgs;
+use crate::ui::unverified::{StrictArgs, describe_strict};
 use crate::ui::{command, duration};
 
 /// The end of a plan command's long help.
@@ -20,21 +20,9 @@ Exit status:
 
 Reference: docs/reference/plan-commands.md";
 
-/// Gives `--strict` the help of a command that moves leaders.
-fn describe_strict(arg: Arg) -> Arg {
-    const SUMMARY: &str =
-        "Refuse a leader that would lose records, and fail if evidence is missing";
-    arg.help(SUMMARY).long_help(format!(
-        "{SUMMARY}.\n\nWithout this flag, a new leader that lacks records, or has a shorter \
-         retention or lower limits, causes at most a warning. \
-         So does evidence that a permission, a firewall or a broker's \
-         version rules out. A note, such as one about idle partitions, never fails a command."
-    ))
-}
-
 #[derive(Debug, Args)]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
-#[command(mut_arg("strict", describe_strict))]
+#[command(mut_arg("strict", |arg| describe_strict(arg, None)))]
 pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub(crate) execution: ExecutionArgs,
