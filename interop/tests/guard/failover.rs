@@ -64,7 +64,7 @@ pub(crate) fn many_clients(testbed: &mut Testbed, library: Library) {
         _ => "crowded",
     };
     // Each client also has a connection to a healthy broker. Without one, a Java client that is
-    // short of CPU can fail to refresh its metadata, as docs/development/guard-trials.md explains.
+    // short of CPU can fail to refresh its metadata.
     let assignment = [[3, 1, 2], [3, 2, 1], [1, 2, 3]].repeat(2);
     testbed.cluster.admin().create_topic(topic, &assignment);
     let client = Client::producer(library, topic);

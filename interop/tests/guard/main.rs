@@ -1,5 +1,5 @@
 //! `klamm guard` beside Apache Kafka's brokers, under real faults of their processes and disks.
-//! docs/development/guard-trials.md has the results.
+//! docs/development/guard-trials.md has the limits.
 //!
 //! One controller and three brokers of Apache Kafka 4.4.0 run with default settings, in private
 //! namespaces. Their JVMs have only the C1 compiler, and skip bytecode verification. The guards are
