@@ -1,9 +1,13 @@
 //! Runs the steps of a confirmed roll, and reports how it has ended.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use klamm_client::leadership::{LeadershipError, Roll, RollFile, StopCause};
-use klamm_plan::Expectation;
+use klamm_client::Admin;
+use klamm_client::leadership::{
+    LeadershipError, Roll, RollFile, RollPart, StopCause, ViewOptions, read_view,
+};
+use klamm_plan::{BrokerId, Expectation};
 
 use super::advice::{Advisor, consequence, extent};
 use super::args::RollArgs;
@@ -38,6 +42,12 @@ pub(super) async fn run(
     report.differing = progress.differing;
     report.interrupted = result.is_err();
     report.completed = matches!(result, Ok(Ok(()))).then(|| args.part());
+    if matches!(report.completed, Some(RollPart::Whole | RollPart::After(_))) {
+        match read_drains(advisor.admin, interrupt).await {
+            Ok(drained) => report.still_drained = drained,
+            Err(cause) => out.note(&format!("not verified: that no broker is drained: {cause}")),
+        }
+    }
     let shown = show_report(&report, args.output, out);
     warn_about_changes(args, roll, out);
 
@@ -100,6 +110,22 @@ async fn confirm_change(roll: &mut Roll<'_>, out: &Output) -> bool {
                 .await
         }
         _ => false,
+    }
+}
+
+/// Returns the brokers that appear drained now. The roll's own view is older than its restores.
+async fn read_drains(
+    admin: &Admin,
+    interrupt: &mut Interrupt,
+) -> Result<BTreeSet<BrokerId>, String> {
+    let mut options = ViewOptions::default();
+    options.replication = false;
+
+    // The roll has succeeded, so a signal ends only this read.
+    match interrupt.race(read_view(admin, options)).await {
+        Ok(Ok(view)) => Ok(view.apparent_drains()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("the read was interrupted".to_owned()),
     }
 }
 

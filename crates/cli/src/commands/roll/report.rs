@@ -10,7 +10,9 @@ use super::changes;
 use crate::engines::leadership::{AdmissionRow, caveats};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
-use crate::ui::table::{Align, Look, Style, Table, closing, first_rows, plural, word};
+use crate::ui::table::{
+    Align, Look, Style, Table, closing, first_rows, named_brokers, plural, word,
+};
 
 #[derive(Serialize)]
 pub(super) struct Report<'a> {
@@ -34,6 +36,9 @@ pub(super) struct Report<'a> {
     pub(super) differing: Vec<Admission>,
     #[serde(skip)]
     untested: BTreeSet<BrokerId>,
+    /// The brokers that appear drained after the roll, because another plan has drained them.
+    #[serde(skip)]
+    pub(super) still_drained: BTreeSet<BrokerId>,
 }
 
 #[derive(Serialize)]
@@ -79,6 +84,7 @@ impl<'a> Report<'a> {
             completed: None,
             differing: Vec::new(),
             untested: plan.untested_leaders().collect(),
+            still_drained: BTreeSet::new(),
         }
     }
 
@@ -157,7 +163,14 @@ impl<'a> Report<'a> {
 
     /// Returns the end of the last line.
     pub(super) fn caveats(&self) -> String {
-        caveats(&self.differing, &self.untested)
+        let text = caveats(&self.differing, &self.untested);
+        let verb = match self.still_drained.len() {
+            0 => return text,
+            1 => "appears",
+            _ => "appear",
+        };
+        let brokers = named_brokers(&self.still_drained);
+        format!("{text}; {brokers} still {verb} drained")
     }
 }
 

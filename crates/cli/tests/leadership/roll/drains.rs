@@ -16,11 +16,26 @@ async fn drain_survives_a_kill() {
         if restores_by_hand {
             f.run("restore @roll.json").await;
         } else {
-            f.serve("1", 0, 0, &[1]).await;
+            let text = f.serve("1", 0, 0, &[1]).await;
+            assert!(!text.contains("still appears drained"), "{text}");
         }
         assert_eq!(f.partitions().await, before);
         f.expect("restore @roll.json", 2, "no drained broker").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn final_report_names_a_broker_that_another_plan_has_drained() {
+    let mut f = Fixture::rollable().await;
+    f.run("drain 1 --plan @drain.json").await;
+
+    // The roll's own drain of broker 2 has ended by then.
+    let text = f.serve("2 --drain", 0, 0, &[2]).await;
+    let last_line = text.lines().rfind(|line| line.starts_with("roll: "));
+    assert!(
+        last_line.is_some_and(|line| line.ends_with("broker 1 still appears drained")),
+        "{text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
