@@ -18,6 +18,7 @@ mod replacement;
 mod risks;
 mod step;
 mod transfers;
+mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +27,9 @@ use klamm_protocol::{BrokerId, SmallString};
 pub use self::effects::{Effect, TopicEffect, effects, is_internal_topic};
 pub use self::min_isr::MinIsrChange;
 pub use self::replacement::{IdReuse, Replacement};
-pub use self::risks::{MAX_RISKS_PER_KIND, Mitigation, UnfinishedWork, risk_steps};
+pub use self::risks::{MAX_RISKS_PER_KIND, Mitigation, risk_steps};
 pub use self::step::{Action, Condition, Link, Loss, Place, Section, Shutdown, Step, Suspect};
+pub use self::unfinished::{ReassignmentTraces, UnfinishedWork};
 use crate::{BrokerStatus, Cause, Finding, FindingKind, NodeProfile, Partition, View};
 
 /// The subject of the missing evidence, if a broker that seems to be down may be starting.

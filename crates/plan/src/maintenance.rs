@@ -134,24 +134,25 @@ impl View {
         risks
     }
 
-    fn idle_throttles(&self) -> Vec<MaintenanceRisk> {
+    fn idle_throttles(&self) -> impl Iterator<Item = MaintenanceRisk> {
+        self.brokers_with_idle_throttle().map(|id| {
+            let detail = format!(
+                "broker {id} has a replication throttle, but takes part in no reassignment"
+            );
+            let correction = Correction::RemoveThrottle(id);
+            risk(FindingKind::IdleThrottle, detail, correction)
+        })
+    }
+
+    pub(crate) fn brokers_with_idle_throttle(&self) -> impl Iterator<Item = BrokerId> {
         // Only an active controller can list the reassignments.
-        if matches!(self.controllers, Controllers::Unavailable(_)) {
-            return Vec::new();
-        }
+        let knows_reassignments = !matches!(self.controllers, Controllers::Unavailable(_));
 
-        let mut risks = Vec::new();
-        for (&id, broker) in &self.brokers {
-            if broker.has_throttle_rate && !self.is_copying(id) {
-                let detail = format!(
-                    "broker {id} has a replication throttle, but takes part in no reassignment"
-                );
-                let correction = Correction::RemoveThrottle(id);
-                risks.push(risk(FindingKind::IdleThrottle, detail, correction));
-            }
-        }
-
-        risks
+        self.brokers
+            .iter()
+            .filter(move |(_, broker)| knows_reassignments && broker.has_throttle_rate)
+            .map(|(&id, _)| id)
+            .filter(|&id| !self.is_copying(id))
     }
 
     /// Lists the checked topics whose min ISR is below every broker's default.

@@ -21,6 +21,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
 use klamm_client::leadership::{Cancellation, Poller, Reassigner, ViewOptions, read_view};
+use klamm_plan::advice::ReassignmentTraces;
 use klamm_plan::{PartitionId, Reassignment, ReassignmentState, View};
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
@@ -382,6 +383,7 @@ async fn observe(
     let report = Report {
         cluster_id: view.cluster.id.clone(),
         unstarted,
+        traces: ReassignmentTraces::find(&view).filter(|_| journal.is_empty() && !args.cancel),
         cancel: args.cancel,
         dry_run: args.cancel,
         rows,

@@ -6,6 +6,7 @@ mod list;
 mod min_isr;
 mod risks;
 mod subject;
+pub(crate) mod unfinished;
 mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use crate::ui::escape::quoted;
 use crate::ui::table::abridged;
 
 const GENERATE: &str = "reassignments --generate";
+const GUIDE: &str = "docs/guides/incidents.md";
 /// The number of topics that a sentence names.
 const MAX_TOPICS: usize = 20;
 

@@ -2,6 +2,7 @@
 
 mod execute;
 mod goals;
+mod handover;
 mod steps;
 
 use klamm_client::{ConfigChange, ConfigOperation, ConfigResource, ConfigSource};

@@ -5,7 +5,7 @@ use std::mem::discriminant;
 
 use klamm_protocol::BrokerId;
 
-use super::{Action, Condition, Procedure, Shutdown, Situation, Step};
+use super::{Action, Condition, Procedure, Shutdown, Situation, Step, UnfinishedWork};
 use crate::{Correction, Finding, FindingKind, MaintenanceRisk, View, fill_brokers};
 
 /// The number of risks of one kind that a report shows, and has commands for.
@@ -53,21 +53,17 @@ pub enum Mitigation {
     LevelFactors,
     /// Restore the plan of a drain.
     RestoreDrain,
+    /// Leave brokers drained, because the nodes differ as they do when a roll has rejected one.
+    KeepDrained,
+    /// Repeat the command of a reassignment whose journal is elsewhere. The nodes are the brokers
+    /// that appear drained.
+    ContinueElsewhere,
     /// Make these corrections, which are of one kind.
     Correct(Vec<Correction>),
     /// Continue the interrupted work, instead of making this correction or levelling the factors.
     Resume(Option<Correction>),
     /// Wait for the cluster to settle, because a correction could do harm now.
     AwaitHealth,
-}
-
-/// The maintenance that is known to be unfinished.
-#[derive(Clone, Debug, Default)]
-pub struct UnfinishedWork {
-    /// The brokers that [appear drained](View::apparent_drains).
-    pub drained: BTreeSet<BrokerId>,
-    /// Whether the journal of an unfinished reassignment was found.
-    pub has_journal: bool,
 }
 
 /// Returns the steps for the `standing` risks of the checked topics, and those from `maintenance`.
@@ -109,25 +105,83 @@ fn corrections(
     maintenance: &[MaintenanceRisk],
     unfinished: &UnfinishedWork,
 ) -> Vec<Vec<Step>> {
-    let groups = group_corrections(maintenance).into_iter();
-    let procedure = |group| correct(group, &unfinished.drained);
+    let (settings, mut others): (Vec<_>, Vec<_>) = group_corrections(maintenance)
+        .into_iter()
+        .partition(|group| concerns_node_settings(&group[0]));
+    let nodes_differ = settings.iter().flatten().any(shows_differing_nodes);
+
+    // These come first, because the other steps can elect a broker that has bad settings.
+    let mut procedures: Vec<_> = settings.into_iter().map(correct).collect();
 
     // The reassignment explains the replica lists, the leaders, the throttles and the min ISRs.
-    if unfinished.has_journal {
-        let continuation = Step::new(Action::ContinueReassignment, unfinished.drained.clone());
-        return groups
-            .filter(|group| concerns_node_settings(&group[0]))
-            .map(procedure)
-            .chain([vec![continuation]])
-            .collect();
+    if let Some(continuation) = continuation(unfinished) {
+        procedures.push(vec![continuation]);
+        return procedures;
     }
 
-    let mut procedures = placement(situation);
-    procedures.extend(groups.map(procedure));
+    procedures.extend(placement(situation));
+
+    let drained = &unfinished.drained;
+    let ends_drain = |group: &Vec<Correction>| elects_any(&group[0], drained, situation.unfiltered);
+    if others.iter().any(ends_drain) {
+        others.retain(|group| !ends_drain(group));
+        procedures.push(end_drain(drained, nodes_differ));
+    }
+
+    procedures.extend(others.into_iter().map(correct));
     if maintenance.iter().any(|risk| risk.correction.is_none()) {
         procedures.push(vec![general(Mitigation::AwaitHealth)]);
     }
     procedures
+}
+
+/// Returns the step that continues an unfinished reassignment, if there is evidence of one.
+fn continuation(unfinished: &UnfinishedWork) -> Option<Step> {
+    let action = if unfinished.has_journal {
+        Action::ContinueReassignment
+    } else if unfinished.traces.is_some() {
+        Action::Mitigate(Mitigation::ContinueElsewhere)
+    } else {
+        return None;
+    };
+    Some(Step::new(action, unfinished.drained.clone()))
+}
+
+/// Whether `correction` can give leadership to one of `brokers`.
+fn elects_any(correction: &Correction, brokers: &BTreeSet<BrokerId>, view: &View) -> bool {
+    match correction {
+        Correction::Reorder => !brokers.is_empty(),
+        // A topic that is newer than a drain can prefer the drained broker.
+        Correction::Elect => view
+            .cluster
+            .partitions()
+            .filter(|(.., partition)| !partition.is_led_by_preferred())
+            .filter_map(|(.., partition)| partition.preferred_leader())
+            .any(|id| brokers.contains(&id)),
+        _ => false,
+    }
+}
+
+/// Only a plan file records why a broker was drained. A balance also erases the trace by which a new
+/// roll recognizes a rejected broker, so it is the last resort.
+fn end_drain(drained: &BTreeSet<BrokerId>, nodes_differ: bool) -> Vec<Step> {
+    let step = |mitigation| Step::new(Action::Mitigate(mitigation), drained.clone());
+    if nodes_differ {
+        return vec![step(Mitigation::KeepDrained)];
+    }
+
+    vec![
+        step(Mitigation::RestoreDrain),
+        resume(Some(Correction::Reorder)),
+        step(Mitigation::Correct(vec![Correction::Reorder])).when(Condition::RepairedWithoutPlan),
+    ]
+}
+
+fn shows_differing_nodes(correction: &Correction) -> bool {
+    matches!(
+        correction,
+        Correction::AlignRetention { .. } | Correction::FinishRoll
+    )
 }
 
 fn concerns_node_settings(correction: &Correction) -> bool {
@@ -203,7 +257,7 @@ fn group_corrections(risks: &[MaintenanceRisk]) -> Vec<Vec<Correction>> {
 
         let kind = discriminant(&correction);
         if matches!(correction, Correction::AlignRetention { .. }) {
-            // This comes first, because the other steps can elect the broker.
+            // This comes first, because a roll can elect the broker.
             groups.insert(0, vec![correction]);
         } else if let Some(group) = groups
             .iter_mut()
@@ -217,17 +271,12 @@ fn group_corrections(risks: &[MaintenanceRisk]) -> Vec<Vec<Correction>> {
     groups
 }
 
-fn correct(group: Vec<Correction>, drained: &BTreeSet<BrokerId>) -> Vec<Step> {
+fn correct(group: Vec<Correction>) -> Vec<Step> {
     let first = group[0].clone();
     let correction = general(Mitigation::Correct(group));
 
     match first {
         Correction::AwaitReassignment => vec![Step::general(Action::WatchReassignments)],
-        Correction::Reorder if !drained.is_empty() => vec![
-            Step::new(Action::Mitigate(Mitigation::RestoreDrain), drained.clone()),
-            resume(Some(first)),
-            correction.when(Condition::NoPlanFile),
-        ],
         // A drain of only some topics remains possible.
         Correction::Reorder => vec![
             general(Mitigation::RestoreDrain).when(Condition::Drained),

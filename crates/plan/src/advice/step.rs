@@ -247,8 +247,8 @@ pub enum Condition {
     Drained,
     /// No broker was drained, and no roll or reassignment is unfinished.
     NoMaintenance,
-    /// No plan file can undo the drain.
-    NoPlanFile,
+    /// The drained broker's maintenance is over, its fault is repaired, and its plan file is lost.
+    RepairedWithoutPlan,
 }
 
 /// What an [`Action`] can lose.

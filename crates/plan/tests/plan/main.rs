@@ -31,6 +31,7 @@ mod replication;
 mod risks;
 mod roll;
 mod roll_listeners;
+mod unfinished;
 mod unrelated;
 mod verdict;
 

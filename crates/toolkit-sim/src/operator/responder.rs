@@ -112,7 +112,7 @@ impl<'a> Responder<'a> {
             | Condition::Interrupted
             | Condition::Drained
             | Condition::NoMaintenance
-            | Condition::NoPlanFile
+            | Condition::RepairedWithoutPlan
             | Condition::OneControllerFailed
             | Condition::OtherTopicsMatter => false,
         }

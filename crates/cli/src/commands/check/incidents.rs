@@ -66,6 +66,19 @@ const INCIDENTS: &[Incident] = &[
         site.fence(3);
     }),
     ("a broker is drained", |site| site.drain(3)),
+    ("a roll has rejected a broker", |site| {
+        site.drain(3);
+        for id in site.ids() {
+            let value = if id == 3 { "true" } else { "false" };
+            let setting = (
+                SettingSource::File,
+                "unclean.leader.election.enable",
+                Some(value),
+            );
+            site.profiles
+                .insert(BrokerId(id), NodeProfile::new([setting]));
+        }
+    }),
     ("a drained broker is down", |site| {
         site.drain(3);
         site.fence(3);
@@ -86,6 +99,15 @@ const INCIDENTS: &[Incident] = &[
         let path = "/state/klamm/reassignments-test.json".into();
         site.reassignment = Some(UnfinishedRun { path, journal });
     }),
+    (
+        "an interrupted reassignment's journal is elsewhere",
+        |site| {
+            site.leave_settings();
+            site.drain(3);
+            site.partitions().last().unwrap().replicas.pop();
+            site.partitions().last().unwrap().isr.retain(|id| id.0 != 3);
+        },
+    ),
     ("a new broker's copies await their hand-over", |site| {
         site.drain(3);
         let journal = r#"{"klamm_reassignment_version": 1, "cluster_id": "test", "throttle": null,

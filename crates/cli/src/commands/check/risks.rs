@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::advice::{
-    Action, MAX_RISKS_PER_KIND, Mitigation, Situation, UnfinishedWork, risk_steps,
+    Action, MAX_RISKS_PER_KIND, Mitigation, ReassignmentTraces, Situation, UnfinishedWork,
+    risk_steps,
 };
 use klamm_plan::{BrokerId, Correction, FindingKind, View};
 use serde::Serialize;
@@ -12,11 +13,17 @@ use super::steps::Steps;
 use crate::connect::add_fallback_server;
 use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::reassignment::UnfinishedRun;
-use crate::engines::remedy::{Remedy, StepList};
+use crate::engines::remedy::{Remedy, StepList, unfinished};
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
+
+/// The risks that the traces of a reassignment consist of.
+const TRACES: [FindingKind; 2] = [FindingKind::UnevenReplication, FindingKind::IdleThrottle];
 
 #[derive(Default, Serialize)]
 pub(super) struct Risks {
+    /// In the table, these come first, and replace their rows. JSON and the metrics keep the rows.
+    #[serde(skip)]
+    traces: Option<ReassignmentTraces>,
     #[serde(rename = "risks")]
     rows: Vec<Row>,
     #[serde(rename = "risk_advice")]
@@ -48,11 +55,12 @@ impl Risks {
             unfiltered.maintenance_risks(|name| view.cluster.topics.contains_key(name));
         maintenance.extend(unfiltered.change_risks(situation.profiles));
 
-        let unfinished = UnfinishedWork {
+        let work = UnfinishedWork {
             drained,
             has_journal: reassignment.is_some(),
+            traces: ReassignmentTraces::find(unfiltered).filter(|_| reassignment.is_none()),
         };
-        let steps = risk_steps(situation, &standing, &maintenance, &unfinished);
+        let steps = risk_steps(situation, &standing, &maintenance, &work);
         let steps = StepList::new(view, steps)
             .with_procedures(|action| retention_procedure(action, unfiltered))
             .continuing_with(reassignment.and_then(UnfinishedRun::command));
@@ -80,6 +88,7 @@ impl Risks {
         }
 
         Self {
+            traces: work.traces,
             rows: journal_row.into_iter().chain(rows).collect(),
             advice: Steps(steps.select(|_| true)),
             steps,
@@ -94,7 +103,16 @@ impl Risks {
     pub(super) fn render(&self, look: Look) -> Option<String> {
         let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
         let mut text = closing("risks, which do not fail the check", Style::Warn, look);
+        if let Some(traces) = &self.traces {
+            text += &prose(&unfinished::describe(traces));
+        }
+
         for rows in self.rows.chunk_by(|a, b| a.kind == b.kind) {
+            let is_trace = TRACES.iter().any(|kind| kind.name() == rows[0].kind);
+            if is_trace && self.traces.is_some() {
+                continue;
+            }
+
             text.extend(
                 rows.iter()
                     .take(MAX_RISKS_PER_KIND)

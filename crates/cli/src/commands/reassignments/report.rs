@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use klamm_plan::advice::ReassignmentTraces;
 use serde::Serialize;
 
 use super::MAX_NAMED;
 use super::cancel::CancelStatus;
 use super::progress::{NewReplica, Progress};
+use crate::engines::remedy::unfinished;
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::number::size;
@@ -22,6 +24,9 @@ pub(super) struct Report {
     /// The selected topics with partitions that `--execute` has yet to start. Those have no rows.
     #[serde(skip)]
     pub(super) unstarted: BTreeSet<String>,
+    /// What the cluster shows of an unfinished run whose journal is elsewhere.
+    #[serde(skip)]
+    pub(super) traces: Option<ReassignmentTraces>,
     pub(super) cancel: bool,
     pub(super) dry_run: bool,
     #[serde(rename = "reassignments")]
@@ -36,6 +41,11 @@ impl Report {
 
     /// Prints the report. For machine-readable formats, the summary goes to standard error.
     pub(super) fn show(&self, format: Format, out: &Output) -> Result<(), Problem> {
+        if let Some(traces) = &self.traces {
+            let advice = unfinished::continue_elsewhere(&BTreeSet::new());
+            out.warn(&format!("{}; {advice}", unfinished::describe(traces)));
+        }
+
         let text = match format {
             Format::Table => return show(&self.table(out.look()), out),
             Format::Json => json_line(self),
@@ -102,7 +112,8 @@ impl Report {
             text += &closing(&printable(&line), Style::Bold, look);
         }
         let count = |status| self.count(|row| row.status.as_ref() == Some(&status));
-        let line = if self.rows.is_empty() && !self.unstarted.is_empty() {
+        let may_be_unfinished = !self.unstarted.is_empty() || self.traces.is_some();
+        let line = if self.rows.is_empty() && may_be_unfinished {
             "no reassignment is running".to_owned()
         } else if self.rows.is_empty() {
             "no reassignments found".to_owned()

@@ -6,12 +6,11 @@ use std::collections::BTreeSet;
 use klamm_plan::advice::{Action, Place, Section, Step};
 use klamm_plan::{Cause, View};
 
-use super::Remedy;
 use super::wording::{Context, recovery, word};
+use super::{GUIDE, Remedy};
 use crate::ui::command;
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
-const GUIDE: &str = "docs/guides/incidents.md";
 /// The width of a step's number.
 const INDENT: &str = "     ";
 

@@ -6,7 +6,7 @@ use klamm_plan::advice::Mitigation;
 use klamm_plan::{BrokerId, Correction, Finding, View};
 
 use super::goals::level_factors;
-use super::{GENERATE, Remedy, add_replicas, min_isr, name_nodes, topic_flag};
+use super::{GENERATE, Remedy, add_replicas, min_isr, name_nodes, topic_flag, unfinished};
 use crate::ui::command;
 
 const THROTTLE_RATES: &str =
@@ -18,7 +18,9 @@ pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<Broker
         Mitigation::PrepareRoll => return prepare_roll(view, nodes),
         Mitigation::FillBrokers => return fill(nodes),
         Mitigation::LevelFactors => return level(view),
-        Mitigation::RestoreDrain if !nodes.is_empty() => return restore(nodes),
+        Mitigation::RestoreDrain if !nodes.is_empty() => return unfinished::restore(nodes).into(),
+        Mitigation::KeepDrained => return unfinished::keep_drained(nodes).into(),
+        Mitigation::ContinueElsewhere => return unfinished::continue_elsewhere(nodes).into(),
         Mitigation::Correct(corrections) => return correct(corrections),
         Mitigation::Resume(instead_of) => resume(instead_of.as_ref()),
         Mitigation::LowerOffsetsFactor => {
@@ -62,20 +64,6 @@ fn inspect_follower(nodes: &BTreeSet<BrokerId>, stop_problem: Option<&Finding>) 
         advice += &format!(". A graceful stop would, but is not safe now: {problem}");
     }
     advice.into()
-}
-
-fn restore(drained: &BTreeSet<BrokerId>) -> Remedy {
-    let brokers = name_nodes("broker", drained);
-    let verb = if drained.len() == 1 {
-        "appears"
-    } else {
-        "appear"
-    };
-    format!(
-        "{brokers} {verb} drained. After the maintenance, restore the plan file of the drain with \
-         --pace --strict"
-    )
-    .into()
 }
 
 fn prepare_roll(view: &View, nodes: &BTreeSet<BrokerId>) -> Remedy {
@@ -180,8 +168,8 @@ fn resume(instead_of: Option<&Correction>) -> &'static str {
         }
         Some(Correction::Reorder) => "repeat its command, and do not balance",
         Some(Correction::RemoveThrottle(_)) => {
-            "finish it first. A reassignment's tool also clears the topics' lists of throttled \
-             replicas"
+            "finish it first. An interrupted reassignment leaves such a throttle, and its tool, \
+             which may have run on another host, also clears the topics' lists of throttled replicas"
         }
         Some(Correction::RaiseMinIsr(..)) => {
             "finish it first. A repeated reassignments --execute restores the original min ISR"

@@ -9,7 +9,7 @@ use klamm_plan::advice::{Action, Condition, Link, Loss, Place, Shutdown, Step, S
 use klamm_plan::{BrokerId, Finding, PartitionId, View};
 
 use super::subject::{Subject, name_nodes};
-use super::{Remedy, add_replicas, min_isr, replace_brokers, risks, topic_flag};
+use super::{Remedy, add_replicas, min_isr, replace_brokers, risks, topic_flag, unfinished};
 use crate::ui::command;
 use crate::ui::escape::quoted;
 
@@ -105,7 +105,12 @@ fn opening(step: &Step, context: Context) -> (String, Subject) {
         Condition::Interrupted => general("if a roll or a reassignment is unfinished"),
         Condition::Drained => general("if a broker was drained"),
         Condition::NoMaintenance => general("if neither is the case"),
-        Condition::NoPlanFile => general("if there is no plan file"),
+        Condition::RepairedWithoutPlan => {
+            let verb = if is_plural { "are" } else { "is" };
+            general(&format!(
+                "if the maintenance is over, {name} {verb} repaired, and the plan file is lost"
+            ))
+        }
         Condition::OneControllerFailed => {
             general("if only one of three or more controllers has failed")
         }
@@ -336,16 +341,10 @@ fn start_quorum(step: &Step, addresses: Option<&str>, is_gradual: bool) -> Strin
 }
 
 fn continue_reassignment(drained: &BTreeSet<BrokerId>) -> String {
-    let mut text = "repeat the reassignment's --execute command, unless it is still running. It \
-                    finishes the partitions, and restores the throttles and min ISRs. For a \
-                    reassignment that was cancelled, repeat --cancel instead"
-        .to_owned();
-    if !drained.is_empty() {
-        let brokers = name_nodes("broker", drained);
-        text +=
-            &format!(". The run can undo a drain, so first finish any maintenance of {brokers}");
-    }
-    text
+    let text = "repeat the reassignment's --execute command, unless it is still running. It \
+                finishes the partitions, and restores the throttles and min ISRs. For a \
+                reassignment that was cancelled, repeat --cancel instead";
+    text.to_owned() + &unfinished::drain_caution(drained)
 }
 
 fn stop_if_safe(step: &Step, node: &Subject, shutdown: Shutdown) -> String {

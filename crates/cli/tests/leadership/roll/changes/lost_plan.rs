@@ -17,6 +17,12 @@ async fn retry_without_its_plan_restarts_no_broker() {
     assert_eq!((code, restarted), (Some(1), vec![1]), "{text}");
     assert!(!text.contains("appears drained"), "{text}");
 
+    // An operator without the plan file must not be advised to elect the rejected broker.
+    let check = format!("check --wait 2m --settle 0s -b {}", c.servers());
+    let report = klamm(&check).await.stdout;
+    assert!(report.contains("Broker 1 appears drained"), "{report}");
+    assert!(!report.contains("--dry-run"), "{report}");
+
     let leaders = usable_cluster(&admin).await.leader_counts();
     for nodes in ["", "2"] {
         fs::remove_file(c.dir.path().join("roll.json")).unwrap();

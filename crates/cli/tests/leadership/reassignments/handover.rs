@@ -1,0 +1,54 @@
+//! An interrupted `klamm reassignments --execute`, seen by an operator without its journal.
+
+use super::execute::EXECUTE;
+use super::*;
+
+const UNFINISHED: &str = "a reassignment may be unfinished";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_retirement_is_visible_without_its_journal() {
+    let mut f = Fixture::new(&[&[1, 2], &[2, 3]]).await;
+    f.generate("--remove-broker 1").await;
+    f.cluster.part(BrokerId(1), BrokerId(3)).unwrap();
+    f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "still running")
+        .await;
+    f.cluster.heal_all();
+    f.wait(|cluster| {
+        let partition = cluster.partition("t", 0).unwrap();
+        partition.isr.len() == 3 && !partition.reassigning
+    })
+    .await;
+
+    let report = f.run("check --wait 2m --settle 0s").await;
+    assert!(
+        report.lines().nth(1).unwrap().contains(UNFINISHED),
+        "{report}"
+    );
+    assert!(report.contains("--execute"), "{report}");
+    assert!(!report.contains("--bootstrap-server"), "{report}");
+
+    // The inference adds no risk, so it changes no metric.
+    let json = f.run("check --output json").await;
+    for (kind, is_listed) in [
+        ("uneven_replication", true),
+        ("idle_throttle", true),
+        ("reassignment", false),
+    ] {
+        let entry = format!(r#""kind":"{kind}""#);
+        assert_eq!(json.contains(&entry), is_listed, "{json}");
+    }
+    assert!(json.contains(r#""commands":[]"#), "{json}");
+
+    for command in ["reassignments", "reassignments --wait 1m"] {
+        let listing = f.expect(command, 0, UNFINISHED).await;
+        assert_eq!(listing, "no reassignment is running\n");
+    }
+    let owner = klamm(&f.line("reassignments --journal @journal")).await;
+    assert!(!owner.stderr.contains(UNFINISHED), "{owner}");
+
+    f.run(EXECUTE).await;
+    for command in ["check", "reassignments"] {
+        let finished = klamm(&f.line(command)).await;
+        assert!(!finished.to_string().contains(UNFINISHED), "{finished}");
+    }
+}

@@ -1,0 +1,41 @@
+//! The evidence of unfinished maintenance. Operators on different hosts share only the cluster, so
+//! most of it is inferred from a view.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::{BrokerId, SmallString};
+
+use crate::View;
+
+/// The maintenance that is, or appears to be, unfinished.
+#[derive(Clone, Debug, Default)]
+pub struct UnfinishedWork {
+    /// The brokers that [appear drained](View::apparent_drains).
+    pub drained: BTreeSet<BrokerId>,
+    /// Whether the journal of an unfinished reassignment was found.
+    pub has_journal: bool,
+    /// What the cluster shows of an unfinished reassignment.
+    pub traces: Option<ReassignmentTraces>,
+}
+
+/// What a reassignment leaves behind if it stops between a copy and the removal of the old replica.
+/// Kafka lists no reassignment for such a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReassignmentTraces {
+    /// The topics in which some partitions have surplus replicas.
+    pub topics: Vec<SmallString>,
+    /// The brokers that have a replication throttle, but take part in no reassignment.
+    pub throttled: BTreeSet<BrokerId>,
+}
+
+impl ReassignmentTraces {
+    /// Finds the traces in a view with all topics. Either one alone is common without a
+    /// reassignment.
+    pub fn find(view: &View) -> Option<Self> {
+        let topics: Vec<_> = view.uneven_topics().map(|(name, _)| name.clone()).collect();
+        let throttled: BTreeSet<_> = view.brokers_with_idle_throttle().collect();
+
+        let has_both = !topics.is_empty() && !throttled.is_empty();
+        has_both.then_some(Self { topics, throttled })
+    }
+}
