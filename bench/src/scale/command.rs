@@ -146,7 +146,7 @@ impl Command {
             ],
             Self::Generate => &["--generate", "--add-broker", &spec.brokers.to_string()],
             Self::Traffic => &["--traffic"],
-            Self::Balance => &["--weight", "bytes", "--plan", plan],
+            Self::Balance => &["--weight", "bytes", "--sample=10s", "--plan", plan],
             Self::Roll(_) => &[broker, "--plan", plan, "--restart", restart, "--settle=1s"],
         };
         words.iter().map(|&word| word.to_owned()).collect()

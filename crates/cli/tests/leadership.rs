@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 mod balance;
+mod balance_drains;
 mod check;
 mod degraded;
 #[cfg(target_os = "linux")]

@@ -5,16 +5,18 @@
 //! a gain that may be noise.
 
 mod candidates;
+mod drains;
 mod skew;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 use self::candidates::Rules;
 pub use self::skew::SkewedTopic;
 use crate::assign::{Problem, Solution, Weights};
-use crate::{Cluster, LoadSample, Move, Obstacle, Operation, Partition, Plan, PlanError};
+use crate::{Cluster, LoadSample, Move, Obstacle, Operation, Partition, Plan, PlanError, Rate};
 
 /// The solver takes whole numbers, so it counts rates in thousandths.
 const RATE_SCALE: f64 = 1_000.0;
@@ -46,6 +48,15 @@ pub struct BalanceOptions {
     pub excluded: BTreeSet<BrokerId>,
     /// The racks to place leaders in, whenever a partition has an in-sync replica in one of them.
     pub preferred_racks: Vec<String>,
+    /// The topics whose leaders and replica orders must stay. They count towards the brokers'
+    /// loads, except for the partitions that a sample lacks.
+    pub fixed_topics: BTreeSet<SmallString>,
+    /// The result of [`drained_brokers`](crate::drained_brokers) for all topics of the cluster.
+    pub drained: BTreeSet<BrokerId>,
+    /// Whether a weighted balance gives the [drained](Balance::drained) brokers no further
+    /// leadership. Such a broker still takes over if a leader must change, and no other replica is
+    /// in sync. A balance by counts ignores this option.
+    pub keep_drains: bool,
 }
 
 /// The result of [`plan_balance`]: a plan, and what an operator should know before executing it.
@@ -68,6 +79,13 @@ pub struct Balance {
     pub missing_racks: Vec<String>,
     /// The topics that a balance by counts makes clearly less even, the worst one first.
     pub skewed_topics: Vec<SkewedTopic>,
+    /// Those of [`BalanceOptions::drained`] that have a replicated partition, and are not excluded.
+    /// For a weighted balance, a broker with at least the mean load is not drained.
+    pub drained: BTreeSet<BrokerId>,
+    /// The drained brokers that gain no leadership because of [`BalanceOptions::keep_drains`].
+    pub kept_drains: BTreeSet<BrokerId>,
+    /// The lagging followers that the plan avoids as leaders, apart from the waiting brokers.
+    pub lagging: BTreeSet<BrokerId>,
 }
 
 /// Why a weighted balance does not even out the load.
@@ -95,18 +113,25 @@ pub fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, Plan
 ///
 /// A sampled balance makes only the moves that the busiest broker's result needs, and only if that
 /// broker's load falls by 10% in both halves of the sample. It judges this gain before it applies
-/// [`BalanceOptions::max_moves`]. It fails if a partition that has a leader was not measured.
+/// [`BalanceOptions::max_moves`]. It fails if a partition that has a leader was not measured,
+/// unless its topic is [fixed](BalanceOptions::fixed_topics).
 pub fn plan_balance(
     cluster: &Cluster,
     sample: Option<&LoadSample>,
     options: &BalanceOptions,
 ) -> Result<Balance, PlanError> {
     let weights = match sample {
-        Some(sample) => Some(sampled_weights(cluster, sample)?),
+        Some(sample) => Some(sampled_weights(cluster, sample, options)?),
         None => (options.goal == Goal::Weight).then(|| stored_weights(cluster)),
     };
 
-    let rules = Rules::new(cluster, options, weights.is_some())?;
+    let drained = drains::drained(cluster, weights.as_ref(), options);
+    let mut kept_drains = BTreeSet::new();
+    if options.keep_drains && weights.is_some() {
+        kept_drains.clone_from(&drained);
+    }
+
+    let rules = Rules::new(cluster, options, &kept_drains, weights.is_some())?;
     let mut waiting = BTreeMap::new();
     let problem = Problem::with_waiting(cluster, |name, partition, candidates| {
         let awaited = rules.list_candidates(name, partition, candidates);
@@ -124,18 +149,29 @@ pub fn plan_balance(
         None => skew::skewed_topics(cluster, &solution.leaders, &rules),
     };
 
-    let moves = moves(cluster, &solution);
+    let moves = moves(cluster, &solution, &rules);
     let mut demoted = demoted_brokers(cluster, &moves);
     demoted.retain(|id| !options.excluded.contains(id));
 
+    let mut lagging = rules.lagging_followers();
+    lagging.retain(|id| !waiting.contains_key(id));
+    let missing_racks = rules.missing_racks;
+
+    let plan = Plan::new(cluster, Operation::Balance, moves);
+    let takeovers = plan.takeovers(cluster);
+    kept_drains.retain(|id| !takeovers.contains_key(id));
+
     Ok(Balance {
-        plan: Plan::new(cluster, Operation::Balance, moves),
+        plan,
         withheld: solution.withheld,
         omitted_moves: solution.omitted_moves,
         waiting,
         demoted,
-        missing_racks: rules.missing_racks,
+        missing_racks,
         skewed_topics,
+        drained,
+        kept_drains,
+        lagging,
     })
 }
 
@@ -151,7 +187,11 @@ fn stored_weights(cluster: &Cluster) -> Weights {
     }
 }
 
-fn sampled_weights(cluster: &Cluster, sample: &LoadSample) -> Result<Weights, PlanError> {
+fn sampled_weights(
+    cluster: &Cluster,
+    sample: &LoadSample,
+    options: &BalanceOptions,
+) -> Result<Weights, PlanError> {
     let weight = |rate: f64| (rate * RATE_SCALE).round() as u64;
     let mut whole = Vec::new();
     let mut halves = [Vec::new(), Vec::new()];
@@ -162,6 +202,7 @@ fn sampled_weights(cluster: &Cluster, sample: &LoadSample) -> Result<Weights, Pl
         }
         let rate = sample
             .rate(name, partition.index)
+            .or_else(|| options.fixed_topics.contains(name).then(Rate::default))
             .ok_or_else(|| PlanError::Unmeasured(format!("{name}-{}", partition.index)))?;
 
         whole.push(weight(rate.whole));
@@ -175,20 +216,20 @@ fn sampled_weights(cluster: &Cluster, sample: &LoadSample) -> Result<Weights, Pl
     })
 }
 
-fn moves(cluster: &Cluster, solution: &Solution) -> Vec<Move> {
+fn moves(cluster: &Cluster, solution: &Solution, rules: &Rules<'_>) -> Vec<Move> {
     // A leader that stays must become the preferred one, or automatic rebalancing undoes the
     // balance. That would be wrong for a partial result, or while the preferred replica is down.
-    let needs_pinning = |partition: &Partition, leader| {
+    let needs_pinning = |topic: &SmallString, partition: &Partition, leader| {
         let displaces = |first: &BrokerId| *first != leader && partition.isr.contains(first);
         solution.omitted_moves == 0
-            && !partition.reassigning
+            && rules.may_pin(topic, partition)
             && partition.replicas.first().is_some_and(displaces)
     };
 
     let mut moves = Vec::new();
     for ((name, topic, partition), &leader) in cluster.partitions().zip(&solution.leaders) {
         if let Some(leader) = leader
-            && (partition.leader != Some(leader) || needs_pinning(partition, leader))
+            && (partition.leader != Some(leader) || needs_pinning(name, partition, leader))
         {
             moves.push(Move::new(name, topic, partition).led_by(leader));
         }

@@ -1,21 +1,21 @@
 //! `klamm balance`: evens out leadership.
 
 mod notes;
+mod weigh;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use klamm_client::leadership::{TrafficSample, read_view, require_readable_logs, weigh_by_size};
-use klamm_client::{Admin, BrokerId};
-use klamm_plan::{
-    BalanceOptions, Cluster, Goal, LoadSample, LoadUnit, Move, Operation, Plan, State, Step, View,
-    plan_balance,
-};
+use klamm_client::BrokerId;
+use klamm_client::leadership::read_view;
+use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State, drained_brokers, plan_balance};
 
+use self::weigh::weigh;
 use crate::connect::read_problem;
 use crate::engines::leadership::{
-    CommonArgs, EPILOGUE, Planned, Session, Source, Weights, select, warn_if_unmatched,
+    CommonArgs, EPILOGUE, Planned, Session, Source, Weights, select, warn_about_kept_drains,
+    warn_if_unmatched,
 };
 use crate::ui::duration;
 use crate::ui::errors::{Problem, plan_problem};
@@ -23,13 +23,17 @@ use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::patterns::{TopicArg, none_matches};
-use crate::ui::traffic::{self, DEFAULT_SAMPLE};
+
+/// The default of `--sample`. Each half must cover a cycle of the producers' bursts, which often
+/// takes up to a minute.
+const DEFAULT_SAMPLE: Duration = Duration::from_secs(120);
 
 /// Even out leadership by traffic or by counts.
 ///
 /// Evens out the bytes that the brokers receive as leaders (--weight bytes), or by default the
-/// leaders per broker and then per topic. Only replica lists are reordered; no data is copied. A
-/// drained broker receives leadership again unless it is excluded.
+/// leaders per broker and then per topic. Only replica lists are reordered; no data is copied. With
+/// --strict, a weighted balance keeps a drain. Any other balance gives a drained broker leadership
+/// again, unless it is excluded.
 #[derive(Debug, Args)]
 #[command(after_long_help = EPILOGUE)]
 pub(crate) struct BalanceArgs {
@@ -37,7 +41,9 @@ pub(crate) struct BalanceArgs {
     #[arg(long, short, value_name = "PATTERN")]
     topic: Vec<TopicArg>,
 
-    /// Leave out topics that match this name or pattern; may be repeated.
+    /// Keep the leaders of topics that match this name or pattern; may be repeated.
+    ///
+    /// With --weight bytes or rate, their traffic still counts towards each broker's load.
     #[arg(long, value_name = "PATTERN")]
     exclude_topic: Vec<TopicArg>,
 
@@ -61,7 +67,7 @@ pub(crate) struct BalanceArgs {
     #[arg(long, default_value = "count")]
     weight: Weight,
 
-    /// How long to measure the traffic for --weight bytes or rate; 10s by default.
+    /// How long to measure the traffic for --weight bytes or rate; 2m by default.
     ///
     /// Nothing changes unless the busiest broker's load falls by 10% in both halves of the sample.
     /// A sample cannot see a longer cycle, so let it cover the producers' bursts.
@@ -89,13 +95,17 @@ enum Weight {
 }
 
 impl BalanceArgs {
+    fn is_sampled(&self) -> bool {
+        matches!(self.weight, Weight::Rate | Weight::Bytes)
+    }
+
     fn sample_duration(&self) -> Duration {
         self.sample.unwrap_or(DEFAULT_SAMPLE)
     }
 }
 
 pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
-    if args.sample.is_some() && !matches!(args.weight, Weight::Rate | Weight::Bytes) {
+    if args.sample.is_some() && !args.is_sampled() {
         return Err(Problem::misuse(
             "--sample requires --weight rate or --weight bytes",
         ));
@@ -108,19 +118,29 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
     };
     options.excluded.extend(&args.exclude_broker);
     options.preferred_racks.clone_from(&args.prefer_rack);
+    options.keep_drains = args.common.strict.strict;
 
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
     session.run(async |admin, view, stored| {
-        // A mistyped id must not cost a sample.
+        // A mistyped id or an unusable plan file must not cost a sample.
         view.require_nodes(&options.excluded)
             .map_err(plan_problem)?;
+        if let Some((path, stored)) = args.plan.as_deref().zip(stored) {
+            notes::review_plan_file(path, stored, &view.cluster, out)?;
+        }
+
         let mut selected = select(&view.cluster, &args.topic)?;
         warn_if_unmatched(view, &args.exclude_topic, out);
-        selected
-            .topics
-            .retain(|name, _| none_matches(&args.exclude_topic, name));
+        let is_movable = |name: &str| none_matches(&args.exclude_topic, name);
+        if args.is_sampled() {
+            let excluded = selected.topics.keys().filter(|name| !is_movable(name));
+            options.fixed_topics = excluded.cloned().collect();
+        } else {
+            selected.topics.retain(|name, _| is_movable(name));
+        }
 
-        let (weights, sample) = weigh(admin, view, &mut selected, args, out).await?;
+        let weighed = weigh(admin, view, &mut selected, &options.fixed_topics, args, out).await;
+        let (weights, sample) = weighed.map_err(read_problem)?;
         if weights.as_ref().is_some_and(Weights::are_zero) {
             out.warn("all partitions have weight 0; use --weight count to balance idle partitions");
         }
@@ -135,22 +155,28 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
         let cluster = &newer.as_ref().unwrap_or(view).cluster;
 
         let interrupted = stored.filter(|plan| plan.state() == State::Applying);
-        let plan = if let (Some(plan), Some(sample)) = (interrupted, &sample)
-            && is_worth_finishing(plan, &selected, sample, &options)
-        {
+        let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
+        options.drained = drained_brokers(cluster, None);
+        let continued = interrupted.filter(|plan| {
+            let sample = sample.as_ref();
+            sample.is_some_and(|sample| plan.is_worth_finishing(&selected, sample, &options))
+        });
+
+        options.max_moves = args.max_moves.map(|limit| limit.saturating_sub(spent));
+        let balance = plan_balance(&selected, sample.as_ref(), &options).map_err(plan_problem)?;
+        let plan = if let Some(plan) = continued {
             out.note("continuing the interrupted balance, whose result is still even");
             plan.clone()
         } else {
-            let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
-            options.max_moves = args.max_moves.map(|limit| limit.saturating_sub(spent));
-            let balance = plan_balance(&selected, sample.as_ref(), &options);
-            let balance = balance.map_err(plan_problem)?;
             notes::explain(&balance, args, out);
             balance.plan
         };
+        warn_about_kept_drains(&balance.kept_drains, &plan, out);
+
         Ok(Planned {
             weights,
             view: newer,
+            drained: Some(balance.drained),
             ..plan.into()
         })
     })
@@ -165,52 +191,6 @@ fn select_again(cluster: &Cluster, earlier: &Cluster) -> Cluster {
         !partitions.is_empty()
     });
     selected
-}
-
-/// Whether an interrupted balance can finish, with a result that a new one would not change. A new
-/// plan would abandon its remaining moves if their gain alone is small.
-fn is_worth_finishing(
-    plan: &Plan,
-    selected: &Cluster,
-    sample: &LoadSample,
-    options: &BalanceOptions,
-) -> bool {
-    let is_blocked = |change: &Move| matches!(plan.step(change, selected), Step::Blocked(_));
-    if *plan.operation() != Operation::Balance || plan.moves().iter().any(is_blocked) {
-        return false;
-    }
-
-    let next = plan_balance(&plan.forecast(selected), Some(sample), options);
-    next.is_ok_and(|next| next.plan.moves().is_empty())
-}
-
-/// Measures the `selected` partitions. Returns their weights, and the sample if they are rates.
-async fn weigh(
-    admin: &Admin,
-    view: &View,
-    selected: &mut Cluster,
-    args: &BalanceArgs,
-    out: &Output,
-) -> Result<(Option<Weights>, Option<LoadSample>), Problem> {
-    if args.weight != Weight::Count {
-        require_readable_logs(view, selected).map_err(read_problem)?;
-    }
-
-    let unit = match args.weight {
-        Weight::Count => return Ok((None, None)),
-        Weight::Size => {
-            weigh_by_size(admin, selected).await.map_err(read_problem)?;
-            return Ok((Some(Weights::of_sizes(selected)), None));
-        }
-        Weight::Rate => LoadUnit::Records,
-        Weight::Bytes => LoadUnit::Bytes,
-    };
-
-    let sample = traffic::sample(admin, view, selected, unit, args.sample_duration(), out)
-        .await
-        .and_then(TrafficSample::require_complete)
-        .map_err(read_problem)?;
-    Ok((Some(Weights::of_sample(selected, &sample)), Some(sample)))
 }
 
 /// Counts the plan's leader changes that have already taken effect in `cluster`.

@@ -9,9 +9,6 @@ use klamm_plan::{Cluster, LoadUnit, View};
 use crate::ui::output::Output;
 use crate::ui::progress::timed;
 
-/// The default of `--sample`. With fewer readings, deleted segments distort the rates.
-pub(crate) const DEFAULT_SAMPLE: Duration = Duration::from_secs(10);
-
 /// Runs [`sample_traffic`], and shows its progress.
 pub(crate) async fn sample(
     admin: &Admin,

@@ -47,7 +47,12 @@ async fn balance_by_bytes_evens_out_the_traffic_and_shows_it() {
     );
 
     let idle = "balance --weight bytes --sample 10ms --dry-run";
-    f.expect(idle, 0, "BROKER  LOAD BEFORE  LOAD AFTER").await;
+    f.expect(
+        idle,
+        0,
+        "BROKER  LEADER BYTES IN BEFORE  LEADER BYTES IN AFTER",
+    )
+    .await;
     f.expect(
         "balance --weight rate --sample 10ms",
         0,
@@ -103,4 +108,57 @@ async fn sampled_balance_plans_with_the_leaders_after_its_sample() {
         finished.stdout.contains("0 partitions would change"),
         "{finished}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sampled_balance_weighs_an_excluded_topic_and_keeps_its_leaders() {
+    let f = Fixture::new(SKEWED).await;
+    let producer = Producer::connect(f.config.clone(), Default::default())
+        .await
+        .unwrap();
+    let produce = async || {
+        for partition in 0..3 {
+            let record = ProducerRecord::new("t").partition(partition).value("value");
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+    };
+
+    // On a slow machine, a sample can miss the writes, so repeat until one sees them.
+    let balance = tokio::time::timeout(PATIENCE, async {
+        loop {
+            let command = "balance --weight bytes --sample 500ms --exclude-topic t --json";
+            let result: Value = serde_json::from_str(&f.run(command).await).unwrap();
+            if result["load"]["brokers"][0]["before"] != 0 {
+                return;
+            }
+        }
+    });
+    tokio::select! {
+        result = balance => result.unwrap(),
+        () = async { loop { produce().await } } => unreachable!(),
+    }
+    assert_eq!(f.counts().await, [12, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unmeasured_topic_only_warns_if_it_is_excluded() {
+    let mut f = Fixture::new(&[&[1, 2], &[2, 1]]).await;
+    f.create("u", &[&[3]]).await;
+
+    let balance = "balance --weight bytes --sample 2s --dry-run";
+    let mut children = Vec::new();
+    for flags in ["", "--exclude-topic u"] {
+        let command = format!("{balance} {flags}");
+        let child = f.start_until(&command, "sampling").await;
+        signal(&child, Signal::STOP);
+        children.push(child);
+    }
+    f.kill(3).await;
+
+    for (child, status) in children.into_iter().zip([1, 0]) {
+        signal(&child, Signal::CONT);
+        let finished = finish(child).await;
+        assert_eq!(finished.code, Some(status), "{finished}");
+        assert!(finished.stderr.contains("u-0 on broker 3"), "{finished}");
+    }
 }

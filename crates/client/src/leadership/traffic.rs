@@ -10,7 +10,7 @@
 
 mod meter;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{BrokerStatus, Cluster, LoadSample, LoadUnit, Rate, Unverified, View};
@@ -44,6 +44,22 @@ impl TrafficSample {
         match self.unverified.into_iter().next() {
             Some(item) => Err(LeadershipError::unreadable(item.subject, item.reason)),
             None => Ok(self.load),
+        }
+    }
+
+    /// Fails if a partition of `required` has a leader, and was not measured. `required` must be a
+    /// part of the sampled cluster.
+    pub fn require_measured(&self, required: &Cluster) -> Result<(), LeadershipError> {
+        let leaders: BTreeSet<_> = required
+            .partitions()
+            .filter(|(name, _, partition)| self.load.rate(name, partition.index).is_none())
+            .filter_map(|(.., partition)| partition.leader)
+            .collect();
+
+        let is_required = |item: &&Unverified| item.broker.is_some_and(|id| leaders.contains(&id));
+        match self.unverified.iter().find(is_required).cloned() {
+            Some(item) => Err(LeadershipError::unreadable(item.subject, item.reason)),
+            None => Ok(()),
         }
     }
 }

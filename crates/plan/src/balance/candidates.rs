@@ -12,6 +12,9 @@ use crate::{Cluster, Obstacle, Partition, PlanError};
 pub(super) struct Rules<'a> {
     cluster: &'a Cluster,
     excluded: &'a BTreeSet<BrokerId>,
+    fixed_topics: &'a BTreeSet<SmallString>,
+    /// The drained brokers that are to gain no leadership.
+    kept_drains: &'a BTreeSet<BrokerId>,
     in_preferred_rack: BTreeSet<BrokerId>,
     /// Whether a partition also waits for a preferred replica that is down. A balance by counts
     /// evens out the remaining brokers instead.
@@ -24,6 +27,7 @@ impl<'a> Rules<'a> {
     pub(super) fn new(
         cluster: &'a Cluster,
         options: &'a BalanceOptions,
+        kept_drains: &'a BTreeSet<BrokerId>,
         is_weighted: bool,
     ) -> Result<Self, PlanError> {
         require_other_broker(cluster, &options.excluded)?;
@@ -54,6 +58,8 @@ impl<'a> Rules<'a> {
         Ok(Self {
             cluster,
             excluded: &options.excluded,
+            fixed_topics: &options.fixed_topics,
+            kept_drains,
             in_preferred_rack,
             waits_for_any: is_weighted,
             missing_racks,
@@ -68,7 +74,15 @@ impl<'a> Rules<'a> {
         partition: &Partition,
         candidates: &mut Vec<BrokerId>,
     ) -> Option<(BrokerId, Obstacle)> {
+        if self.fixed_topics.contains(topic) {
+            return None;
+        }
+
+        // The strongest preference comes first.
         candidates.extend(partition.in_sync().filter(|id| !self.excluded.contains(id)));
+        prefer(candidates, |&id| {
+            partition.leader == Some(id) || !self.kept_drains.contains(&id)
+        });
         prefer_eligible(candidates, self.cluster, topic, partition);
         prefer(candidates, |id| self.in_preferred_rack.contains(id));
 
@@ -92,6 +106,38 @@ impl<'a> Rules<'a> {
         None
     }
 
+    /// Whether a leader that stays may become the preferred one. A drained broker neither gains nor
+    /// loses that place.
+    pub(super) fn may_pin(&self, topic: &SmallString, partition: &Partition) -> bool {
+        let affects_drain = [partition.leader, partition.preferred_leader()]
+            .iter()
+            .flatten()
+            .any(|id| self.kept_drains.contains(id));
+        self.may_change(topic, partition) && !affects_drain
+    }
+
+    /// Returns the followers that the balance could choose if they did not lag.
+    pub(super) fn lagging_followers(&self) -> BTreeSet<BrokerId> {
+        let is_follower = |id: BrokerId| {
+            self.cluster.partitions().any(|(name, _, partition)| {
+                let follows = partition.leader != Some(id) && partition.replicas.contains(&id);
+                follows && self.may_change(name, partition)
+            })
+        };
+        let lagging = self.cluster.lagging.iter().copied();
+        lagging
+            .filter(|&id| self.may_gain(id) && is_follower(id))
+            .collect()
+    }
+
+    fn may_change(&self, topic: &SmallString, partition: &Partition) -> bool {
+        !partition.reassigning && !self.fixed_topics.contains(topic)
+    }
+
+    fn may_gain(&self, id: BrokerId) -> bool {
+        !self.excluded.contains(&id) && !self.kept_drains.contains(&id)
+    }
+
     /// Whether a replica is worth waiting for, and only its present state rules it out.
     fn is_unready(&self, partition: &Partition, id: BrokerId, candidates: &[BrokerId]) -> bool {
         let is_running =
@@ -100,6 +146,6 @@ impl<'a> Rules<'a> {
         let is_in_wrong_rack = !is_in_rack(&id) && candidates.iter().any(is_in_rack);
         let is_awaited = is_running || self.waits_for_any;
 
-        is_awaited && !candidates.contains(&id) && !self.excluded.contains(&id) && !is_in_wrong_rack
+        is_awaited && !candidates.contains(&id) && self.may_gain(id) && !is_in_wrong_rack
     }
 }

@@ -14,7 +14,10 @@ use crate::{apply, cluster, degraded, healthy, ids, partitions, partitions_mut};
 const RECORDS_PER_SECOND: f64 = 3_000.0;
 const HALF_SAMPLE_SECONDS: f64 = 5.0;
 
-fn sample(cluster: &Cluster, mut halves: impl FnMut(&Partition) -> [f64; 2]) -> LoadSample {
+pub(crate) fn sample(
+    cluster: &Cluster,
+    mut halves: impl FnMut(&Partition) -> [f64; 2],
+) -> LoadSample {
     let mut sample = LoadSample::new(LoadUnit::Bytes);
     for (name, _, partition) in cluster.partitions() {
         let [first, second] = halves(partition);
@@ -25,18 +28,18 @@ fn sample(cluster: &Cluster, mut halves: impl FnMut(&Partition) -> [f64; 2]) -> 
 }
 
 /// Balances by a sample in which each partition's rate is exactly its weight.
-fn by_steady_rates(cluster: &Cluster, options: &BalanceOptions) -> Balance {
+pub(crate) fn by_steady_rates(cluster: &Cluster, options: &BalanceOptions) -> Balance {
     let sample = sample(cluster, |partition| [partition.weight as f64; 2]);
     plan_balance(cluster, Some(&sample), options).unwrap()
 }
 
-fn by_weights(cluster: &Cluster, options: &BalanceOptions) -> Balance {
+pub(crate) fn by_weights(cluster: &Cluster, options: &BalanceOptions) -> Balance {
     let mut options = options.clone();
     options.goal = Goal::Weight;
     plan_balance(cluster, None, &options).unwrap()
 }
 
-fn weighted(brokers: i32, layout: &[(&[i32], u64)]) -> Cluster {
+pub(crate) fn weighted(brokers: i32, layout: &[(&[i32], u64)]) -> Cluster {
     let lists: Vec<_> = layout.iter().map(|&(replicas, _)| replicas).collect();
     let mut cluster = cluster(brokers, &lists);
     for (partition, &(_, weight)) in partitions_mut(&mut cluster).zip(layout) {
@@ -45,7 +48,7 @@ fn weighted(brokers: i32, layout: &[(&[i32], u64)]) -> Cluster {
     cluster
 }
 
-fn loads(cluster: &Cluster) -> BTreeMap<BrokerId, u64> {
+pub(crate) fn loads(cluster: &Cluster) -> BTreeMap<BrokerId, u64> {
     let mut loads: BTreeMap<_, _> = cluster.brokers.keys().map(|&id| (id, 0)).collect();
     for partition in partitions(cluster) {
         if let Some(leader) = partition.leader {
@@ -55,7 +58,7 @@ fn loads(cluster: &Cluster) -> BTreeMap<BrokerId, u64> {
     loads
 }
 
-fn peak(cluster: &Cluster) -> u64 {
+pub(crate) fn peak(cluster: &Cluster) -> u64 {
     loads(cluster).into_values().max().unwrap()
 }
 
@@ -345,6 +348,55 @@ fn unmeasured_partition_fails_the_balance() {
     // An offline partition has no leader to measure.
     grown.partition_mut("t", 1).unwrap().leader = None;
     assert!(plan(&grown).is_ok());
+}
+
+#[test]
+fn fixed_topic_is_weighed_and_never_changed() {
+    for seed in 0..300 {
+        let before = degraded(&mut Rng::with_seed(seed), 40);
+        let mut options = BalanceOptions::default();
+        options.fixed_topics.insert("t".into());
+
+        let after = apply(&mut by_steady_rates(&before, &options).plan, &before);
+        assert_eq!(after.topics["t"], before.topics["t"], "seed {seed}");
+        assert!(peak(&after) <= peak(&before), "seed {seed}");
+    }
+}
+
+#[test]
+fn other_topics_make_room_for_a_fixed_one() {
+    let mut before = weighted(3, &[(&[1, 2, 3], 3)]);
+    before.topics.insert("u".into(), ring(3, 6));
+    let mut options = BalanceOptions::default();
+    options.fixed_topics.insert("t".into());
+
+    let after = apply(&mut by_steady_rates(&before, &options).plan, &before);
+    assert_eq!(Vec::from_iter(loads(&after).into_values()), [3, 3, 3]);
+
+    let mut measured = before.clone();
+    measured.topics.remove("t");
+    let partial = sample(&measured, |_| [1.0; 2]);
+    let result = plan_balance(&before, Some(&partial), &options).unwrap();
+    assert_eq!(result.plan.moves(), []);
+}
+
+#[test]
+fn lagging_follower_is_named_unless_it_is_excluded() {
+    let layout: [(&[i32], _); 5] = [
+        (&[1, 2, 3], 10),
+        (&[1, 2, 3], 10),
+        (&[2, 3, 1], 10),
+        (&[2, 3, 1], 10),
+        (&[3, 1, 2], 1),
+    ];
+    let before = with_lag(&weighted(3, &layout), 3);
+    let mut options = BalanceOptions::default();
+    let result = by_steady_rates(&before, &options);
+    assert_eq!(result.withheld, Some(Withheld::SmallGain));
+    assert_eq!(result.lagging, ids(&[3]));
+
+    options.excluded = ids(&[3]);
+    assert_eq!(by_steady_rates(&before, &options).lagging, ids(&[]));
 }
 
 /// A search that scanned the busiest broker's partitions in each step would take minutes.

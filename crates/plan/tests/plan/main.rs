@@ -4,6 +4,7 @@
 
 mod advice;
 mod balance;
+mod balance_drains;
 mod balance_load;
 mod change;
 mod check;

@@ -1,14 +1,36 @@
 //! Tells the operator what a balance leaves undone or makes worse, before the prompt.
 
-use klamm_plan::{Balance, SkewedTopic, Withheld};
+use std::path::Path;
+
+use klamm_plan::{Balance, Cluster, Plan, SkewedTopic, Withheld};
 
 use super::{BalanceArgs, Weight};
+use crate::engines::leadership::overwrite_problem;
 use crate::ui::command;
 use crate::ui::duration::Shown;
+use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::table::{abridged, named_brokers, plural};
 
 const MAX_NAMED_TOPICS: usize = 5;
+
+/// Fails if the `stored` plan rules out a new balance in its file, and warns if they would merge.
+pub(super) fn review_plan_file(
+    path: &Path,
+    stored: &Plan,
+    cluster: &Cluster,
+    out: &Output,
+) -> Result<(), Problem> {
+    let joins = stored.joins_new_balance(cluster);
+    if joins.map_err(|error| overwrite_problem(path, &error))? {
+        out.warn(&format!(
+            "{} holds an earlier balance. This one adds to it, so a restore of that file will undo \
+             both; to keep them apart, choose another file",
+            path.display()
+        ));
+    }
+    Ok(())
+}
 
 pub(super) fn explain(balance: &Balance, args: &BalanceArgs, out: &Output) {
     warn_about_brokers(balance, out);
@@ -27,6 +49,12 @@ pub(super) fn explain(balance: &Balance, args: &BalanceArgs, out: &Output) {
 
     if let Some(withheld) = balance.withheld {
         note_withheld(withheld, has_moves, args, out);
+    }
+    for id in &balance.lagging {
+        out.note(&format!(
+            "broker {id} lags as a follower, so this balance avoids it as a leader; repeat this \
+             command once it has caught up"
+        ));
     }
     if let (Some(limit), 1..) = (args.max_moves, balance.omitted_moves) {
         let omitted = plural(balance.omitted_moves, "leader change");

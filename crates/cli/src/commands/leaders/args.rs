@@ -7,7 +7,9 @@ use crate::connect::ConnectionArgs;
 use crate::ui::duration;
 use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
-use crate::ui::traffic::DEFAULT_SAMPLE;
+
+/// The default of `--sample`. With fewer readings, deleted segments distort the rates.
+const DEFAULT_SAMPLE: Duration = Duration::from_secs(10);
 
 /// Show partition leadership by broker.
 ///

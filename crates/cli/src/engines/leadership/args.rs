@@ -31,7 +31,7 @@ pub(crate) struct CommonArgs {
     pub(super) pace: PaceArgs,
 
     #[command(flatten)]
-    pub(super) strict: StrictArgs,
+    pub(crate) strict: StrictArgs,
 
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,

@@ -35,10 +35,7 @@ impl<'a> Journal<'a> {
     /// Prepares a new leadership plan to replace the plan in the file, if there is one. Fails if
     /// `klamm restore` could then no longer undo the old plan's changes. Does not write the file.
     pub(crate) fn admit(&self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
-        let refusal = |error: PlanError| {
-            Problem::failure(format!("refusing to overwrite {}", self.path.display()))
-                .because(error.to_string())
-        };
+        let refusal = |error| overwrite_problem(self.path, &error);
         self.stored().map_or(Ok(()), |stored| {
             plan.supersede(stored, cluster).map_err(refusal)
         })
@@ -99,6 +96,10 @@ pub(crate) fn open_problem(path: &Path, error: &PlanFileError) -> Problem {
         }
     };
     problem.because(error.to_string())
+}
+
+pub(crate) fn overwrite_problem(path: &Path, error: &PlanError) -> Problem {
+    Problem::failure(format!("refusing to overwrite {}", path.display())).because(error.to_string())
 }
 
 pub(crate) fn save_problem(path: &Path, error: &PlanFileError) -> Problem {

@@ -111,10 +111,16 @@ impl LoadReport {
             Unit::RecordsPerSecond => format!("{load} records/s"),
         };
 
+        let [before, after] = match self.unit {
+            Unit::Bytes => ["LEADER LOG SIZE BEFORE", "LEADER LOG SIZE AFTER"],
+            Unit::BytesPerSecond => ["LEADER BYTES IN BEFORE", "LEADER BYTES IN AFTER"],
+            Unit::RecordsPerSecond => ["LEADER RECORDS IN BEFORE", "LEADER RECORDS IN AFTER"],
+        };
+
         let mut table = Table::new(&[
             ("BROKER", Align::Right),
-            ("LOAD BEFORE", Align::Right),
-            ("LOAD AFTER", Align::Right),
+            (before, Align::Right),
+            (after, Align::Right),
         ]);
         for row in &self.brokers {
             table.row(vec![

@@ -1,4 +1,5 @@
-//! Leads the operator from a drain to its restore, and checks that the restore has ended the drain.
+//! Leads the operator from a drain to its restore, checks that the restore has ended the drain, and
+//! says what a balance does to a drain.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,13 +12,14 @@ use crate::connect::add_fallback_server;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::{abridged, id_list, named_brokers};
+use crate::ui::table::{abridged, id_list, named_brokers, plural};
 
 /// The number of topics that a warning names for each broker.
 const MAX_TOPICS: usize = 5;
 
 const LOST_PLAN_ADVICE: &str = "restore the plan file of the drain that is in effect. If that file is \
-    lost, preview a balance, with --exclude-broker for each broker that must stay drained:";
+    lost, preview a balance by counts, with --exclude-broker for each broker that must stay \
+    drained:";
 
 /// Prints the commands that follow a complete drain, whose plan is saved at `path`.
 pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Output) {
@@ -84,6 +86,40 @@ pub(crate) fn warn_about_drains(drained: &BTreeSet<BrokerId>, out: &Output) {
     }
 }
 
+/// Warns that a balance leaves the `kept` brokers drained, if there are any.
+pub(crate) fn warn_about_kept_drains(kept: &BTreeSet<BrokerId>, balance: &Plan, out: &Output) {
+    if kept.is_empty() {
+        return;
+    }
+
+    let reason = "a weighted balance with --strict gives a drained broker no further leadership";
+    warn_with_advice(&format!("{}: {reason}", still_drained(kept)), out);
+    if !balance.moves().is_empty() {
+        out.note(
+            "restore this balance before that drain, whose restore skips the partitions that were \
+             reordered since",
+        );
+    }
+}
+
+/// Warns of each of the `drained` brokers that a balance is about to give leadership.
+pub(super) fn warn_about_refills(
+    drained: &BTreeSet<BrokerId>,
+    balance: &Plan,
+    cluster: &Cluster,
+    out: &Output,
+) {
+    for (id, count) in balance.takeovers(cluster) {
+        if drained.contains(&id) {
+            out.warn(&format!(
+                "broker {id} appears drained, but this balance makes it the leader of {}. If it \
+                 must stay drained, balance with --exclude-broker {id}",
+                plural(count, "partition")
+            ));
+        }
+    }
+}
+
 /// A later drain records only the topics that an earlier one did not cover.
 fn warn_about_drained_topics(plan: &Plan, cluster: &Cluster, out: &Output) {
     let Operation::Drain(brokers) = plan.operation() else {
@@ -130,6 +166,13 @@ fn unrestored_brokers(plan: &Plan, cluster: &Cluster) -> BTreeSet<BrokerId> {
     }
 }
 
+/// An existing file could refuse the balance, or keep the dry run from saving it.
 fn preview_balance() -> String {
-    command::planned("balance --plan balance.json --dry-run")
+    let mut file = "end-drain.json".to_owned();
+    let mut number = 1;
+    while Path::new(&file).exists() {
+        number += 1;
+        file = format!("end-drain-{number}.json");
+    }
+    command::planned(&format!("balance --plan {file} --dry-run"))
 }

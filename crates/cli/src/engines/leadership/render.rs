@@ -35,6 +35,9 @@ pub(super) struct Report<'a> {
     brokers: Vec<BrokerRow>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) load: Option<LoadReport>,
+    /// The brokers that appeared drained, and that a balance gives leadership.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    refilled: BTreeSet<i32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     still_leading: Vec<StillLeading>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -161,6 +164,14 @@ impl<'a> Report<'a> {
         let proven = proven_leaders(&execution.before);
         let untested = untested(elected, &proven, &execution.admissions);
         self.caveats = caveats(&execution.admissions, &untested);
+    }
+
+    /// Names those of the `drained` brokers that gain leadership.
+    pub(super) fn add_refills(&mut self, drained: &BTreeSet<BrokerId>) {
+        let elected = self.moved().filter_map(|row| row.leader_after);
+        self.refilled = elected
+            .filter(|&id| drained.contains(&BrokerId(id)))
+            .collect();
     }
 
     /// Iterates over the partitions that have a new leader.
@@ -369,6 +380,14 @@ impl<'a> Report<'a> {
                 "lead"
             };
             text += &format!("; {} {verb} no partition", named_brokers(&self.vacated));
+        }
+        if !self.refilled.is_empty() {
+            let brokers = self.refilled.iter().copied().map(BrokerId).collect();
+            let verb = if self.dry_run { "would gain" } else { "gained" };
+            text += &format!(
+                "; {} appeared drained, and {verb} leadership",
+                named_brokers(&brokers)
+            );
         }
         text + &self.caveats
     }

@@ -1,6 +1,7 @@
 //! The workflow shared by `drain`, `restore`, `transfer`, `balance` and `apply`: connect, plan the
 //! leadership changes, prompt for confirmation, save the plan, execute it and print the results.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -8,11 +9,13 @@ use klamm_client::Admin;
 use klamm_client::leadership::{
     ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, Poller, read_view,
 };
-use klamm_plan::{Cluster, Operation, Plan, State, Unverified, View};
+use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_brokers};
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
-use super::maintenance::{advise_on_lost_plan, show_next_commands, verify_restore};
+use super::maintenance::{
+    advise_on_lost_plan, show_next_commands, verify_restore, warn_about_refills,
+};
 use super::render::Report;
 use super::{
     PaceArgs, Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff,
@@ -54,6 +57,8 @@ pub(crate) struct Planned {
     pub(crate) weights: Option<Weights>,
     /// The view that the plan is based on, if the planner has read a newer one.
     pub(crate) view: Option<View>,
+    /// The brokers that a new balance regards as drained.
+    pub(crate) drained: Option<BTreeSet<BrokerId>>,
 }
 
 impl From<Plan> for Planned {
@@ -63,6 +68,7 @@ impl From<Plan> for Planned {
             scope: None,
             weights: None,
             view: None,
+            drained: None,
         }
     }
 }
@@ -76,6 +82,8 @@ pub(crate) struct Session<'a> {
     strict: StrictArgs,
     scope: Option<Scope>,
     weights: Option<Weights>,
+    /// The brokers that appear drained, if a balance is being applied.
+    drained: BTreeSet<BrokerId>,
     /// The missing evidence that the user has already been warned about.
     warned: Vec<Unverified>,
     out: &'a Output,
@@ -97,6 +105,7 @@ impl<'a> Session<'a> {
             strict: args.strict,
             scope: None,
             weights: None,
+            drained: BTreeSet::new(),
             warned: Vec::new(),
             out,
         })
@@ -136,6 +145,12 @@ impl<'a> Session<'a> {
                 self.scope = planned.scope;
                 self.weights = planned.weights;
                 let view = planned.view.unwrap_or(view);
+                if *planned.plan.operation() == Operation::Balance
+                    && self.source != Source::Reversed
+                {
+                    let inferred = || drained_brokers(&view.cluster, None);
+                    self.drained = planned.drained.unwrap_or_else(inferred);
+                }
                 self.prepare(&admin, planned.plan, view, read_at).await
             });
             match prepared.await.map_err(interrupted)?? {
@@ -211,6 +226,7 @@ impl<'a> Session<'a> {
             (Source::Reversed, _) => plan.begin_restore(cluster).map_err(plan_problem)?,
             _ => plan.begin_apply(cluster).map_err(plan_problem)?,
         }
+        warn_about_refills(&self.drained, &plan, cluster, self.out);
         let mut executor = Executor::with_view(admin, plan.clone(), view, read_at);
         executor.read_registrations().await;
         let prompts = !self.args.yes && self.out.can_ask();
@@ -406,6 +422,7 @@ impl<'a> Session<'a> {
         let mut report = Report::new(execution, self.scope.as_ref(), dry_run);
         let weights = self.weights.as_ref();
         report.load = weights.map(|weights| weights.compare(&execution.before, &execution.after));
+        report.add_refills(&self.drained);
         report
     }
 
