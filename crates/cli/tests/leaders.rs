@@ -258,6 +258,15 @@ async fn leaders_traffic_lists_the_written_partition_first_and_stops_at_ctrl_c()
 }
 
 #[tokio::test]
+async fn leaders_size_fails_if_no_broker_reports_its_log_directories() {
+    let cluster = cluster().await;
+    let finished = klamm(&format!("leaders --size {}", cluster.flag())).await;
+    assert_eq!((finished.code, &*finished.stdout), (Some(1), ""));
+    let is_explained = finished.stderr.contains("failed to read the log sizes");
+    assert!(is_explained, "{finished}");
+}
+
+#[tokio::test]
 async fn leaders_sample_requires_traffic() {
     let finished = klamm("leaders --bootstrap-server 127.0.0.1:1 --sample 5s").await;
     assert_eq!(finished.code, Some(2));

@@ -17,6 +17,7 @@ mod ready;
 mod reassignments;
 mod recover;
 mod roll;
+mod sizes;
 
 use std::fs;
 use std::time::Duration;

@@ -1,11 +1,12 @@
 //! `klamm leaders`: [`run()`] fetches metadata, [`snapshot`] filters and counts it, [`load`] adds
-//! up the traffic, and [`report`] renders it.
+//! up the traffic, [`size`] the stored bytes, and [`report`] renders it.
 
 mod args;
 mod frame;
 mod load;
 mod report;
 mod run;
+mod size;
 mod snapshot;
 
 pub(crate) use args::LeadersArgs;

@@ -15,7 +15,7 @@ const DEFAULT_SAMPLE: Duration = Duration::from_secs(10);
 ///
 /// For each broker, shows the current and preferred leader counts, their difference, its replicas,
 /// and how many of those are out of sync. A broker that appears drained is marked. Offline brokers
-/// are included if they have assigned replicas. With --traffic, also shows which broker is busiest.
+/// are included if they have assigned replicas. --traffic and --size add its traffic and its stored bytes.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
 More examples:
@@ -29,6 +29,9 @@ More examples:
     klamm leaders --bootstrap-server kafka-1:9092 --traffic --partitions \\
         --sample 1m --output plain | head
 
+  The bytes that each broker stores, and how full its disks are:
+    klamm leaders --bootstrap-server kafka-1:9092 --size
+
   Partitions of some topics that are off their preferred leader:
     klamm leaders --bootstrap-server kafka-1:9092 --not-preferred \\
         --topic 'orders.*'
@@ -39,7 +42,7 @@ More examples:
 
 Exit status:
   0    success
-  1    failed to fetch metadata, or to sample the traffic
+  1    failed to fetch metadata, to sample the traffic, or to read any size
   2    invalid usage
   130  interrupted with Ctrl-C
   143  the same with SIGTERM (129 with SIGHUP)
@@ -74,6 +77,12 @@ pub(crate) struct LeadersArgs {
     /// List partitions: leader, preferred leader, ISR and ELR.
     #[arg(long)]
     pub(crate) partitions: bool,
+
+    /// Show the stored bytes, and how full each broker's disks are.
+    ///
+    /// Needs DESCRIBE on the cluster. With --partitions, the largest come first.
+    #[arg(long)]
+    pub(crate) size: bool,
 
     /// Measure the bytes per second that each leader stores.
     ///

@@ -8,9 +8,11 @@ use crate::ui::output::Format;
 use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
 
 use super::load::{self, Load};
+use super::size::{self, BrokerSize, Stored};
 use super::snapshot::{BrokerRow, Snapshot, Totals, is_under_replicated};
 
-/// On a narrower terminal, the traffic replaces the columns about differences and replicas.
+/// On a narrower terminal, the traffic and the sizes replace the columns about differences and
+/// replicas.
 const WIDTH_WITH_ALL_COLUMNS: usize = 110;
 
 /// Renders the broker view, or the partition view if `partitions` is set.
@@ -23,7 +25,7 @@ pub(crate) fn render(snapshot: &Snapshot, partitions: bool, format: Format, look
         (Format::Plain, true) => snapshot
             .partitions
             .iter()
-            .map(|(tp, p)| plain_partition(tp, p, snapshot.load_of(tp)))
+            .map(|(tp, p)| plain_partition(snapshot, tp, p))
             .collect(),
     }
 }
@@ -39,13 +41,17 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
     let is_narrow = look
         .width
         .is_some_and(|width| width < WIDTH_WITH_ALL_COLUMNS);
-    let shows_replicas = snapshot.traffic.is_none() || !is_narrow;
+    let has_figures = snapshot.traffic.is_some() || snapshot.sizes.is_some();
+    let shows_replicas = !has_figures || !is_narrow;
     if shows_replicas {
         columns.extend([
             ("DIFF", Align::Right),
             ("REPLICAS", Align::Right),
             ("OUT OF SYNC", Align::Right),
         ]);
+    }
+    if snapshot.sizes.is_some() {
+        columns.extend(size::BROKER_COLUMNS);
     }
     if snapshot.traffic.is_some() {
         columns.extend(load::COLUMNS);
@@ -60,6 +66,7 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
         if shows_replicas {
             cells.extend(replica_cells(row));
         }
+        cells.extend(row.size.into_iter().flat_map(BrokerSize::cells));
         if let Some(load) = row.load {
             cells.extend(load.cells());
             cells.push(load.bar(highest).into());
@@ -113,6 +120,9 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
             ("ISR", Align::Left),
             ("ELR", Align::Left),
         ];
+        if snapshot.sizes.is_some() {
+            columns.push(size::PARTITION_COLUMN);
+        }
         if snapshot.traffic.is_some() {
             columns.extend(load::COLUMNS);
         }
@@ -137,6 +147,7 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
                 Cell::new(ids(&partition.reported_isr), isr),
                 partition.elr.as_deref().map_or("-".to_owned(), ids).into(),
             ];
+            cells.extend(snapshot.size_of(tp, partition).map(Stored::cell));
             cells.extend(snapshot.load_of(tp).into_iter().flat_map(Load::cells));
             table.row(cells);
         }
@@ -170,6 +181,9 @@ fn totals(snapshot: &Snapshot, look: Look) -> String {
     if look.width.is_some_and(|width| text.len() > width) {
         text = format!("{scope}\n  {counts}");
     }
+    if let Some(stored) = snapshot.total_size() {
+        text = format!("{text}\n{}", stored.summary());
+    }
     if let Some((traffic, load)) = snapshot.traffic.as_ref().zip(snapshot.total_load()) {
         text = format!("{text}\n{}", load.summary(traffic.duration));
     }
@@ -192,10 +206,10 @@ fn plain_broker(row: &BrokerRow) -> String {
         row.drained
             .map_or("-".to_owned(), |drained| drained.to_string()),
     );
-    plain_line(&line, row.load)
+    plain_line(&line, row.load, row.size.map(BrokerSize::plain_fields))
 }
 
-fn plain_partition(tp: &TopicPartition, partition: &Partition, load: Option<Load>) -> String {
+fn plain_partition(snapshot: &Snapshot, tp: &TopicPartition, partition: &Partition) -> String {
     let line = format!(
         "topic={} partition={} leader={} preferred={} replicas={} isr={} elr={}",
         tp.topic,
@@ -206,14 +220,15 @@ fn plain_partition(tp: &TopicPartition, partition: &Partition, load: Option<Load
         ids(&partition.reported_isr),
         partition.elr.as_deref().map_or("-".to_owned(), ids),
     );
-    plain_line(&line, load)
+    let size = snapshot.size_of(tp, partition).map(Stored::plain_fields);
+    plain_line(&line, snapshot.load_of(tp), size)
 }
 
-fn plain_line(fields: &str, load: Option<Load>) -> String {
-    match load {
-        Some(load) => format!("{} {}\n", printable(fields), load.plain_fields()),
-        None => format!("{}\n", printable(fields)),
-    }
+fn plain_line(fields: &str, load: Option<Load>, size_fields: Option<String>) -> String {
+    let mut parts = vec![printable(fields).to_string()];
+    parts.extend(load.map(Load::plain_fields));
+    parts.extend(size_fields);
+    parts.join(" ") + "\n"
 }
 
 fn id_or_none(id: Option<BrokerId>) -> String {
@@ -238,6 +253,8 @@ struct Document<'a> {
     counts: Totals,
     #[serde(skip_serializing_if = "Option::is_none")]
     traffic: Option<TrafficDocument>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<Stored>,
     brokers: &'a [BrokerRow],
     #[serde(skip_serializing_if = "Option::is_none")]
     partitions: Option<Vec<PartitionDocument<'a>>>,
@@ -261,6 +278,8 @@ struct PartitionDocument<'a> {
     elr: Option<Vec<i32>>,
     #[serde(flatten)]
     load: Option<Load>,
+    #[serde(flatten)]
+    size: Option<Stored>,
 }
 
 fn numbers(ids: &[BrokerId]) -> Vec<i32> {
@@ -281,6 +300,7 @@ fn json(snapshot: &Snapshot, partitions: bool) -> String {
                 isr: numbers(&partition.reported_isr),
                 elr: partition.elr.as_deref().map(numbers),
                 load: snapshot.load_of(tp),
+                size: snapshot.size_of(tp, partition),
             })
     };
     let document = Document {
@@ -290,6 +310,7 @@ fn json(snapshot: &Snapshot, partitions: bool) -> String {
             sample_ms: traffic.duration.as_millis(),
             load: snapshot.total_load(),
         }),
+        size: snapshot.total_size(),
         brokers: &snapshot.brokers,
         partitions: partitions.then(|| rows().collect()),
     };

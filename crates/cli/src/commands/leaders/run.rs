@@ -22,6 +22,7 @@ use super::args::{Filter, LeadersArgs};
 use super::frame::{Frame, TICK};
 use super::load::Traffic;
 use super::report::render;
+use super::size::{Sizes, unread_brokers};
 use super::snapshot::Snapshot;
 
 /// Runs `klamm leaders`.
@@ -49,6 +50,7 @@ async fn leaders(args: &LeadersArgs, target: &Target, out: &Output) -> Result<Ex
         filter: args.filter(),
         partitions: args.lists_partitions(),
         sample: args.sample(),
+        shows_sizes: args.size,
         format: args.output,
         out,
         is_first: Cell::new(true),
@@ -74,6 +76,7 @@ struct View<'a> {
     partitions: bool,
     /// How long to sample the traffic, with `--traffic`.
     sample: Option<Duration>,
+    shows_sizes: bool,
     format: Format,
     out: &'a Output,
     /// Only the first report has progress and warnings, which would disturb the `--watch` display.
@@ -92,6 +95,9 @@ impl View<'_> {
         let mut snapshot = self.read(self.fetch_snapshot()).await?;
         if let Some(traffic) = traffic {
             snapshot.add_traffic(traffic);
+        }
+        if self.shows_sizes {
+            snapshot.add_sizes(self.read_sizes().await?);
         }
 
         self.is_first.set(false);
@@ -125,6 +131,31 @@ impl View<'_> {
             sample_traffic(admin, &view, selected, unit, duration).await?
         };
         Ok(Traffic::new(sample.load, selected, duration))
+    }
+
+    /// Reads the log directories of the brokers that respond. Fails if none of them reports any.
+    async fn read_sizes(&self) -> Result<Sizes, Problem> {
+        let mut options = ViewOptions::unprivileged(false);
+        options.log_dirs = true;
+        let view = self.read(read_view(self.admin, options)).await;
+        let view = view.map_err(read_problem)?;
+
+        let unread = unread_brokers(&view);
+        if let Some(first) = unread.first()
+            && unread.len() == view.brokers.len()
+        {
+            return Err(
+                Problem::failure("failed to read the log sizes of any broker")
+                    .because(first.reason.clone())
+                    .next(
+                        "check that this user has DESCRIBE on the cluster, and run 'klamm check'",
+                    ),
+            );
+        }
+        if self.is_first.get() {
+            unverified::warn(&unread, self.out);
+        }
+        Ok(Sizes::new(view))
     }
 
     async fn fetch_snapshot(&self) -> Result<Snapshot, Problem> {

@@ -9,6 +9,7 @@ use crate::ui::patterns::{TopicArg, any_matches};
 
 use super::args::Filter;
 use super::load::{Load, Traffic};
+use super::size::{BrokerSize, Sizes, Stored};
 
 /// Leadership of the partitions that match a filter.
 #[derive(Clone, Debug)]
@@ -17,6 +18,7 @@ pub(crate) struct Snapshot {
     pub(crate) partitions: Vec<(TopicPartition, Partition)>,
     pub(crate) totals: Totals,
     pub(crate) traffic: Option<Traffic>,
+    pub(crate) sizes: Option<Sizes>,
 }
 
 /// One broker's leader and replica counts over the partitions that match the filter.
@@ -41,6 +43,9 @@ pub(crate) struct BrokerRow {
     /// The traffic of the partitions that the broker leads, with `--traffic`.
     #[serde(flatten)]
     pub(crate) load: Option<Load>,
+    /// The bytes of the broker's replicas, with `--size`.
+    #[serde(flatten)]
+    pub(crate) size: Option<BrokerSize>,
 }
 
 /// Totals over the matching partitions.
@@ -139,6 +144,7 @@ impl Snapshot {
             partitions,
             totals,
             traffic: None,
+            sizes: None,
         }
     }
 
@@ -158,6 +164,29 @@ impl Snapshot {
         self.partitions
             .sort_by_cached_key(|(id, _)| Reverse(traffic.load([id]).bytes_per_second));
         self.traffic = Some(traffic);
+    }
+
+    /// Adds each broker's stored bytes, and sorts the partitions by theirs. The unread ones come
+    /// last.
+    pub(crate) fn add_sizes(&mut self, sizes: Sizes) {
+        for row in &mut self.brokers {
+            row.size = Some(sizes.of_broker(BrokerId(row.broker), &self.partitions));
+        }
+
+        self.partitions.sort_by_cached_key(|(id, partition)| {
+            Reverse(sizes.of_partition(id, partition).stored_bytes)
+        });
+        self.sizes = Some(sizes);
+    }
+
+    /// Returns the size of one partition, with `--size`.
+    pub(crate) fn size_of(&self, id: &TopicPartition, partition: &Partition) -> Option<Stored> {
+        Some(self.sizes.as_ref()?.of_partition(id, partition))
+    }
+
+    /// Returns the size of all replicas of the matching partitions, with `--size`.
+    pub(crate) fn total_size(&self) -> Option<Stored> {
+        Some(self.sizes.as_ref()?.total(&self.partitions))
     }
 
     /// Returns the load of one partition, with `--traffic`.

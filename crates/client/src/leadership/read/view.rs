@@ -266,6 +266,10 @@ impl<'a> ViewRead<'a> {
 
         if options.is_unprivileged {
             require_current(&mut view, &reader)?;
+            if options.log_dirs {
+                let brokers = Brokers::responding(admin, &view);
+                boxed(log_dirs::read(&brokers, &mut view, None)).await;
+            }
             return Ok(Attempt::Current(view));
         }
 

@@ -5,8 +5,9 @@ use expect_test::{Expect, expect};
 use super::*;
 use crate::commands::leaders::args::Filter;
 use crate::commands::leaders::load::Traffic;
+use crate::commands::leaders::size::Sizes;
 use crate::connect::testing::cluster;
-use klamm_plan::{Cluster, LoadSample, LoadUnit, Rate};
+use klamm_plan::{Cluster, LoadSample, LoadUnit, LogDir, Rate, View};
 
 /// Broker 3 is down; broker 1 has a rack in some tests.
 fn example() -> Cluster {
@@ -361,4 +362,106 @@ fn share_of_the_traffic_does_not_depend_on_the_partition_filters() {
         line.ends_with(" bytes_per_second=300 share=0.3 unmeasured=0\n"),
         "{line}"
     );
+}
+
+/// Broker 1 has two volumes, of which 30% are used. Broker 2 reports neither its volume nor
+/// `orders.eu-1`.
+fn sizes() -> Sizes {
+    let dir = |free: Option<u64>, replicas: &[(&str, i32, u64)]| {
+        let mut dir = LogDir::default();
+        dir.total_bytes = free.map(|_| 100 << 20);
+        dir.usable_bytes = free.map(|free| free << 20);
+        for &(topic, index, kib) in replicas {
+            dir.replicas.insert((topic.into(), index), kib << 10);
+        }
+        dir
+    };
+    let first = vec![
+        dir(Some(90), &[("orders.eu", 0, 0), ("orders.eu", 1, 10)]),
+        dir(Some(50), &[("orders.eu", 2, 20), ("payments", 0, 2_000)]),
+    ];
+    let second = vec![dir(
+        None,
+        &[
+            ("orders.eu", 0, 0),
+            ("orders.eu", 2, 20),
+            ("payments", 0, 2_048),
+        ],
+    )];
+
+    let mut view = View::new(example());
+    for (broker, dirs) in view.brokers.values_mut().zip([first, second]) {
+        broker.log_dirs = Some(dirs);
+    }
+    Sizes::new(view)
+}
+
+#[test]
+fn sizes_are_shown_by_broker_and_largest_partition_first() {
+    let mut snapshot = Snapshot::new(example(), &Filter::default());
+    snapshot.add_sizes(sizes());
+    let reports = [
+        render(&snapshot, false, Format::Table, Look::default()),
+        render(&snapshot, true, Format::Table, Look::default()),
+        render(&snapshot, false, Format::Plain, Look::default()),
+        render(&snapshot, true, Format::Plain, Look::default()),
+    ];
+    expect![[r#"
+        BROKER  ADDRESS               LEADS  PREFERRED  DIFF  REPLICAS  OUT OF SYNC            STORED  DISK USED
+             1  kafka-1.example:9092      3          1    +2         4            0           1.9 MiB        30%
+             2  kafka-2.example:9092      1          2    -1         4            0  at least 2.0 MiB          -
+             3  down                      0          2    -2         4            4           unknown          -
+
+        5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated
+        stored in all replicas: at least 4.0 MiB; 5 replicas not read
+
+        PARTITION    LEADER  PREFERRED  REPLICAS  ISR   ELR     STORED
+        payments-0        2          2  2,1       2,1   none   2.0 MiB
+        orders.eu-2       1          3  3,1,2     1,2   none  20.0 KiB
+        orders.eu-1       1          2  2,3,1     1,2   none  10.0 KiB
+        orders.eu-0       1          1  1,2,3     1,2   none       0 B
+        orders.us-0    none          3  3         none  3      unknown
+
+        5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated
+        stored in all replicas: at least 4.0 MiB; 5 replicas not read
+
+        broker=1 state=up address=kafka-1.example:9092 rack=- leads=3 preferred=1 difference=2 out_of_sync=0 replicas=4 drained=false stored_bytes=2078720 unread=0 disk_used=0.3
+        broker=2 state=up address=kafka-2.example:9092 rack=- leads=1 preferred=2 difference=-1 out_of_sync=0 replicas=4 drained=false stored_bytes=- unread=1 disk_used=-
+        broker=3 state=down address=- rack=- leads=0 preferred=2 difference=-2 out_of_sync=4 replicas=4 drained=false stored_bytes=- unread=4 disk_used=-
+
+        topic=payments partition=0 leader=2 preferred=2 replicas=2,1 isr=2,1 elr=none stored_bytes=2097152 unread=0
+        topic=orders.eu partition=2 leader=1 preferred=3 replicas=3,1,2 isr=1,2 elr=none stored_bytes=20480 unread=0
+        topic=orders.eu partition=1 leader=1 preferred=2 replicas=2,3,1 isr=1,2 elr=none stored_bytes=10240 unread=0
+        topic=orders.eu partition=0 leader=1 preferred=1 replicas=1,2,3 isr=1,2 elr=none stored_bytes=0 unread=0
+        topic=orders.us partition=0 leader=none preferred=3 replicas=3 isr=none elr=3 stored_bytes=- unread=1
+    "#]].assert_eq(&reports.join("\n"));
+}
+
+#[test]
+fn sizes_follow_the_filters_and_combine_with_the_traffic() {
+    let filter = Filter {
+        brokers: vec![BrokerId(1)],
+        not_preferred: true,
+        ..Filter::default()
+    };
+    let mut snapshot = with_traffic(&filter, &[100.0, 200.0, 100.0, 600.0]);
+    snapshot.add_sizes(sizes());
+    let narrow = Look {
+        colour: false,
+        width: Some(100),
+    };
+    let reports = [
+        render(&snapshot, false, Format::Table, narrow),
+        render(&snapshot, true, Format::Json, Look::default()),
+    ];
+    expect![[r#"
+        BROKER  ADDRESS          LEADS  PREFERRED    STORED  DISK USED  TRAFFIC  SHARE
+             1  kafka-1…le:9092      2          0  30.0 KiB        30%  300 B/s    30%  ████████████████████
+
+        2 partitions of 1 topic: 2 off their preferred leader, 0 leaderless, 2 under-replicated
+        stored in all replicas: at least 50.0 KiB; 3 replicas not read
+        traffic over 10s: 300 B/s
+
+        {"ok":true,"counts":{"topics":1,"partitions":2,"not_preferred":2,"leaderless":0,"under_replicated":2},"traffic":{"sample_ms":10000,"bytes_per_second":300,"share":0.3,"unmeasured":0},"size":{"stored_bytes":null,"unread":3},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":2,"preferred":0,"difference":2,"out_of_sync":0,"replicas":2,"drained":false,"bytes_per_second":300,"share":0.3,"unmeasured":0,"stored_bytes":30720,"unread":0,"disk_used":0.3}],"partitions":[{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[],"bytes_per_second":100,"share":0.1,"unmeasured":0,"stored_bytes":20480,"unread":0},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[],"bytes_per_second":200,"share":0.2,"unmeasured":0,"stored_bytes":10240,"unread":0}]}
+    "#]].assert_eq(&reports.join("\n"));
 }

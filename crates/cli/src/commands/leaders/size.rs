@@ -1,0 +1,197 @@
+//! The figures of `--size`, and their text.
+
+use std::collections::{BTreeMap, HashMap};
+
+use klamm_client::{BrokerId, TopicPartition};
+use klamm_plan::{LogDir, Partition, PartitionId, Unverified, View};
+use serde::Serialize;
+
+use crate::ui::number::size;
+use crate::ui::table::{Align, Cell, Style, plural};
+
+/// The heading of [`Stored::cell`].
+pub(super) const PARTITION_COLUMN: (&str, Align) = ("STORED", Align::Right);
+
+/// The headings of [`BrokerSize::cells`].
+pub(super) const BROKER_COLUMNS: [(&str, Align); 2] =
+    [PARTITION_COLUMN, ("DISK USED", Align::Right)];
+
+/// The log sizes that the brokers have reported.
+#[derive(Clone, Debug)]
+pub(crate) struct Sizes {
+    brokers: BTreeMap<BrokerId, Disks>,
+}
+
+/// The log directories of one broker.
+#[derive(Clone, Debug)]
+struct Disks {
+    replicas: HashMap<PartitionId, u64>,
+    used: Option<f64>,
+}
+
+/// The size of some replicas.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Stored {
+    /// `None` unless every replica's size was read.
+    pub(super) stored_bytes: Option<u64>,
+    /// The number of replicas without a size.
+    unread: usize,
+    /// The bytes of the other replicas.
+    #[serde(skip)]
+    read_bytes: u64,
+}
+
+/// The size of a broker's matching replicas, and how full its disks are.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct BrokerSize {
+    #[serde(flatten)]
+    stored: Stored,
+    /// The fraction of the broker's volumes that is not free, whatever fills them.
+    disk_used: Option<f64>,
+}
+
+/// Describes the live brokers whose log directories are missing from `view`.
+pub(super) fn unread_brokers(view: &View) -> Vec<Unverified> {
+    let mut unread = Vec::new();
+    for (&id, broker) in view.brokers.iter().filter(|(_, it)| it.log_dirs.is_none()) {
+        // The log directories are the last evidence that a view reads.
+        let latest = view.unverified.iter().rfind(|it| it.broker == Some(id));
+        let reason = latest.map_or(&broker.reason, |item| &item.reason);
+        let subject = format!("the stored bytes of broker {id}");
+        unread.push(Unverified::new(Some(id), subject, reason));
+    }
+    unread
+}
+
+impl Sizes {
+    pub(super) fn new(view: View) -> Self {
+        let brokers = view
+            .brokers
+            .into_iter()
+            .filter_map(|(id, broker)| Some((id, Disks::new(broker.log_dirs?))))
+            .collect();
+        Self { brokers }
+    }
+
+    /// Adds up the replicas of `partitions` that are assigned to `broker`.
+    pub(super) fn of_broker(
+        &self,
+        broker: BrokerId,
+        partitions: &[(TopicPartition, Partition)],
+    ) -> BrokerSize {
+        let replicas = partitions
+            .iter()
+            .filter(|(_, partition)| partition.replicas.contains(&broker))
+            .map(|(id, _)| self.replica(id, broker));
+        BrokerSize {
+            stored: Stored::sum(replicas),
+            disk_used: self.brokers.get(&broker).and_then(|disks| disks.used),
+        }
+    }
+
+    /// Returns the size of a partition's largest in-sync replica. Any other may lack records.
+    pub(super) fn of_partition(&self, id: &TopicPartition, partition: &Partition) -> Stored {
+        let in_sync = partition.reported_isr.iter();
+        let largest = in_sync.filter_map(|&broker| self.replica(id, broker)).max();
+        Stored::sum([largest])
+    }
+
+    /// Adds up all replicas of `partitions`.
+    pub(super) fn total(&self, partitions: &[(TopicPartition, Partition)]) -> Stored {
+        Stored::sum(partitions.iter().flat_map(|(id, partition)| {
+            let brokers = partition.replicas.iter();
+            brokers.map(move |&broker| self.replica(id, broker))
+        }))
+    }
+
+    fn replica(&self, id: &TopicPartition, broker: BrokerId) -> Option<u64> {
+        let replicas = &self.brokers.get(&broker)?.replicas;
+        replicas.get(&(id.topic.clone(), id.partition.0)).copied()
+    }
+}
+
+impl Disks {
+    fn new(dirs: Vec<LogDir>) -> Self {
+        Self {
+            used: used_fraction(&dirs),
+            replicas: dirs.into_iter().flat_map(|dir| dir.replicas).collect(),
+        }
+    }
+}
+
+/// Returns `None` unless every working directory has reported its volume.
+fn used_fraction(dirs: &[LogDir]) -> Option<f64> {
+    let (mut used, mut total) = (0.0, 0.0);
+    for dir in dirs.iter().filter(|dir| dir.error.is_none()) {
+        let volume = dir.total_bytes?;
+        used += volume.saturating_sub(dir.usable_bytes?) as f64;
+        total += volume as f64;
+    }
+    (total > 0.0).then(|| (used / total * 1e4).round() / 1e4)
+}
+
+impl Stored {
+    fn sum(replicas: impl IntoIterator<Item = Option<u64>>) -> Self {
+        let mut read_bytes = 0_u64;
+        let mut unread = 0;
+        for replica in replicas {
+            match replica {
+                Some(bytes) => read_bytes = read_bytes.saturating_add(bytes),
+                None => unread += 1,
+            }
+        }
+
+        Self {
+            stored_bytes: (unread == 0).then_some(read_bytes),
+            unread,
+            read_bytes,
+        }
+    }
+
+    pub(super) fn cell(self) -> Cell {
+        let style = match self.stored_bytes {
+            None => Style::Warn,
+            Some(0) => Style::Dim,
+            Some(_) => Style::Plain,
+        };
+        Cell::new(self.text(), style)
+    }
+
+    pub(super) fn summary(self) -> String {
+        let line = format!("stored in all replicas: {}", self.text());
+        match self.unread {
+            0 => line,
+            count => format!("{line}; {} not read", plural(count, "replica")),
+        }
+    }
+
+    pub(super) fn plain_fields(self) -> String {
+        let bytes = self.stored_bytes.map(|bytes| bytes.to_string());
+        let bytes = bytes.as_deref().unwrap_or("-");
+        format!("stored_bytes={bytes} unread={}", self.unread)
+    }
+
+    fn text(self) -> String {
+        match (self.stored_bytes, self.read_bytes) {
+            (Some(bytes), _) => size(bytes),
+            (None, 0) => "unknown".to_owned(),
+            (None, bytes) => format!("at least {}", size(bytes)),
+        }
+    }
+}
+
+impl BrokerSize {
+    pub(super) fn cells(self) -> [Cell; 2] {
+        let used = match self.disk_used {
+            Some(used) => format!("{:.0}%", 100.0 * used).into(),
+            None => Cell::new("-", Style::Dim),
+        };
+        [self.stored.cell(), used]
+    }
+
+    pub(super) fn plain_fields(self) -> String {
+        let used = self.disk_used.map(|used| used.to_string());
+        let used = used.as_deref().unwrap_or("-");
+        format!("{} disk_used={used}", self.stored.plain_fields())
+    }
+}
