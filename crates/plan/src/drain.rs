@@ -18,10 +18,6 @@ const DRAINED_PERCENT: usize = 80;
 /// With fewer replica lists, a broker is too often last in most of them by chance.
 const MIN_LISTS: usize = 10;
 
-/// One topic shows a drain only if an even placement would let the broker lead this many of its
-/// partitions. In a smaller topic, a broker is too often last in every list by chance.
-const MIN_TOPIC_SHARE: usize = 2;
-
 /// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
 /// every replica list, and spreads their leaderships evenly over the other brokers.
 ///
@@ -215,27 +211,6 @@ fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTree
     counts.into_keys().collect()
 }
 
-/// Whether `broker` is at the end of all its replica lists in `topic`, apart from the brokers that
-/// were `drained` with it.
-fn is_drained_in(topic: &Topic, broker: BrokerId, drained: &BTreeSet<BrokerId>) -> bool {
-    let lists: Vec<_> = topic
-        .partitions
-        .iter()
-        .map(|partition| &partition.replicas)
-        .filter(|list| list.contains(&broker) && list.iter().any(|id| !drained.contains(id)))
-        .collect();
-    let Some(replication_factor) = lists.iter().map(|list| list.len()).max() else {
-        return false;
-    };
-
-    let is_at_end = |list: &&Vec<BrokerId>| {
-        list.iter()
-            .skip_while(|&&id| id != broker)
-            .all(|id| drained.contains(id))
-    };
-    lists.len() >= MIN_TOPIC_SHARE * replication_factor && lists.iter().all(is_at_end)
-}
-
 impl Cluster {
     /// Returns the brokers that [appear to be drained](drained_brokers), and that a balance would
     /// give leadership once they are in sync. With few partitions, a broker can lead none without a
@@ -243,33 +218,7 @@ impl Cluster {
     #[doc(hidden)]
     pub fn unrestored_brokers(&self) -> BTreeSet<BrokerId> {
         // A broker under maintenance may still be down, or catching up.
-        self.below_their_share(drained_among(self.broker_ids(), self, None))
-    }
-
-    /// Returns the topics in which one of `brokers` is behind every other replica of each
-    /// partition, and those brokers, if a balance would give them leadership. That is the trace of
-    /// a drain that has not covered all topics. This method is only for `klamm-cli`.
-    #[doc(hidden)]
-    pub fn unrestored_topics(
-        &self,
-        brokers: &BTreeSet<BrokerId>,
-    ) -> BTreeMap<BrokerId, Vec<&SmallString>> {
-        let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for &id in brokers {
-            for (name, topic) in &self.topics {
-                if is_drained_in(topic, id, brokers) {
-                    topics.entry(id).or_default().push(name);
-                }
-            }
-        }
-
-        let unrestored = self.below_their_share(topics.keys().copied().collect());
-        topics.retain(|id, _| unrestored.contains(id));
-        topics
-    }
-
-    /// Returns those of the `drained` brokers that a balance would give more partitions to lead.
-    fn below_their_share(&self, mut drained: BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+        let mut drained = drained_among(self.broker_ids(), self, None);
         if drained.is_empty() {
             return drained;
         }

@@ -35,16 +35,13 @@ async fn restore_of_a_repeated_drain_reports_the_drained_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_of_a_later_drain_reports_the_topics_of_the_earlier_one() {
+async fn exact_restore_does_not_warn_of_a_topic_in_which_the_broker_was_placed_last() {
     let f = Fixture::new(EVEN).await;
-    f.run("drain 1 --plan @first").await;
-    f.create("new", EVEN).await;
-    f.run("drain 1 --plan @second").await;
+    f.create("last", &[[2, 3, 1].as_slice(), &[3, 2, 1]].repeat(3))
+        .await;
+    f.run("drain 1 --plan @p").await;
 
-    let warning = format!("{STILL_DRAINED} in t.");
-    f.expect("restore @second --strict", 0, &warning).await;
-
-    let finished = klamm(&f.line("restore @first --strict")).await;
+    let finished = klamm(&f.line("restore @p --strict")).await;
     assert_eq!(finished.code, Some(0), "{finished}");
     assert!(!finished.stderr.contains("drained"), "{finished}");
 }

@@ -378,41 +378,6 @@ fn drained_broker_is_unrestored_even_while_it_is_down() {
 }
 
 #[test]
-fn earlier_drain_shows_in_its_topics_beside_a_newer_one() {
-    let placed = evenly_placed(4);
-    for brokers in [&[1][..], &[1, 2]] {
-        assert!(placed.unrestored_topics(&ids(brokers)).is_empty());
-
-        let mut now = apply(&mut drain(&placed, brokers), &placed);
-        now.topics.insert("new".into(), placed.topics["t"].clone());
-        assert_eq!(now.unrestored_brokers(), ids(&[]));
-
-        let found = now.unrestored_topics(&ids(brokers));
-        assert!(found.keys().map(|id| &id.0).eq(brokers));
-        assert!(
-            found
-                .values()
-                .all(|names| names.iter().map(|name| name.as_str()).eq(["t"]))
-        );
-    }
-}
-
-#[test]
-fn small_or_compensated_topic_shows_no_drain() {
-    let last: &[i32] = &[2, 3, 1];
-    let first: &[i32] = &[1, 2, 3];
-
-    for (lists, others, is_drained) in [(6, 0, true), (5, 0, false), (6, 3, false)] {
-        let mut now = cluster(3, &vec![last; lists]);
-        let other = cluster(3, &vec![first; others]).topics["t"].clone();
-        now.topics.insert("other".into(), other);
-
-        let found = now.unrestored_topics(&ids(&[1]));
-        assert_eq!(!found.is_empty(), is_drained, "{lists} and {others} lists");
-    }
-}
-
-#[test]
 fn broker_without_a_share_of_the_leaders_is_not_unrestored() {
     let small = cluster(4, &[&[1, 2, 3], &[2, 3, 1]]);
     assert_eq!(drained_brokers(&small, None), ids(&[3, 4]));

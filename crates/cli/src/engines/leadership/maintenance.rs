@@ -5,17 +5,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use klamm_client::leadership::Execution;
-use klamm_plan::advice::is_internal_topic;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan};
 
 use crate::connect::add_fallback_server;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::{abridged, id_list, named_brokers, plural};
-
-/// The number of topics that a warning names for each broker.
-const MAX_TOPICS: usize = 5;
+use crate::ui::table::{id_list, named_brokers, plural};
 
 const LOST_PLAN_ADVICE: &str = "restore the plan file of the drain that is in effect. If that file is \
     lost, preview a balance by counts, with --exclude-broker for each broker that must stay \
@@ -51,9 +47,8 @@ pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Outpu
     }
 }
 
-/// Warns if a broker of the restored `plan` still appears drained, even if only in some topics. A
-/// strict run fails instead if the plan is empty, and the broker is drained as a whole. Any other
-/// plan has been undone, and the rest may be an intended placement.
+/// Warns if a broker of the restored `plan` still appears drained. A strict run fails instead if the
+/// plan is empty. Any other plan has been undone, and the rest may be an intended placement.
 pub(super) fn verify_restore(
     plan: &Plan,
     cluster: &Cluster,
@@ -62,7 +57,6 @@ pub(super) fn verify_restore(
 ) -> Result<(), Problem> {
     let brokers = unrestored_brokers(plan, cluster);
     if brokers.is_empty() {
-        warn_about_drained_topics(plan, cluster, out);
         return Ok(());
     }
 
@@ -117,23 +111,6 @@ pub(super) fn warn_about_refills(
                 plural(count, "partition")
             ));
         }
-    }
-}
-
-/// A later drain records only the topics that an earlier one did not cover.
-fn warn_about_drained_topics(plan: &Plan, cluster: &Cluster, out: &Output) {
-    let Operation::Drain(brokers) = plan.operation() else {
-        return;
-    };
-
-    let mut findings = Vec::new();
-    for (id, mut topics) in cluster.unrestored_topics(brokers) {
-        topics.sort_by_key(|name| is_internal_topic(name));
-        let topics = abridged(topics, MAX_TOPICS);
-        findings.push(format!("{} in {topics}", still_drained(&[id].into())));
-    }
-    if !findings.is_empty() {
-        warn_with_advice(&findings.join("; "), out);
     }
 }
 
