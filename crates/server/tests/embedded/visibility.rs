@@ -56,6 +56,13 @@ async fn every_kind_of_change_is_visible_at_once_on_another_broker() {
         set_scram_iterations(&writer, 4096 + round).await;
         assert_eq!(scram_iterations(&reader).await, Some(4096 + round));
 
+        let order = [[2, 3, 1], [3, 1, 2], [1, 2, 3]][round as usize % 3];
+        writer.reassign(TOPIC, 1, &order).await;
+        assert_eq!(partition(&reader).await.replica_nodes[..], order);
+
+        elect_preferred_leader(&writer).await;
+        assert_eq!(partition(&reader).await.leader_id, order[0]);
+
         // Topics are slower to create, so there are fewer of them.
         if round % 10 == 0 {
             let name = format!("topic-{round}");
@@ -98,6 +105,27 @@ async fn change_does_not_wait_for_a_broker_that_receives_no_metadata() {
     assert_prompt(5, "crash").await;
 
     cluster.stop().await.unwrap();
+}
+
+async fn elect_preferred_leader(broker: &Client) {
+    let request = elect_leaders::ElectLeadersRequest {
+        topic_partitions: None,
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    assert_eq!(broker.call(&request).await.error_code, 0);
+}
+
+async fn partition(broker: &Client) -> metadata::MetadataResponsePartition {
+    let request = metadata::MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    let topics = broker.call(&request).await.topics;
+    let topic = topics
+        .iter()
+        .find(|topic| topic.name.as_deref() == Some(TOPIC));
+    topic.unwrap().partitions[0].clone()
 }
 
 async fn set_retention(broker: &Client, value: i32) {

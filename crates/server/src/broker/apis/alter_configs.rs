@@ -7,10 +7,9 @@ use klamm_metadata::{ConfigResource, ConfigResourceKind, Operation};
 use klamm_protocol::frame::{decode_response, encode_request};
 use klamm_protocol::messages::{alter_configs, incremental_alter_configs};
 use klamm_protocol::{ApiKey, ErrorCode, Request};
-use tokio::time::Instant;
 
 use super::call::Call;
-use super::forward::{Forwarded, VISIBILITY_TIMEOUT, send};
+use super::forward::{Forwarded, send};
 use crate::os::joined;
 use crate::rpc::{Access, Authorization, ErrorResponse, RequestError, Route, decode, respond};
 
@@ -50,11 +49,7 @@ pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
             let response = match send(&call, &valid, frame).await? {
                 Forwarded::Failed(response) => response,
                 Forwarded::Response(bytes) => match decode_response::<R>(&bytes, call.version) {
-                    Ok((_, response)) => {
-                        let deadline = Instant::now() + VISIBILITY_TIMEOUT;
-                        call.broker.wait_for_embedded_brokers(deadline).await;
-                        response.value
-                    }
+                    Ok((_, response)) => response.value,
                     Err(error) => {
                         let text = format!("failed to decode the controller's response: {error}");
                         valid.error_response(

@@ -7,19 +7,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use klamm_metadata::Image;
 use klamm_protocol::data::clients::DefaultPrincipalData;
 use klamm_protocol::frame::decode_response;
-use klamm_protocol::messages::alter_client_quotas::AlterClientQuotasRequest;
-use klamm_protocol::messages::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
-use klamm_protocol::messages::create_acls::CreateAclsRequest;
 use klamm_protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse,
 };
 use klamm_protocol::messages::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
-use klamm_protocol::messages::delete_acls::DeleteAclsRequest;
 use klamm_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use klamm_protocol::messages::envelope::EnvelopeRequest;
-use klamm_protocol::{EncodeError, ErrorCode, Segments, Uuid, encode as encode_message};
+use klamm_protocol::{ApiKey, EncodeError, ErrorCode, Segments, Uuid, encode as encode_message};
 use tokio::time::{Instant, timeout_at};
 
 use super::call::Call;
@@ -29,7 +25,12 @@ use crate::rpc::{
 };
 
 /// The longest wait for a committed change to become visible, which normally takes milliseconds.
-pub(super) const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The forwarded requests that change nothing.
+const READS: [ApiKey; 2] = [
+    ApiKey::DESCRIBE_QUORUM,
+    ApiKey::LIST_PARTITION_REASSIGNMENTS,
+];
 /// The only version of the principal format.
 const PRINCIPAL_VERSION: i16 = 0;
 
@@ -49,9 +50,9 @@ pub(super) async fn forward<R: ErrorResponse>(call: Call, frame: Bytes) -> Reque
     }
 }
 
-/// Like [`forwarded`], but delays the response until the change is visible: on this broker as far
-/// as [`Change::is_visible`] checks it, and in an embedded cluster on all brokers. Some clients
-/// look up a topic right after creating it. If it is missing, they assume that it was deleted.
+/// Like [`forwarded`], but delays the response until the change is visible on this broker, in any
+/// cluster. Some clients look up a topic right after creating it. If it is missing, they assume
+/// that it was deleted.
 pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {
@@ -71,7 +72,6 @@ pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
                 // The change is committed even if this times out.
                 let _ = timeout_at(deadline, visible).await;
             }
-            call.broker.wait_for_embedded_brokers(deadline).await;
             // The controller cannot throttle its connection, which all clients share.
             let response = relay::<R>(&call, &bytes)?;
             Ok(response.map(|response| response.with_throttle(throttle_time_ms)))
@@ -88,6 +88,7 @@ pub(super) enum Forwarded<R: ErrorResponse> {
     Failed(R::Response),
 }
 
+/// Forwards a request. In an embedded cluster, a change returns once all brokers have applied it.
 pub(super) async fn send<R: ErrorResponse>(
     call: &Call,
     request: &R,
@@ -105,7 +106,13 @@ pub(super) async fn send<R: ErrorResponse>(
     };
     match call.broker.forwarding.send(&envelope, deadline).await {
         Ok(response) => match (ErrorCode(response.error_code), response.response_data) {
-            (ErrorCode::NONE, Some(bytes)) => Ok(Forwarded::Response(bytes)),
+            (ErrorCode::NONE, Some(bytes)) => {
+                if !READS.contains(&R::KEY) {
+                    let deadline = Instant::now() + VISIBILITY_TIMEOUT;
+                    call.broker.wait_for_embedded_brokers(deadline).await;
+                }
+                Ok(Forwarded::Response(bytes))
+            }
             // Like Apache Kafka, close the connection so that the client renegotiates versions.
             (ErrorCode::UNSUPPORTED_VERSION, _) => {
                 Err(RequestError::Unsupported(R::api_version(call.version)))
@@ -129,27 +136,16 @@ fn relay<R: ErrorResponse>(call: &Call, response: &Bytes) -> RequestResult {
         .map_err(|error| RequestError::Encode { api, error })
 }
 
-/// A forwarded request that changes metadata. Clients expect to see the change as soon as they
+/// A forwarded request that changes topics. Clients expect to see the change as soon as they
 /// receive the response.
 pub(super) trait Change: ErrorResponse {
     /// Whether the metadata in `image` already includes every change that `response` reports as
     /// successful. `before` is the metadata as it was before the request was forwarded.
-    ///
-    /// By default a broker outside an embedded cluster does not wait, as in Apache Kafka.
-    fn is_visible(&self, _response: &Self::Response, _before: &Image, _image: &Image) -> bool {
-        true
-    }
+    fn is_visible(&self, response: &Self::Response, before: &Image, image: &Image) -> bool;
 
     /// How long `controller_mutation_rate` throttles the client.
-    fn throttle_time_ms(_response: &Self::Response) -> i32 {
-        0
-    }
+    fn throttle_time_ms(response: &Self::Response) -> i32;
 }
-
-impl Change for AlterClientQuotasRequest {}
-impl Change for AlterUserScramCredentialsRequest {}
-impl Change for CreateAclsRequest {}
-impl Change for DeleteAclsRequest {}
 
 impl Change for CreateTopicsRequest {
     fn throttle_time_ms(response: &CreateTopicsResponse) -> i32 {
