@@ -18,6 +18,7 @@ pub(crate) mod number;
 pub(crate) mod output;
 pub(crate) mod partitions;
 pub(crate) mod patterns;
+pub(crate) mod pending;
 pub(crate) mod progress;
 pub(crate) mod properties;
 pub(crate) mod state;

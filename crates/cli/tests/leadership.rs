@@ -10,6 +10,7 @@ mod degraded;
 mod everyday;
 mod flags;
 mod json;
+mod late_responses;
 mod maintenance;
 mod monitoring;
 mod pace;

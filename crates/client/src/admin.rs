@@ -41,7 +41,7 @@ pub(crate) use topics::metadata_from;
 
 use crate::client::Client;
 use crate::retry::Deadline;
-use crate::{ClientConfig, ClientError};
+use crate::{ClientConfig, ClientError, PendingChange};
 
 /// A client for Kafka's admin APIs. Clones share connections.
 ///
@@ -73,6 +73,13 @@ impl Admin {
         Ok(Self {
             client: Client::connect(config, connector).await?,
         })
+    }
+
+    /// Returns the toolkit's latest reorder or unclean election whose outcome is not known. This
+    /// method is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub fn pending_change(&self) -> Option<PendingChange> {
+        self.client.pending_changes.latest()
     }
 
     pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Deadline {

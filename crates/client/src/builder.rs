@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_config::{ClientSettings, ConfigError, Properties, Warning};
 use klamm_net::{Connector, SecureConnector, ServerAddress, TcpConnector};
@@ -12,7 +13,7 @@ use crate::properties::librdkafka;
 use crate::properties::{self, LoadError};
 use crate::{
     Admin, Bootstrap, ClientConfig, ClientError, ConsumeError, Consumer, ConsumerOptions,
-    ProduceError, Producer, ProducerOptions,
+    PendingChange, ProduceError, Producer, ProducerOptions,
 };
 
 /// Everything needed to connect to a cluster. Its clients share key stores and cached tokens.
@@ -34,6 +35,10 @@ pub struct ClientBuilder {
     pub security: ClientSecurity,
     /// Warnings about the properties, such as ignored keys, for the application to log.
     pub warnings: Vec<Warning>,
+    /// How long the `leadership` module waits for the response to a new replica list, or to the
+    /// unclean election of a recovery. The default is `default.api.timeout.ms` if the properties
+    /// set it, and otherwise 90 s: for so long, Apache Kafka's broker can repeat the request.
+    pub reorder_timeout: Duration,
 }
 
 /// Client properties could not be used.
@@ -106,16 +111,24 @@ impl ClientBuilder {
         let (security, security_warnings) = ClientSecurity::from_properties(properties)?;
         let mut warnings = [values.warnings(), &security_warnings].concat();
         librdkafka::warn_of_servers(properties, &security, &mut warnings);
+        let reorder_timeout = if settings.api_timeout_is_given {
+            config.default_api_timeout
+        } else {
+            PendingChange::LIFETIME
+        };
         Ok(Self {
             config,
             security,
             warnings,
+            reorder_timeout,
         })
     }
 
     /// Connects an admin client. See [`Admin::connect`].
     pub async fn admin(&self) -> Result<Admin, ClientError> {
-        Admin::connect_with(self.config.clone(), self.connector()).await
+        let mut admin = Admin::connect_with(self.config.clone(), self.connector()).await?;
+        admin.client.reorder_timeout = self.reorder_timeout;
+        Ok(admin)
     }
 
     /// Connects a producer.
@@ -144,6 +157,7 @@ impl From<ClientConfig> for ClientBuilder {
             config,
             security: ClientSecurity::default(),
             warnings: Vec::new(),
+            reorder_timeout: PendingChange::LIFETIME,
         }
     }
 }

@@ -99,6 +99,10 @@ impl Call {
         self
     }
 
+    fn is_sent_once(&self, client: &Client) -> bool {
+        client.sends_changes_once && self.effect != Effect::Read
+    }
+
     /// Runs the call with retries. `build` receives the version and the server-side `timeout_ms` of
     /// each attempt, and `judge` decides whether to retry. When time or retries run out, the final
     /// attempt's response is returned even if `judge` asked for a retry.
@@ -109,6 +113,7 @@ impl Call {
         mut judge: impl FnMut(i16, &R::Response) -> Verdict,
     ) -> Result<Answer<R::Response>, ClientError> {
         let backoff = Backoff::between_retries(client.config());
+        let is_sent_once = self.is_sent_once(client);
         let mut attempts = 0;
         let mut outcome_unknown = false;
         let mut failed = Vec::new();
@@ -123,15 +128,27 @@ impl Call {
             });
         }
         loop {
+            let pending = is_sent_once.then(|| client.pending_changes.begin(R::KEY));
             let result = self.once(client, &mut failed, &build).await;
-            let mut verdict = Verdict::Take;
-            if let Ok(answer) = &result {
-                verdict = judge(answer.version, &answer.response);
-                if verdict == Verdict::Retry(ErrorCode::NOT_CONTROLLER)
-                    && client.not_controller(&answer.server)
-                {
-                    continue;
+            let verdict = match &result {
+                Ok(answer) => judge(answer.version, &answer.response),
+                Err(_) => Verdict::Take,
+            };
+
+            let sent = matches!(&result, Err(ClientError::Net(NetError { sent: true, .. })));
+            let has_timed_out = verdict == Verdict::Retry(ErrorCode::REQUEST_TIMED_OUT);
+            if let Some(change) = pending {
+                client.pending_changes.end(change, sent || has_timed_out);
+                if has_timed_out {
+                    return result;
                 }
+            }
+
+            if let Ok(answer) = &result
+                && verdict == Verdict::Retry(ErrorCode::NOT_CONTROLLER)
+                && client.not_controller(&answer.server)
+            {
+                continue;
             }
             attempts += 1;
             let out_of_retries = attempts > client.config().retries;
@@ -147,20 +164,20 @@ impl Call {
                             client.invalidate_cluster();
                         }
                         // This broker may be cut off from the controller, so another is tried next.
-                        if code == ErrorCode::REQUEST_TIMED_OUT {
+                        if has_timed_out {
                             failed.push(answer.server);
                         }
                     }
                     _ => return Ok(answer),
                 },
                 Err(error) => {
-                    let sent = matches!(&error, ClientError::Net(NetError { sent: true, .. }));
                     let is_final = !error.is_retriable();
                     match error {
                         // An undecodable response counts as lost.
                         ClientError::Net(cause)
                             if sent
                                 && (self.effect == Effect::Once
+                                    || is_sent_once
                                     || is_final && self.effect == Effect::Repeatable) =>
                         {
                             return Err(ClientError::OutcomeUnknown { api: R::KEY, cause });
@@ -199,6 +216,11 @@ impl Call {
         let version = peer.choose::<R>(self.needed, self.reason)?;
         let at = self.deadline.within(client.config().request_timeout);
         let request = build(version, server_timeout_ms(at));
+        let at = if self.is_sent_once(client) {
+            Deadline::after(client.reorder_timeout).at
+        } else {
+            at
+        };
         let pause = move |response: &_| R::pause(version, response);
         let server = peer.connection.server().clone();
         let (api, blocked) = (R::KEY, &client.pool().blocked);

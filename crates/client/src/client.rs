@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::metadata::{Cluster, NAMES_CONTROLLER, address};
+use crate::pending::{PendingChange, PendingChanges};
 use crate::pool::{Peer, Pool};
 use crate::retry::Deadline;
 use crate::{Bootstrap, ClientConfig, ClientError};
@@ -49,6 +50,12 @@ pub(crate) struct Client {
     pinned: Option<ServerAddress>,
     /// Whether timeouts are extended while a large response is arriving.
     pub(crate) extends_timeouts: bool,
+    /// Whether a change is never repeated once it may have reached the controller. Its response is
+    /// then awaited for `reorder_timeout`, even beyond the call's deadline.
+    pub(crate) sends_changes_once: bool,
+    /// See [`ClientBuilder::reorder_timeout`](crate::ClientBuilder::reorder_timeout).
+    pub(crate) reorder_timeout: Duration,
+    pub(crate) pending_changes: PendingChanges,
     /// See [`Admin::simulating_scale`](crate::Admin::simulating_scale).
     #[cfg(feature = "leadership")]
     pub(crate) scale: usize,
@@ -87,6 +94,9 @@ impl Client {
             config: Arc::new(config),
             pinned: None,
             extends_timeouts: false,
+            sends_changes_once: false,
+            reorder_timeout: PendingChange::LIFETIME,
+            pending_changes: PendingChanges::default(),
             #[cfg(feature = "leadership")]
             scale: 1,
         };

@@ -52,6 +52,7 @@ mod leaders;
 #[cfg(feature = "leadership")]
 pub mod leadership;
 mod metadata;
+mod pending;
 mod pool;
 mod producer;
 pub mod properties;
@@ -86,6 +87,7 @@ pub use klamm_protocol::{
     Uuid, VersionRange,
 };
 pub use klamm_security::{ClientSecurity, SecurityError};
+pub use pending::PendingChange;
 pub use producer::{
     Acks, Delivery, ProduceError, Producer, ProducerOptions, ProducerRecord, RecordMetadata,
 };

@@ -73,8 +73,8 @@ pub(crate) struct Progress<'a> {
     total: usize,
     /// When the progress of paced elections was last shown.
     paced: Option<Instant>,
-    /// When the progress of a read was last printed as a line.
-    logged_read: Instant,
+    /// When the progress of a read or a request was last printed as a line.
+    logged_counter: Instant,
 }
 
 impl<'a> Progress<'a> {
@@ -89,7 +89,7 @@ impl<'a> Progress<'a> {
             done: 0,
             total: 0,
             paced: None,
-            logged_read: Instant::now(),
+            logged_counter: Instant::now(),
         }
     }
 
@@ -165,6 +165,15 @@ impl<'a> Progress<'a> {
         }
     }
 
+    /// Shows that a change has had no response for `waited`.
+    pub(super) fn show_late_response(&mut self, waited: Duration) {
+        let line = format!(
+            "waiting for the controller's response: {} s",
+            waited.as_secs()
+        );
+        self.show_counter(&line);
+    }
+
     fn show_wait(&mut self, line: &str, event: Event) {
         let kind = discriminant(&event);
         if self.out.can_redraw() {
@@ -176,11 +185,15 @@ impl<'a> Progress<'a> {
 
     fn show_read(&mut self, bytes: u64) {
         let line = format!("reading the cluster: {} MB", bytes / 1_000_000);
+        self.show_counter(&line);
+    }
+
+    fn show_counter(&mut self, line: &str) {
         if self.out.can_redraw() {
-            self.draw(&line);
-        } else if self.logged_read.elapsed() >= LOG_INTERVAL {
-            self.logged_read = Instant::now();
-            self.out.talk(&line);
+            self.draw(line);
+        } else if self.logged_counter.elapsed() >= LOG_INTERVAL {
+            self.logged_counter = Instant::now();
+            self.out.talk(line);
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{Cluster, View};
 
-use crate::leadership::Outcome;
+use crate::leadership::request::{Outcome, sending_once};
 use crate::{
     Admin, AlterReassignmentsOptions, BrokerId, ClientError, DescribeClusterOptions, ErrorCode,
     PartitionError, TopicPartition,
@@ -79,6 +79,7 @@ pub(crate) async fn reorder(
     outcomes: &mut BTreeMap<TopicPartition, Outcome>,
 ) -> Result<(), ClientError> {
     outcomes.extend(orders.keys().map(|id| (id.clone(), Outcome::Unknown)));
+    let admin = sending_once(admin);
 
     // Where the controller supports it, this rejects a stale list of a different length.
     let guarded = AlterReassignmentsOptions {

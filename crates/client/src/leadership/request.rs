@@ -67,12 +67,14 @@ impl ElectLeadersError {
     }
 }
 
-/// Returns a client that does not repeat a request after its timeout, for a change that would by
-/// then rest on an outdated view.
-pub(crate) fn without_late_retries(admin: &Admin) -> Admin {
-    let client = admin.client.configured(|config| {
+/// Returns a client for changes that a [late repetition](crate::pending) would make harmful. It
+/// retries only a request that was rejected or not sent, and only for one request timeout, because
+/// the change would then rest on an outdated view.
+pub(crate) fn sending_once(admin: &Admin) -> Admin {
+    let mut client = admin.client.configured(|config| {
         config.default_api_timeout = config.default_api_timeout.min(config.request_timeout);
     });
+    client.sends_changes_once = true;
     Admin { client }
 }
 

@@ -6,6 +6,7 @@ mod coordinators;
 mod evidence;
 mod forgotten;
 mod large;
+mod late_responses;
 mod observers;
 mod offsets;
 mod pace;

@@ -30,7 +30,7 @@ impl PlannedElection<'_> {
             args, admin, out, ..
         } = self;
         let trials = Trials::new(out);
-        let result = trials.race(interrupt, self.elect(&trials)).await;
+        let result = trials.race(admin, interrupt, self.elect(&trials)).await;
 
         let mut problems = Vec::new();
         match &result {

@@ -158,7 +158,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             reassigner.start().await?;
             reassigner.run(wait, |event| status.update(event)).await
         };
-        let executed = trials.race(&mut interrupt, Box::pin(run)).await;
+        let executed = trials.race(&admin, &mut interrupt, Box::pin(run)).await;
         let executed =
             executed.map_err(|by| Problem::interrupted(by, UNFINISHED).next(CONTINUE))?;
         let mut doubts = [reassigner.unverified(), reassigner.inconclusive()].concat();

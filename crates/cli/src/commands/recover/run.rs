@@ -18,6 +18,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{self, Format, Output};
 use crate::ui::partitions::PartitionSet;
+use crate::ui::pending::changing;
 use crate::ui::progress::{Progress, reading};
 use crate::ui::state::{default_journal, journal_problem};
 use crate::ui::table::plural;
@@ -58,7 +59,7 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     waves.strict = args.strict.strict;
     let mut progress = Progress::new(out);
     let result = recovery.run(waves, move |event| progress.update(event));
-    let result = interrupt.race(result).await;
+    let result = changing(&admin, out, interrupt.race(result)).await;
 
     // After an interruption, the forecast still says what the recovered partitions need.
     let aftermath = interrupt.race(recovery.aftermath(&expected)).await;

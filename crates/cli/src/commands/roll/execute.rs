@@ -36,7 +36,7 @@ pub(super) async fn run(
     let trials = Trials::new(out);
     let mut progress = Progress::new(&trials, out);
     let restarted = restart_nodes(args, roll, &mut file, &mut progress, out);
-    let result = trials.race(interrupt, restarted).await;
+    let result = trials.race(advisor.admin, interrupt, restarted).await;
 
     let mut report = Report::new(roll.current_plan(), &progress.steps, false);
     report.differing = progress.differing;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Not;
 
-use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event, PossibleLoss};
+use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cluster, View};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -14,6 +14,7 @@ use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::Output;
+use crate::ui::pending::changing;
 use crate::ui::progress::Progress;
 use crate::ui::table::named_brokers;
 
@@ -106,6 +107,15 @@ impl<'a> Trials<'a> {
 
     /// Like [`Interrupt::race`], but the first signal lets a trial finish.
     pub(crate) async fn race<T>(
+        &self,
+        admin: &Admin,
+        interrupt: &mut Interrupt,
+        run: impl Future<Output = T>,
+    ) -> Result<T, Interrupted> {
+        changing(admin, self.out, self.finish_trial_on_signal(interrupt, run)).await
+    }
+
+    async fn finish_trial_on_signal<T>(
         &self,
         interrupt: &mut Interrupt,
         run: impl Future<Output = T>,

@@ -154,7 +154,7 @@ impl<'a> Session<'a> {
                 self.prepare(&admin, planned.plan, view, read_at).await
             });
             match prepared.await.map_err(interrupted)?? {
-                Some(executor) => self.execute(executor, &mut interrupt).await,
+                Some(executor) => self.execute(&admin, executor, &mut interrupt).await,
                 None => Ok(Exit::Done),
             }
         })
@@ -319,6 +319,7 @@ impl<'a> Session<'a> {
 
     async fn execute(
         &mut self,
+        admin: &Admin,
         mut executor: Executor<'_>,
         interrupt: &mut Interrupt,
     ) -> Result<Exit, Problem> {
@@ -327,7 +328,7 @@ impl<'a> Session<'a> {
         let trials = &Trials::new(out);
         let notify = move |event| trials.show(event, &mut progress);
         let run = executor.run(self.options(), notify);
-        let result = trials.race(interrupt, run).await;
+        let result = trials.race(admin, interrupt, run).await;
         let execution = executor.finish();
         let saved = self.save(&execution.plan);
         if let Some(scope) = &mut self.scope {

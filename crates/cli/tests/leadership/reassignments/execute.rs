@@ -69,7 +69,7 @@ impl Fixture {
         assert_eq!(self.partitions().await[0].replicas, ids(replicas));
     }
 
-    /// Lets the requests of an API take effect, while klamm waits for the response.
+    /// Lets the requests of an API take effect, but drops their responses.
     fn drop_responses(&mut self, api: ApiKey) {
         for id in ids(&[1, 2, 3]) {
             let count = ClientFault::UNTIL_HEALED;
@@ -81,6 +81,10 @@ impl Fixture {
 
     async fn kill_command(&mut self, mut child: Child) {
         child.kill().await.unwrap();
+        self.heal_clients();
+    }
+
+    fn heal_clients(&mut self) {
         for id in ids(&[1, 2, 3]) {
             self.cluster.heal_clients(id).unwrap();
         }
@@ -202,10 +206,10 @@ async fn rerun_after_a_kill_at_each_step_restores_all_configs() {
 
     // The reassignment has started, but klamm does not know it.
     f.drop_responses(ApiKey::ALTER_PARTITION_REASSIGNMENTS);
-    let child = start(&f.line(EXECUTE));
+    f.expect(EXECUTE, 1, "can still change").await;
     f.wait(|cluster| cluster.partition("t", 0).unwrap().replicas.len() == 3)
         .await;
-    f.kill_command(child).await;
+    f.heal_clients();
 
     // The copy is running, at a new rate. Generating again then empties the file.
     let child = f

@@ -28,7 +28,7 @@ use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
 use crate::leadership::reorder::{Rejections, reorder};
-use crate::leadership::request::{Outcome, elect, without_late_retries};
+use crate::leadership::request::{Outcome, elect};
 use crate::leadership::{
     Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition, read_view,
 };
@@ -638,9 +638,7 @@ impl<'a> Executor<'a> {
         }
 
         if !orders.is_empty() {
-            // A late retry could revert a reassignment that has completed since the view.
-            let admin = without_late_retries(self.admin);
-            reorder(&admin, &orders, false, &mut self.requested).await?;
+            reorder(self.admin, &orders, false, &mut self.requested).await?;
         }
 
         // After a failed reorder, an election would choose the old preferred replica.

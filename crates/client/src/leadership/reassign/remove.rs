@@ -15,7 +15,6 @@ use crate::leadership::moves::epochs::wait_for_new_epochs;
 use crate::leadership::moves::find;
 use crate::leadership::pacing::{LeaderChange, PROBE_DELAY, Rounds};
 use crate::leadership::read::view::wait_for_followers;
-use crate::leadership::request::without_late_retries;
 use crate::leadership::{Pacing, topic_partition};
 use crate::retry::Deadline;
 
@@ -113,7 +112,6 @@ impl Reassigner<'_> {
             .iter()
             .map(|removal| (removal.partition.clone(), removal.replicas.clone()))
             .collect();
-        let admin = without_late_retries(self.admin);
-        Ok(self.request(&admin, &lists).await?)
+        Ok(self.request(&lists).await?)
     }
 }

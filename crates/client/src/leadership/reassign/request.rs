@@ -7,16 +7,17 @@ use tokio::time::timeout;
 
 use super::Reassigner;
 use crate::leadership::read::view::{Brokers, evidence_timeout};
+use crate::leadership::request::sending_once;
 use crate::leadership::{Poller, observe, topic_partition};
-use crate::{Admin, BrokerId, ClientError, MAX_ELECTIONS_PER_REQUEST, TopicSelection};
+use crate::{BrokerId, ClientError, MAX_ELECTIONS_PER_REQUEST, TopicSelection};
 
 impl Reassigner<'_> {
-    /// Requests `lists` through `admin`, and records the controller's results in the schedule.
+    /// Requests `lists`, and records the controller's results in the schedule.
     pub(super) async fn request(
         &mut self,
-        admin: &Admin,
         lists: &BTreeMap<PartitionId, Vec<BrokerId>>,
     ) -> Result<(), ClientError> {
+        let admin = sending_once(self.admin);
         let requests: Vec<_> = lists.iter().collect();
         let mut last_changed = None;
 

@@ -256,7 +256,7 @@ impl Reassigner<'_> {
     ) -> Result<(), ReassignError> {
         let lists = self.schedule.next_requests(&self.view, self.file.journal());
         self.update_configs(notify).await?;
-        Ok(self.request(self.admin, &lists).await?)
+        Ok(self.request(&lists).await?)
     }
 
     /// Reads the cluster. A failure that would end the run must last, because the brokers' metadata

@@ -16,7 +16,7 @@ use crate::leadership::moves::health::Stage;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::reorder::reorder;
-use crate::leadership::request::{Outcome, elect, without_late_retries};
+use crate::leadership::request::{Outcome, elect, sending_once};
 use crate::leadership::{LeadershipError, Poller};
 use crate::{
     Admin, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, ReplicaOffsetKind,
@@ -162,7 +162,7 @@ impl Recovery<'_> {
         let mut outcomes = BTreeMap::new();
         // A request that has timed out is not repeated: the planned leader may have been fenced
         // since, and a worse replica would win.
-        let admin = without_late_retries(self.admin);
+        let admin = sending_once(self.admin);
         let result = elect(
             &admin,
             ElectionType::Unclean,
