@@ -1,5 +1,8 @@
 //! `klamm history` against an embedded cluster.
 
+mod incident;
+mod log;
+
 use std::fs;
 
 use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, ServerAddress};
@@ -171,6 +174,19 @@ async fn history_starts_at_the_oldest_snapshot_after_log_segments_are_deleted() 
     })
     .await;
     cluster.stop_broker(BrokerId(1)).await.unwrap();
+
+    // This controller writes nothing while idle, but a live read still covers the present.
+    for (flags, code, message) in [
+        (format!("{live} --since 0s"), 0, ""),
+        (format!("{live} --since 1h"), 0, "covers only a part"),
+        (format!("{live} --until 1h"), 1, "does not cover"),
+        (format!("{live} --since 2999-01-01"), 1, "does not cover"),
+    ] {
+        let run = klamm(&format!("history {flags}")).await;
+        assert_eq!(run.code, Some(code), "{flags}: {run}");
+        assert!(run.stderr.contains(message), "{flags}: {run}");
+        assert_eq!(run.stderr.is_empty(), message.is_empty(), "{flags}: {run}");
+    }
 
     let fetched = history(&live).await;
     cluster.stop_controller().await.unwrap();

@@ -2,8 +2,10 @@
 
 mod args;
 mod axis;
+mod events;
 mod page;
 mod report;
+mod scope;
 mod summary;
 mod timeline;
 
@@ -23,17 +25,23 @@ pub(crate) fn run(args: &HistoryArgs, out: &Output) -> Result<Exit, Problem> {
         Some(dir) => directory::read(dir, filter, out)?,
         None => {
             let target = Target::new(&args.connection, out)?;
-            (crate::connect::block_on(live::read(&target, filter))?, None)
+            (
+                crate::connect::block_on(live::read(&target, filter, out))?,
+                None,
+            )
         }
     };
+    if let Err(problem) = scope::check(&history, filter) {
+        // The unreadable part of the log may cover the range.
+        return Err(read_error.unwrap_or(problem));
+    }
+
     show(
         &report::render(&history, filter, args.output, out.look()),
         out,
     )?;
-    if history.changes.is_empty() {
-        for hint in filter.topics.iter().filter_map(|topic| topic.regex_hint()) {
-            out.warn(&hint);
-        }
+    for warning in scope::warnings(&history, filter) {
+        out.warn(&warning);
     }
     if let Some(file) = page_file {
         file.write(&page::render(&history, filter))?;

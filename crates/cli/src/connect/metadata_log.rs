@@ -17,7 +17,7 @@ use klamm_protocol::messages::fetch_snapshot::{
 };
 use klamm_protocol::records::{RecordBatch, RecordsError};
 use klamm_protocol::{ErrorCode, Request, SmallString};
-use klamm_raft::{METADATA_TOPIC, METADATA_TOPIC_ID};
+use klamm_raft::{ControlError, METADATA_TOPIC, METADATA_TOPIC_ID};
 use tokio::time::Instant;
 
 pub(crate) use snapshot::SnapshotLoader;
@@ -46,6 +46,8 @@ pub(crate) enum ReplayError {
     Batch(#[from] RecordsError),
     #[error(transparent)]
     Record(#[from] RecordError),
+    #[error(transparent)]
+    Control(#[from] ControlError),
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error("invalid record timestamp {0}")]

@@ -7,7 +7,7 @@ use std::path::Path;
 use klamm_explain::html::{Html, table};
 
 use super::report::Column;
-use super::summary::{facts, headline, log_range};
+use super::summary::{Listing, extent, facts, headline};
 use super::timeline::Timeline;
 use crate::engines::history::{Filter, History};
 use crate::ui::errors::Problem;
@@ -51,9 +51,10 @@ pub(super) fn render(history: &History, filter: &Filter) -> String {
 
 fn content(history: &History, filter: &Filter, html: &mut Html) {
     html.leaf("h1", &[], TITLE);
-    html.leaf("p", &[("class", "lead")], &headline(history, filter));
+    let headline = headline(history, filter, Listing::Changes);
+    html.leaf("p", &[("class", "lead")], &headline);
     html.element("dl", &[("class", "facts")], |html| {
-        for fact in facts(history) {
+        for fact in facts(&history.summary) {
             html.element("div", &[], |html| {
                 let class = fact.is_bad.then_some(("class", "alarm"));
                 html.leaf("dt", &[], fact.name);
@@ -61,7 +62,7 @@ fn content(history: &History, filter: &Filter, html: &mut Html) {
             });
         }
     });
-    html.leaf("p", &[("class", "quiet")], &log_range(history));
+    html.leaf("p", &[("class", "quiet")], &extent(history).join(" "));
     if let Some(timeline) = Timeline::new(history, filter) {
         html.leaf("h2", &[], "Timeline");
         timeline.render(html);

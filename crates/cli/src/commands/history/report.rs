@@ -2,7 +2,8 @@
 
 use klamm_explain::text::table::display_width;
 
-use super::summary::{facts, headline, log_range};
+use super::events;
+use super::summary::{Listing, extent, facts, headline};
 use crate::engines::history::{Cause, Change, Filter, History};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
@@ -58,7 +59,7 @@ impl Column {
                 }
             }
             Self::Cause => {
-                let name = change.cause.name().replace('_', " ").replace("isr", "ISR");
+                let name = change.cause.label();
                 match change.unclean && change.cause != Cause::UncleanElection {
                     true => name + " (unclean)",
                     false => name,
@@ -77,16 +78,35 @@ pub(super) fn render(history: &History, filter: &Filter, format: Format, look: L
 }
 
 fn report(history: &History, filter: &Filter, look: Look) -> String {
-    let mut text = closing(&headline(history, filter), Style::Bold, look);
-    for fact in facts(history) {
+    let listed = match events::are_listed(history, filter, look) {
+        true => Listing::Events,
+        false => Listing::Changes,
+    };
+    let mut text = closing(&headline(history, filter, listed), Style::Bold, look);
+    for fact in facts(&history.summary) {
         let line = format!("{}: {}", fact.name, fact.text);
         text += &closing(&line, style(fact.is_bad), look);
     }
-    if !history.changes.is_empty() {
-        text += "\n";
-        text += &listing(history, &Column::all(filter), look);
+
+    match listed {
+        Listing::Events if history.events.iter().len() > 0 => {
+            text += "\n";
+            text += &events::render(history, look);
+            let hint = "A pipe or --output plain lists each change.";
+            text += &closing(hint, Style::Dim, look);
+        }
+        Listing::Changes if !history.changes.is_empty() => {
+            text += "\n";
+            text += &listing(history, &Column::all(filter), look);
+        }
+        _ => {}
     }
-    text + "\n" + &closing(&log_range(history), Style::Plain, look)
+
+    text += "\n";
+    for sentence in extent(history) {
+        text += &closing(&sentence, Style::Plain, look);
+    }
+    text
 }
 
 /// Lists one change per line, without shortening partition names. If that is too wide for the

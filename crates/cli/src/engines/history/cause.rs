@@ -16,7 +16,7 @@ pub(crate) const FENCE: i8 = 1;
 /// The value of `BrokerRegistrationChangeRecord.fenced` that unfences the broker.
 pub(crate) const UNFENCE: i8 = -1;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
     Created,
     Deleted,
@@ -54,6 +54,28 @@ impl Cause {
             Self::IsrExpand => "isr_expand",
             Self::Unknown => "unknown",
         }
+    }
+
+    /// The name in prose.
+    pub(crate) fn label(self) -> String {
+        self.name().replace('_', " ").replace("isr", "ISR")
+    }
+
+    pub(super) fn is_isr_only(self) -> bool {
+        matches!(self, Self::IsrShrink | Self::IsrExpand)
+    }
+
+    /// Whether a broker, or one of its log directories, went offline.
+    pub(super) fn is_broker_outage(self) -> bool {
+        matches!(
+            self,
+            Self::BrokerFenced
+                | Self::BrokerHung
+                | Self::BrokerRestarted
+                | Self::BrokerUnregistered
+                | Self::ControlledShutdown
+                | Self::LogDirFailure
+        )
     }
 }
 

@@ -59,6 +59,17 @@ impl Change {
         self.leader.is_none() && self.cause != Cause::Deleted
     }
 
+    /// The broker that the cause refers to: the one that lost its role, or else the one that gained
+    /// a role.
+    pub(super) fn broker(&self) -> Option<i32> {
+        match self.cause {
+            Cause::Created | Cause::Deleted => None,
+            Cause::PreferredElection => self.leader,
+            _ if self.is_leader_change() => self.previous_leader.or(self.leader),
+            _ => self.isr_removed.first().or(self.isr_added.first()).copied(),
+        }
+    }
+
     pub(crate) fn partition_name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }

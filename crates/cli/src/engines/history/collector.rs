@@ -3,14 +3,19 @@
 use std::collections::VecDeque;
 
 use jiff::Timestamp;
-use klamm_metadata::{ApplyError, Image, Partition, Record, Topic};
+use klamm_metadata::{ApplyError, ConfigResourceKind, Image, Partition, Record, Topic};
+use klamm_protocol::data::metadata::ConfigRecord;
 use klamm_protocol::{BrokerId, PartitionIndex};
 
 use super::cause::{BrokerEvent, Cause, Evidence, Transition};
 use super::change::{Change, leader_id};
+use super::events::{EventKind, Grouper};
 use super::filter::Filter;
+use super::min_isr::{MIN_INSYNC_REPLICAS, MinIsr};
+use super::range::{Source, TimeRange};
 use super::replay::{Entry, History, LogRange};
-use super::summary::Summarizer;
+use super::selection::Selection;
+use super::summary::{ControllerChange, Summarizer};
 
 /// Consecutive `PartitionChangeRecord`s are treated as one group, called a run. A broker state
 /// change, such as fencing, directly before or after a run may be its cause. Batch boundaries are
@@ -26,6 +31,8 @@ pub(super) struct Collector<'a> {
     changes: VecDeque<Change>,
     omitted: usize,
     summarizer: Summarizer<'a>,
+    grouper: Grouper<'a>,
+    selection: Selection,
 }
 
 impl<'a> Collector<'a> {
@@ -37,12 +44,22 @@ impl<'a> Collector<'a> {
             changes: VecDeque::new(),
             omitted: 0,
             summarizer: Summarizer::new(filter),
+            grouper: Grouper::new(filter),
+            selection: Selection::new(filter),
         }
     }
 
     /// Notes the metadata before the first record, which was written at `time`.
     pub(super) fn start(&mut self, image: &Image, time: Timestamp) {
-        self.summarizer.start(image, time);
+        for topic in image.topics().iter() {
+            for (PartitionIndex(index), state) in topic.partitions() {
+                self.selection.add(self.filter, topic.name(), index);
+                if self.filter.matches_partition(topic.name(), index) {
+                    self.summarizer
+                        .start(image.configs(), topic, index, state, time);
+                }
+            }
+        }
     }
 
     /// Collects the changes that `entry` causes. `image` is the metadata before that record. A
@@ -61,6 +78,8 @@ impl<'a> Collector<'a> {
             Record::Partition(record) => {
                 if let Some(topic) = topics.by_id(record.topic_id) {
                     let after = Partition::from_record(record)?;
+                    self.selection
+                        .add(self.filter, topic.name(), record.partition_id);
                     self.compare(image, entry, topic, record.partition_id, &after);
                 }
             }
@@ -82,6 +101,31 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
+    /// Compares the ISRs with a min ISR that `record` has changed. `image` includes that record.
+    pub(super) fn reconfigure(&mut self, image: &Image, entry: &Entry, record: &ConfigRecord) {
+        if &*record.name != MIN_INSYNC_REPLICAS {
+            return;
+        }
+        let topics = match ConfigResourceKind(record.resource_type) {
+            ConfigResourceKind::TOPIC => {
+                Vec::from_iter(image.topics().by_name(&record.resource_name))
+            }
+            _ => Vec::from_iter(image.topics().iter()),
+        };
+        for topic in topics {
+            for (PartitionIndex(index), state) in topic.partitions() {
+                if self.filter.matches_partition(topic.name(), index) {
+                    self.check_min_isr(image, entry, topic, index, state);
+                }
+            }
+        }
+    }
+
+    pub(super) fn change_controller(&mut self, change: ControllerChange) {
+        self.grouper.add_controller_change(&change);
+        self.summarizer.add_controller_change(change);
+    }
+
     /// Ends the current run. `following` is the broker state change, if any, in the next record.
     /// If it takes a broker offline, it explains why that broker just lost its leaderships and
     /// left its ISRs.
@@ -93,16 +137,27 @@ impl<'a> Collector<'a> {
             }
             self.add(change);
         }
+        if following.is_some() {
+            self.grouper.close_all();
+        }
         self.preceding = following;
     }
 
-    pub(super) fn finish(mut self, log: LogRange) -> History {
+    /// `now` is the time at which the read began.
+    pub(super) fn finish(mut self, log: LogRange, source: Source, now: Timestamp) -> History {
         self.end_run(None);
+        let range = TimeRange::new(self.filter, &log, source, now);
+        let last = log.end_time.unwrap_or(now);
+        let until = self.filter.until.unwrap_or(Timestamp::MAX);
+        let end = range.end_time.unwrap_or(last.min(until));
         History {
-            summary: self.summarizer.finish(log.end_time),
             log,
+            range,
             omitted: self.omitted,
+            summary: self.summarizer.finish(end),
             changes: self.changes,
+            events: self.grouper.finish(),
+            selection: self.selection,
         }
     }
 
@@ -119,6 +174,8 @@ impl<'a> Collector<'a> {
         if !self.filter.matches_partition(topic.name(), index) {
             return;
         }
+        self.check_min_isr(image, entry, topic, index, after);
+
         let mut change = Change::created((entry.offset, entry.time), topic, index, after);
         let Some(before) = topic.partition(PartitionIndex(index)) else {
             return self.add(change);
@@ -144,6 +201,33 @@ impl<'a> Collector<'a> {
         }
     }
 
+    /// Notes whether a selected partition is below its min ISR in its new state, `after`.
+    fn check_min_isr(
+        &mut self,
+        image: &Image,
+        entry: &Entry,
+        topic: &Topic,
+        index: i32,
+        after: &Partition,
+    ) {
+        let (key, name) = ((topic.id(), index), topic.name());
+        let status = MinIsr::of(image.configs(), name, after);
+        if !self.summarizer.set_min_isr(key, name, status, entry.time) {
+            return;
+        }
+
+        let before = topic.partition(PartitionIndex(index)).unwrap_or(after);
+        let transition = Transition { before, after };
+        let (kind, broker) = match status {
+            MinIsr::Below => (EventKind::BelowMinIsr, transition.isr_removed().next()),
+            MinIsr::Met => (EventKind::MinIsrRestored, transition.isr_added().next()),
+            MinIsr::Unknown => return,
+        };
+        let position = (entry.offset, entry.time);
+        self.grouper
+            .add_min_isr(kind, broker.map(|id| id.0), position, (name, index));
+    }
+
     fn remove(&mut self, entry: &Entry, topic: &Topic) {
         for (PartitionIndex(index), before) in topic.partitions() {
             if self.filter.matches_partition(topic.name(), index) {
@@ -158,6 +242,7 @@ impl<'a> Collector<'a> {
 
     fn add(&mut self, change: Change) {
         self.summarizer.add(&change);
+        self.grouper.add_change(&change);
         if !self.filter.shows(&change) {
             return;
         }

@@ -6,12 +6,14 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use klamm_explain::log::{Cutter, Tail};
 use klamm_metadata::Image;
 use klamm_protocol::records::RecordBatch;
 use klamm_raft::METADATA_TOPIC;
 
 use super::filter::Filter;
+use super::range::Source;
 use super::replay::{History, Replay};
 use crate::connect::metadata_log::{ReplayError, SnapshotLoader};
 use crate::ui::errors::Problem;
@@ -27,6 +29,7 @@ pub(crate) fn read(
     filter: &Filter,
     out: &Output,
 ) -> Result<(History, Option<Problem>), Problem> {
+    let now = Timestamp::now();
     let files = LogFiles::list(dir).map_err(|error| {
         Problem::misuse(format!("failed to list {}", dir.display()))
             .because(error.to_string())
@@ -70,7 +73,7 @@ pub(crate) fn read(
                     Err(corrupt(path, format!("byte {at}: {why}")))
                 }
             });
-    Ok((replay.finish(), result.err()))
+    Ok((replay.finish(Source::Directory, now), result.err()))
 }
 
 /// Segments by base offset, and snapshots by end offset.

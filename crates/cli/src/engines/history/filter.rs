@@ -41,14 +41,14 @@ pub(crate) struct Filter {
     /// Only changes at or after this time: 2026-03-01T14:30+01:00, 2026-03-01 (UTC), or 2h (ago).
     #[arg(long, value_name = "TIME")]
     #[arg(value_parser = |text: &str| parse_time(text, Timestamp::now()))]
-    pub(super) since: Option<Timestamp>,
+    pub(crate) since: Option<Timestamp>,
 
     /// Only changes before this time.
     #[arg(long, value_name = "TIME")]
     #[arg(value_parser = |text: &str| parse_time(text, Timestamp::now()))]
     pub(crate) until: Option<Timestamp>,
 
-    /// Only the latest N matching changes.
+    /// Only the latest N matching changes, or events on a terminal.
     #[arg(long, value_name = "N", default_value = "10000")]
     pub(crate) limit: NonZeroUsize,
 }
@@ -65,8 +65,7 @@ impl Filter {
     }
 
     pub(crate) fn shows_isr(&self) -> bool {
-        let is_of_isr = |cause: &Cause| matches!(cause, Cause::IsrShrink | Cause::IsrExpand);
-        self.isr || self.causes.iter().any(is_of_isr)
+        self.isr || self.causes.iter().any(|cause| cause.is_isr_only())
     }
 
     pub(crate) fn selects_brokers(&self) -> bool {
@@ -77,13 +76,25 @@ impl Filter {
         !self.causes.is_empty()
     }
 
+    pub(crate) fn selects_partitions(&self) -> bool {
+        !self.partitions.is_empty()
+    }
+
+    pub(crate) fn selects_only_unclean(&self) -> bool {
+        self.causes == [Cause::UncleanElection]
+    }
+
     /// Whether to list a change of a selected partition.
     pub(super) fn shows(&self, change: &Change) -> bool {
+        self.matches_change(change, self.shows_isr())
+    }
+
+    pub(super) fn matches_change(&self, change: &Change, includes_isr: bool) -> bool {
         let leaders = [change.previous_leader, change.leader];
         let mut members = change.isr_added.iter().chain(&change.isr_removed);
         let is_relevant = (change.is_leader_change()
             && leaders.iter().any(|&id| self.matches_leader(id)))
-            || (self.shows_isr() && members.any(|&id| self.matches_leader(Some(id))));
+            || (includes_isr && members.any(|&id| self.matches_leader(Some(id))));
         let has_cause = self.causes.is_empty()
             || self.causes.contains(&change.cause)
             || (change.unclean && self.causes.contains(&Cause::UncleanElection));
@@ -113,8 +124,15 @@ fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
         let time: civil::DateTime = text.parse().ok()?;
         Offset::UTC.to_timestamp(time).ok()
     };
-    let ago = || now.checked_sub(duration::signed(text)?.abs()).ok();
-    let time = text.parse().ok().or_else(in_utc).or_else(ago);
+    if let Some(time) = text.parse().ok().or_else(in_utc) {
+        return Ok(time);
+    }
+
+    // The duration parser would read a time of day, such as 11:30:00, as 11.5 hours.
+    if text.contains(':') {
+        return Err("expected a date and a time, such as 2026-03-01T14:30Z; an age has no colon");
+    }
+    let time = duration::signed(text).and_then(|age| now.checked_sub(age.abs()).ok());
     time.ok_or("expected a time such as 2026-03-01T14:30Z, or an age such as 30m, 2h or 7d")
 }
 
@@ -133,7 +151,15 @@ mod tests {
                 "time {text} was parsed incorrectly"
             );
         }
-        for text in ["", "5", "2026-02-30", "2026-03-01T01:00[Europe/Vienna]"] {
+        let times_of_day = [
+            "11:30",
+            "11:30:00",
+            "11:30:00.250",
+            "11:30:00Z",
+            "1d 11:30:00",
+        ];
+        let others = ["", "5", "2026-02-30", "2026-03-01T01:00[Europe/Vienna]"];
+        for text in times_of_day.into_iter().chain(others) {
             assert!(
                 parse_time(text, now).is_err(),
                 "time {text} must be rejected"

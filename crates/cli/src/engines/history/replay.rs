@@ -5,22 +5,33 @@ use std::collections::VecDeque;
 use jiff::Timestamp;
 use klamm_metadata::{ApplyError, Image, Loader, Record};
 use klamm_protocol::records::{DecompressLimit, RecordBatch};
+use klamm_raft::ControlRecord;
 use serde::Serialize;
 
 use super::change::Change;
 use super::collector::Collector;
+use super::events::Events;
 use super::filter::Filter;
-use super::summary::Summary;
+use super::outages::millis_between;
+use super::range::{Source, TimeRange};
+use super::selection::Selection;
+use super::summary::{ControllerChange, Summary};
 use crate::connect::metadata_log::ReplayError;
 
 /// The changes that match the command's filter, in log order.
 #[derive(Debug, Serialize)]
 pub(crate) struct History {
     pub(crate) log: LogRange,
+    pub(crate) range: TimeRange,
     /// The number of older matching changes that were dropped because of `--limit`.
     pub(crate) omitted: usize,
     pub(crate) summary: Summary,
     pub(crate) changes: VecDeque<Change>,
+    /// Covers all matching changes, including the omitted ones.
+    #[serde(skip)]
+    pub(crate) events: Events,
+    #[serde(skip)]
+    pub(crate) selection: Selection,
 }
 
 /// The part of the log that was replayed.
@@ -91,6 +102,10 @@ impl<'a> Replay<'a> {
         if found != expected && !(is_first && found <= expected.max(1)) {
             return Err(ReplayError::Gap { expected, found });
         }
+        let control_records = match header.attributes.is_control() {
+            true => ControlRecord::read(batch)?,
+            false => Vec::new(),
+        };
         for record in batch.records(DecompressLimit::DEFAULT)?.iter() {
             let record = record?;
             let (offset, millis) = (record.offset().0, record.timestamp());
@@ -103,15 +118,34 @@ impl<'a> Replay<'a> {
                 true => None,
                 false => Some(Record::decode(&record.value_bytes().unwrap_or_default())?),
             };
+            let gap_ms = self.log.end_time.map(|last| millis_between(last, time));
             self.advance(offset, time, record)?;
+
+            // Offset 0 has the quorum's first election, which replaces no controller.
+            let control = control_records.iter().find(|(at, _)| at.0 == offset);
+            if let Some((_, ControlRecord::LeaderChange(election))) = control
+                && offset > 0
+            {
+                self.collector.change_controller(ControllerChange {
+                    time,
+                    offset,
+                    controller: election.leader_id,
+                    epoch: header.partition_leader_epoch.0,
+                    gap_ms,
+                });
+            }
         }
         Ok(())
     }
 
     /// Returns the collected changes. Changes in an unfinished metadata transaction are
-    /// excluded.
-    pub(crate) fn finish(self) -> History {
-        self.collector.finish(self.log)
+    /// excluded. `now` is the time at which the read began.
+    pub(super) fn finish(mut self, source: Source, now: Timestamp) -> History {
+        // The snapshot may show an outage although no record follows it.
+        if self.log.start_time.is_none() {
+            self.collector.start(&self.image, now);
+        }
+        self.collector.finish(self.log, source, now)
     }
 
     /// Replays one record. `record` is `None` for a control record.
@@ -158,6 +192,9 @@ impl<'a> Replay<'a> {
                 self.collector
                     .observe(&self.image, &entry, name.as_deref())?;
                 self.image.apply(&entry.record)?;
+                if let Record::Config(record) = &entry.record {
+                    self.collector.reconfigure(&self.image, &entry, record);
+                }
             }
         }
         Ok(())

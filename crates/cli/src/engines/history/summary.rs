@@ -3,43 +3,52 @@
 //! `--broker`, `--cause` and `--limit` do not apply: a narrow listing must not hide an outage.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use jiff::Timestamp;
-use klamm_metadata::Image;
-use klamm_protocol::Uuid;
+use klamm_metadata::{Configs, Partition, Topic};
 use serde::Serialize;
 
 use super::cause::Cause;
 use super::change::Change;
 use super::filter::Filter;
+use super::min_isr::MinIsr;
+use super::outages::{OutageTracker, Outages, PartitionKey};
 
-#[derive(Debug, Default, Serialize)]
+const MAX_CONTROLLER_CHANGES: usize = 100;
+
+#[derive(Debug, Serialize)]
 pub(crate) struct Summary {
     pub(crate) unclean_elections: usize,
-    pub(crate) leaderless: Leaderless,
+    pub(crate) leaderless: Outages,
+    /// Covers the topics whose min ISR is known. `None` if only other topics can have been below.
+    pub(crate) below_min_isr: Option<Outages>,
+    /// The topics that had an incomplete ISR while the log did not have their min ISR.
+    pub(crate) unknown_min_isr_topics: Vec<String>,
+    /// The brokers that lost a role without a controlled shutdown. The log does not show how much
+    /// earlier they failed.
+    pub(crate) failed_brokers: BTreeSet<i32>,
+    pub(crate) controller_changes: ControllerChanges,
     /// The broker with the most departures comes first.
     pub(crate) isr_departures: Vec<IsrDepartures>,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Leaderless {
-    /// The time during which at least one partition had no leader.
-    pub(crate) time_ms: i64,
-    /// How often a partition was without a leader.
-    pub(crate) periods: usize,
-    /// The number of partitions without a leader at the end of the time range.
-    pub(crate) ongoing: usize,
-    pub(crate) longest: Option<Period>,
+pub(crate) struct ControllerChanges {
+    pub(crate) count: usize,
+    /// In log order.
+    pub(crate) latest: VecDeque<ControllerChange>,
 }
 
-/// A period in which one partition had no leader.
+/// An election of the active controller, other than the cluster's first.
 #[derive(Debug, Serialize)]
-pub(crate) struct Period {
-    pub(crate) topic: String,
-    pub(crate) partition: i32,
-    pub(crate) start_time: Timestamp,
-    pub(crate) duration_ms: i64,
+pub(crate) struct ControllerChange {
+    pub(crate) time: Timestamp,
+    pub(crate) offset: i64,
+    pub(crate) controller: i32,
+    pub(crate) epoch: i32,
+    /// The time since the preceding record, if that was read.
+    pub(crate) gap_ms: Option<i64>,
 }
 
 /// How often a broker left the ISR of a partition, other than by a reassignment.
@@ -51,56 +60,63 @@ pub(crate) struct IsrDepartures {
     pub(crate) shrinks: usize,
 }
 
-/// Builds a [`Summary`]. It keeps one entry per broker and per partition that is leaderless now.
+/// Builds a [`Summary`].
 pub(super) struct Summarizer<'a> {
     filter: &'a Filter,
-    summary: Summary,
+    unclean_elections: usize,
+    leaderless: OutageTracker<'a>,
+    below_min_isr: OutageTracker<'a>,
+    unknown_min_isr: OutageTracker<'a>,
+    failed_brokers: BTreeSet<i32>,
+    controller_changes: ControllerChanges,
     departures: BTreeMap<i32, IsrDepartures>,
-    /// The topic name of each leaderless partition, and when the partition lost its leader.
-    leaderless: BTreeMap<(Uuid, i32), (String, Timestamp)>,
-    /// When `leaderless` last became non-empty.
-    outage_start: Timestamp,
 }
 
 impl<'a> Summarizer<'a> {
     pub(super) fn new(filter: &'a Filter) -> Self {
         Self {
             filter,
-            summary: Summary::default(),
+            unclean_elections: 0,
+            leaderless: OutageTracker::new(filter),
+            below_min_isr: OutageTracker::new(filter),
+            unknown_min_isr: OutageTracker::new(filter),
+            failed_brokers: BTreeSet::new(),
+            controller_changes: ControllerChanges::default(),
             departures: BTreeMap::new(),
-            leaderless: BTreeMap::new(),
-            outage_start: Timestamp::MIN,
         }
     }
 
-    /// Counts the partitions that have no leader in `image` as leaderless from `time`.
-    pub(super) fn start(&mut self, image: &Image, time: Timestamp) {
-        for topic in image.topics().iter() {
-            for (index, state) in topic.partitions() {
-                if state.leader().known().is_none()
-                    && self.filter.matches_partition(topic.name(), index.0)
-                {
-                    self.open((topic.id(), index.0), topic.name(), time);
-                }
-            }
-        }
+    /// Notes the state of a selected partition before the first record, which has this `time`.
+    pub(super) fn start(
+        &mut self,
+        configs: &Configs,
+        topic: &Topic,
+        index: i32,
+        state: &Partition,
+        time: Timestamp,
+    ) {
+        let (key, name) = ((topic.id(), index), topic.name());
+        let is_leaderless = state.leader().known().is_none();
+        self.leaderless.set(key, name, is_leaderless, time);
+        self.set_min_isr(key, name, MinIsr::of(configs, name, state), time);
     }
 
     /// Counts a change of a selected partition. Changes must be added in log order.
     pub(super) fn add(&mut self, change: &Change) {
-        if self.filter.until.is_some_and(|until| change.time >= until) {
+        let (key, time) = ((change.topic_id, change.partition), change.time);
+        self.leaderless
+            .set(key, &change.topic, change.is_leaderless(), time);
+        if change.cause == Cause::Deleted {
+            self.set_min_isr(key, &change.topic, MinIsr::Met, time);
+        }
+        if !self.filter.matches_time(time) {
             return;
         }
-        let key = (change.topic_id, change.partition);
-        if change.is_leaderless() {
-            self.open(key, &change.topic, change.time);
-        } else {
-            self.close(key, change.time);
+
+        self.unclean_elections += usize::from(change.unclean);
+        if change.cause.is_broker_outage() && change.cause != Cause::ControlledShutdown {
+            self.failed_brokers.extend(change.broker());
         }
-        if !self.filter.matches_time(change.time) {
-            return;
-        }
-        self.summary.unclean_elections += usize::from(change.unclean);
         if change.cause != Cause::Reassignment {
             for &broker in &change.isr_removed {
                 let departures = self.departures.entry(broker).or_default();
@@ -111,63 +127,48 @@ impl<'a> Summarizer<'a> {
         }
     }
 
-    /// `log_end` is the time of the last record.
-    pub(super) fn finish(mut self, log_end: Option<Timestamp>) -> Summary {
-        self.summary.leaderless.ongoing = self.leaderless.len();
-        if let Some(log_end) = log_end {
-            let end = log_end.min(self.filter.until.unwrap_or(Timestamp::MAX));
-            // A partition that is still leaderless counts even if the log ends before `--since`.
-            let end = end.max(self.since());
-            while let Some(&key) = self.leaderless.keys().next() {
-                self.close(key, end);
-            }
+    /// Returns whether the partition's time below the min ISR starts or ends.
+    pub(super) fn set_min_isr(
+        &mut self,
+        key: PartitionKey,
+        topic: &str,
+        status: MinIsr,
+        time: Timestamp,
+    ) -> bool {
+        self.unknown_min_isr
+            .set(key, topic, status == MinIsr::Unknown, time);
+        self.below_min_isr
+            .set(key, topic, status == MinIsr::Below, time)
+    }
+
+    pub(super) fn add_controller_change(&mut self, change: ControllerChange) {
+        if !self.filter.matches_time(change.time) {
+            return;
         }
+        let changes = &mut self.controller_changes;
+        changes.count += 1;
+        if changes.latest.len() == MAX_CONTROLLER_CHANGES {
+            changes.latest.pop_front();
+        }
+        changes.latest.push_back(change);
+    }
+
+    /// `end` is the end of the time range.
+    pub(super) fn finish(self, end: Timestamp) -> Summary {
+        let below_min_isr = self.below_min_isr.finish(end);
+        let unknown_min_isr_topics = self.unknown_min_isr.finish(end).topics;
+        let is_known = below_min_isr.periods > 0 || unknown_min_isr_topics.is_empty();
+
         let mut isr_departures = Vec::from_iter(self.departures.into_values());
         isr_departures.sort_by_key(|departures| Reverse(departures.count));
         Summary {
+            unclean_elections: self.unclean_elections,
+            leaderless: self.leaderless.finish(end),
+            below_min_isr: is_known.then_some(below_min_isr),
+            unknown_min_isr_topics,
+            failed_brokers: self.failed_brokers,
+            controller_changes: self.controller_changes,
             isr_departures,
-            ..self.summary
-        }
-    }
-
-    fn since(&self) -> Timestamp {
-        self.filter.since.unwrap_or(Timestamp::MIN)
-    }
-
-    fn open(&mut self, key: (Uuid, i32), topic: &str, time: Timestamp) {
-        if self.filter.until.is_some_and(|until| time >= until) {
-            return;
-        }
-        let start = time.max(self.since());
-        if self.leaderless.is_empty() {
-            self.outage_start = start;
-        }
-        let entry = self.leaderless.entry(key);
-        entry.or_insert_with(|| (topic.to_owned(), start));
-    }
-
-    fn close(&mut self, key: (Uuid, i32), end: Timestamp) {
-        let Some((topic, start_time)) = self.leaderless.remove(&key) else {
-            return;
-        };
-        if end < self.since() {
-            return;
-        }
-        // The clocks of successive controllers can disagree.
-        let since = |start: Timestamp| (end.as_millisecond() - start.as_millisecond()).max(0);
-        let total = &mut self.summary.leaderless;
-        total.periods += 1;
-        if self.leaderless.is_empty() {
-            total.time_ms = total.time_ms.saturating_add(since(self.outage_start));
-        }
-        let duration_ms = since(start_time);
-        if (total.longest.as_ref()).is_none_or(|longest| duration_ms > longest.duration_ms) {
-            total.longest = Some(Period {
-                topic,
-                partition: key.1,
-                start_time,
-                duration_ms,
-            });
         }
     }
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::cause::Cause::{self, *};
 use super::super::cause::{FENCE, UNFENCE};
-use super::{Filter, History, Image, Record, Replay, Timestamp};
+use super::{Filter, History, Image, Record, Replay, Source, Timestamp};
 
 const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
 
@@ -58,7 +58,7 @@ fn history_after(snapshot: &[Record], flags: &str, records: &[Record]) -> Histor
         let time = Timestamp::from_second(offset).unwrap();
         replay.advance(offset, time, Some(record)).unwrap();
     }
-    replay.finish()
+    replay.finish(Source::Directory, Timestamp::UNIX_EPOCH)
 }
 
 fn causes(records: &[Record]) -> Vec<Cause> {
