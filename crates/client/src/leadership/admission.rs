@@ -54,7 +54,7 @@ use std::time::Duration;
 use klamm_plan::policy::Evidence;
 use klamm_plan::{Cluster, Partition, View};
 
-pub(super) use self::compare::{Accepted, Role, compare, is_retention, logs};
+pub(super) use self::compare::{Accepted, Finding, Part, Role, compare, is_retention, logs};
 use self::compare::{Comparison, compare_listeners};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
@@ -144,24 +144,28 @@ pub(super) async fn admit<C: Command>(
 
     let mut warnings = Vec::new();
     if let Some(policy) = &candidate.policy {
-        let comparison = probe_listeners(admin, view, &candidate, policy, &search).await;
+        let (comparison, suspicion) =
+            probe_listeners(admin, view, &candidate, policy, &search).await;
         let decision = comparison.decide(candidate.broker, policy.command);
         if !decision.is_admitted() {
             return Ok(Some(decision));
         }
         warnings = decision.warnings;
 
-        let mut has_tolerated_difference = !comparison.objections.is_empty();
-        if let Some(suspicion) = comparison.suspicion {
+        let mut has_tolerated_difference = comparison
+            .findings
+            .iter()
+            .any(|finding| matches!(finding, Finding::Listener { .. }));
+        if let Some(suspicion) = suspicion {
             // The inter-broker listener appears broken. The trial must not wait for steady traffic,
             // because the ISRs of any partitions that the broker leads will soon shrink.
             candidate.tests_producers = false;
 
             if policy.refuses(Evidence::BrokenListener) {
-                candidate.doubt = Some(Doubt::Suspicion(suspicion.detail));
+                candidate.doubt = Some(Doubt::Suspicion(suspicion.to_string()));
             } else {
                 has_tolerated_difference = true;
-                warnings.push(suspicion.detail);
+                warnings.push(suspicion.to_string());
             }
         }
         if has_tolerated_difference {
@@ -176,14 +180,15 @@ pub(super) async fn admit<C: Command>(
     }))
 }
 
-/// Compares the listeners of `candidate` with those of the present leaders.
+/// Compares the listeners of `candidate` with those of the present leaders. The finding about the
+/// listener that a trial is about to test is only a suspicion, and is returned separately.
 async fn probe_listeners(
     admin: &Admin,
     view: &View,
     candidate: &Candidate,
     policy: &Policy,
     search: &Result<Search, NoTrial>,
-) -> Comparison {
+) -> (Comparison, Option<Finding>) {
     // A trial with traffic decides about the inter-broker listener, because only a failed trial
     // allows a drain.
     let tested = match search {
@@ -193,14 +198,16 @@ async fn probe_listeners(
 
     let incoming = [(candidate.broker, candidate.partitions.clone())].into();
     let tested = tested.as_deref();
-    Box::pin(compare_listeners(
-        admin,
-        view,
-        &incoming,
-        &policy.accepted,
-        tested,
-    ))
-    .await
+    let comparison = compare_listeners(admin, view, &incoming, &policy.accepted, tested);
+    let mut comparison = Box::pin(comparison).await;
+
+    let is_tested = |finding: &Finding| match finding {
+        Finding::Listener { name, .. } => tested == Some(name),
+        _ => false,
+    };
+    let position = comparison.findings.iter().position(is_tested);
+    let suspicion = position.map(|index| comparison.findings.remove(index));
+    (comparison, suspicion)
 }
 
 fn find<'c>(cluster: &'c Cluster, name: &TopicPartition) -> Option<&'c Partition> {

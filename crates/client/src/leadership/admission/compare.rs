@@ -2,6 +2,7 @@
 //! nothing in the cluster.
 
 mod effective;
+mod finding;
 mod listeners;
 pub(crate) mod logs;
 mod settings;
@@ -9,14 +10,12 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Command, Evidence};
-use klamm_plan::{
-    BrokerStatus, Cluster, Expectations, ReassignmentPlan, Refusals, Unverified, View,
-};
+use klamm_plan::{BrokerStatus, Cluster, Expectations, ReassignmentPlan, Refusals, View};
 use klamm_protocol::SmallString;
 
-use self::logs::LogFindings;
+pub(crate) use self::finding::{Finding, Part};
 pub(crate) use self::settings::{is_deleting, is_retention};
-use super::{Admission, AdmissionResult, AdmissionStep, Incoming, Policy, find};
+use super::{Admission, AdmissionResult, Incoming, Policy, find};
 use crate::leadership::boxed;
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -39,43 +38,10 @@ pub(crate) enum Role<'a> {
 }
 
 /// The result of [`compare`].
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Comparison {
-    /// The evidence against each broker.
-    pub(crate) objections: BTreeMap<BrokerId, Vec<Objection>>,
-    /// The settings and listeners that could not be read.
-    pub(crate) unverified: Vec<Unverified>,
-    /// The brokers whose settings are unverified because the user may not read them.
-    denied: BTreeSet<BrokerId>,
-    /// Whether [`Self::deleting`] may lack a broker, because a retention was not read.
-    has_unread_retention: bool,
-    /// The listeners that klamm cannot probe on a present leader either, as behind a firewall.
-    pub(crate) inconclusive: Vec<Unverified>,
-    /// The objection to the listener that a trial is about to test.
-    pub(super) suspicion: Option<Objection>,
-    /// The result of [`Self::add_logs`].
-    pub(crate) logs: BTreeMap<BrokerId, LogFindings>,
-    /// The brokers that delete records too early, and whether each does so by compaction.
-    pub(crate) deleting: BTreeMap<BrokerId, bool>,
+    pub(crate) findings: Vec<Finding>,
     pairs: Pairs,
-}
-
-/// A way in which a broker would not serve a partition as its present leader does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Objection {
-    pub(crate) step: AdmissionStep,
-    /// The key or the listener's name by which it can be [`Accepted`].
-    pub(crate) name: String,
-    pub(crate) detail: String,
-}
-
-impl Objection {
-    pub(crate) fn evidence(&self) -> Evidence {
-        match self.step {
-            AdmissionStep::Listeners => Evidence::BrokenListener,
-            _ => Evidence::HarmfulSetting,
-        }
-    }
 }
 
 /// For each broker, the present leaders of its incoming partitions, with the topics of those.
@@ -91,13 +57,12 @@ pub(crate) async fn compare(
     role: Role<'_>,
 ) -> Comparison {
     let pairs = find_pairs(view, &view.cluster, incoming);
-    let mut result = Comparison::default();
-    settings::compare(admin, view, &pairs, policy, role, &mut result).await;
+    let mut findings = settings::compare(admin, view, &pairs, policy, role).await;
     if let Role::Replica(_) = role {
         let excluded = &policy.accepted.listeners;
-        listeners::compare(admin, view, &pairs, excluded, None, &mut result).await;
+        findings.extend(listeners::compare(admin, view, &pairs, excluded, None).await);
     }
-    Comparison { pairs, ..result }
+    Comparison { findings, pairs }
 }
 
 /// Like [`compare`], but only for the listeners. A trial is about to use the `tested` one.
@@ -110,9 +75,8 @@ pub(super) async fn compare_listeners(
 ) -> Comparison {
     let pairs = find_pairs(view, &view.cluster, incoming);
     let excluded = &accepted.listeners;
-    let mut result = Comparison::default();
-    listeners::compare(admin, view, &pairs, excluded, tested, &mut result).await;
-    Comparison { pairs, ..result }
+    let findings = listeners::compare(admin, view, &pairs, excluded, tested).await;
+    Comparison { findings, pairs }
 }
 
 /// Compares the settings of `broker` for every partition of `cluster` that it follows.
@@ -124,9 +88,8 @@ pub(super) async fn compare_hosted(
     policy: &Policy,
 ) -> Comparison {
     let pairs = find_pairs(view, cluster, &[(broker, hosted(cluster, broker))].into());
-    let mut result = Comparison::default();
-    settings::compare(admin, view, &pairs, policy, Role::Leader, &mut result).await;
-    Comparison { pairs, ..result }
+    let findings = settings::compare(admin, view, &pairs, policy, Role::Leader).await;
+    Comparison { findings, pairs }
 }
 
 fn hosted(cluster: &Cluster, broker: BrokerId) -> Vec<TopicPartition> {
@@ -172,10 +135,6 @@ pub(super) fn find_peer<'r>(
         .find(|&id| id != broker && view.status(id).is_some_and(BrokerStatus::responds))
 }
 
-fn not_verified(item: &Unverified) -> String {
-    format!("not verified: {item}")
-}
-
 fn brokers_of(pairs: &Pairs) -> BTreeSet<BrokerId> {
     let leaders = pairs.values().flat_map(BTreeMap::keys);
     pairs.keys().chain(leaders).copied().collect()
@@ -192,10 +151,11 @@ impl Comparison {
         policy: &Policy,
         refusals: &mut Refusals,
     ) {
+        let deleting = self.deleting();
         let mut unrecorded = Incoming::new();
         for (&broker, names) in incoming {
             if policy.refuses(Evidence::HarmfulSetting)
-                && let Some(&compacts) = self.deleting.get(&broker)
+                && let Some(&compacts) = deleting.get(&broker)
             {
                 refusals.insert(broker, compacts);
             } else if refusals.contains(broker) {
@@ -203,57 +163,55 @@ impl Comparison {
                 let is_incoming = |name: &TopicPartition| names.contains(name);
                 let found =
                     logs::compare_refused(admin, view, broker, is_incoming, policy, refusals);
-                let mut found = boxed(found).await;
-                if let Some((evidence, _)) = &mut found.unverified {
-                    *evidence = Evidence::RecordedRefusal;
+                for mut finding in boxed(found).await {
+                    // The record stands until the logs are proven to be complete.
+                    if let Finding::Unverified { evidence, .. } = &mut finding {
+                        *evidence = Evidence::RecordedRefusal;
+                    }
+                    self.findings.push(finding);
                 }
-                self.logs.insert(broker, found);
             } else {
                 unrecorded.insert(broker, names.clone());
             }
         }
 
         let found = logs::compare_incoming(admin, view, &unrecorded, policy);
-        self.logs.extend(boxed(found).await);
+        self.findings.extend(boxed(found).await);
     }
 
     /// Defers `broker` if `command` refuses one of its findings. The others become warnings.
     pub(crate) fn decide(&self, broker: BrokerId, command: Command) -> Admission {
-        let mut admission = Admission::compared(broker);
-        let mut grounds = Vec::new();
-        for (evidence, step, detail) in self.findings(broker) {
-            if command.refuses(evidence) {
-                admission.step = admission.step.or(step);
-                grounds.push(detail);
-            } else {
-                admission.warnings.push(detail);
-            }
-        }
-        if !grounds.is_empty() {
-            let awaits_logs = self.logs.get(&broker).is_some_and(|logs| {
-                let unverified = logs.unverified.as_ref();
-                logs.is_transient
-                    && unverified.is_some_and(|(evidence, _)| command.refuses(*evidence))
-            });
-            admission.is_transient = awaits_logs && grounds.len() == 1;
-            admission.result = AdmissionResult::Deferred;
-            admission.detail = grounds.join("; ");
-        }
+        let findings = self.findings_about(broker);
+        let (grounds, tolerated): (Vec<&Finding>, Vec<_>) = findings
+            .iter()
+            .partition(|finding| finding.is_refused_by(command));
 
-        admission.settings = self
-            .objections_to(broker)
-            .filter(|objection| objection.step == AdmissionStep::Settings)
-            .filter_map(|objection| settings::key(&objection.name))
-            .collect();
-        if let Some(logs) = self.logs.get(&broker) {
-            admission.missing_records = logs.objection.clone().map(|(missing, _)| missing.into());
-            admission.possible_loss = logs.warning.as_ref().map(|(loss, _)| *loss);
-            admission.needs_topic_configs = logs.needs_topic_configs;
+        let mut admission = summarize(broker, &findings);
+        admission.warnings = describe(&tolerated);
+        if let Some(first) = grounds.first() {
+            admission.result = AdmissionResult::Deferred;
+            admission.step = first.step();
+            admission.detail = describe(&grounds).join("; ");
+            admission.is_transient = grounds.iter().all(|ground| ground.is_transient());
         }
         admission
-            .warnings
-            .extend(self.inconclusive.iter().map(not_verified));
-        admission
+    }
+
+    /// Returns the brokers that delete records too early, and whether each does so by compaction.
+    pub(crate) fn deleting(&self) -> BTreeMap<BrokerId, bool> {
+        let mut deleting = BTreeMap::<_, bool>::new();
+        for (broker, compacts) in self.findings.iter().filter_map(Finding::deleting_broker) {
+            *deleting.entry(broker).or_default() |= compacts;
+        }
+        deleting
+    }
+
+    /// Whether every compared broker is known to retain records for as long as its leaders do.
+    fn proves_retention(&self) -> bool {
+        self.findings.iter().all(|finding| match finding {
+            Finding::Unverified { part, .. } => *part != Part::Settings,
+            finding => finding.deleting_broker().is_none(),
+        })
     }
 
     /// Returns the warning about a `broker` that deletes records of partitions that it follows, and
@@ -263,71 +221,65 @@ impl Comparison {
         broker: BrokerId,
         refusals: &mut Refusals,
     ) -> Option<Admission> {
-        refusals.insert(broker, *self.deleting.get(&broker)?);
+        refusals.insert(broker, *self.deleting().get(&broker)?);
 
-        let (settings, warnings): (Vec<_>, _) = self
-            .objections_to(broker)
-            .filter(|objection| is_retention(&objection.name))
-            .filter_map(|found| Some((settings::key(&found.name)?, found.detail.clone())))
-            .unzip();
+        let mut findings = self.findings_about(broker);
+        findings.retain(|finding| finding.deleting_broker().is_some());
         Some(Admission {
-            settings: settings.into(),
-            warnings,
-            ..Admission::compared(broker)
+            warnings: describe(&findings),
+            ..summarize(broker, &findings)
         })
     }
 
-    /// Classifies an item of [`Self::unverified`].
-    pub(crate) fn evidence_of(&self, item: &Unverified) -> Evidence {
-        if item.broker.is_some_and(|id| self.denied.contains(&id)) {
-            Evidence::DeniedSettings
-        } else {
-            Evidence::Unreadable
-        }
-    }
+    /// Returns the findings that concern `broker`. Those that prove a fault come first.
+    fn findings_about(&self, id: BrokerId) -> Vec<&Finding> {
+        let leaders = self.pairs.get(&id);
+        let is_compared =
+            |other| other == id || leaders.is_some_and(|all| all.contains_key(&other));
+        let concerns = |finding: &&Finding| match finding {
+            Finding::Setting { broker, .. }
+            | Finding::Listener { broker, .. }
+            | Finding::Gaps { broker, .. }
+            | Finding::ExcusedGaps { broker, .. } => *broker == id,
+            Finding::Unverified { part, item, .. } => match part {
+                Part::Logs { .. } => item.broker == Some(id),
+                _ => item.broker.is_none_or(is_compared),
+            },
+            Finding::Inconclusive(_) => true,
+        };
 
-    /// Lists the findings about `broker`. Only one that proves a fault has a step.
-    fn findings(&self, broker: BrokerId) -> Vec<(Evidence, Option<AdmissionStep>, String)> {
-        let mut findings = Vec::new();
-        for objection in self.objections_to(broker) {
-            let detail = objection.detail.clone();
-            findings.push((objection.evidence(), Some(objection.step), detail));
-        }
-
-        let no_logs = LogFindings::default();
-        let logs = self.logs.get(&broker).unwrap_or(&no_logs);
-        if let Some((_, detail)) = &logs.objection {
-            let step = Some(AdmissionStep::Logs);
-            findings.push((logs.objection_evidence(), step, detail.clone()));
-        }
-        if let Some((evidence, item)) = &logs.unverified {
-            findings.push((*evidence, None, not_verified(item)));
-        }
-
-        let leaders = self.pairs.get(&broker);
-        let is_compared = |id| id == broker || leaders.is_some_and(|all| all.contains_key(&id));
-        for item in &self.unverified {
-            if item.broker.is_none_or(is_compared) {
-                findings.push((self.evidence_of(item), None, not_verified(item)));
-            }
-        }
-
-        if let Some((_, detail)) = &logs.warning {
-            findings.push((Evidence::ExcusedGap, None, detail.clone()));
-        }
+        let mut findings: Vec<_> = self.findings.iter().filter(concerns).collect();
+        findings.sort_by_key(|finding| finding.step().is_none());
         findings
     }
+}
 
-    fn objections_to(&self, broker: BrokerId) -> impl Iterator<Item = &Objection> {
-        self.objections.get(&broker).into_iter().flatten()
-    }
-
-    /// Adds an objection, unless another leader has given rise to the same one.
-    fn object(&mut self, broker: BrokerId, step: AdmissionStep, name: &str, detail: String) {
-        let objections = self.objections.entry(broker).or_default();
-        if objections.iter().all(|known| known.name != name) {
-            let name = name.to_owned();
-            objections.push(Objection { step, name, detail });
+/// Returns an admission that has the data of `findings`, but no decision and no text.
+fn summarize(broker: BrokerId, findings: &[&Finding]) -> Admission {
+    let mut admission = Admission::compared(broker);
+    let mut settings = Vec::new();
+    for finding in findings {
+        match finding {
+            Finding::Setting { key, .. } => settings.push(*key),
+            Finding::Gaps { missing, .. } => {
+                admission.missing_records = Some(missing.clone().into());
+            }
+            Finding::ExcusedGaps { loss, .. } => admission.possible_loss = Some(*loss),
+            Finding::Unverified {
+                part:
+                    Part::Logs {
+                        needs_topic_configs,
+                        ..
+                    },
+                ..
+            } => admission.needs_topic_configs = *needs_topic_configs,
+            Finding::Listener { .. } | Finding::Unverified { .. } | Finding::Inconclusive(_) => {}
         }
     }
+    admission.settings = settings.into();
+    admission
+}
+
+fn describe(findings: &[&Finding]) -> Vec<String> {
+    findings.iter().map(ToString::to_string).collect()
 }

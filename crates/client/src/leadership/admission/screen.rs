@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_plan::policy::{Command, Evidence};
 use klamm_plan::{BrokerStatus, Move, Obstacle, Plan, Refusals, Step, View};
 
-use super::compare::{Role, compare, compare_hosted, find_peer};
+use super::compare::{Finding, Role, compare, compare_hosted, find_peer};
 use super::{Admission, Policy, find};
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -34,11 +34,10 @@ pub(crate) async fn screen(
 
     if policy.command == Command::OVERRIDE {
         // Such a run verifies nothing, so its preview shows only what it has found.
-        comparison.unverified.clear();
-        for logs in comparison.logs.values_mut() {
-            logs.unverified
-                .take_if(|(evidence, _)| *evidence != Evidence::RecordedRefusal);
-        }
+        comparison.findings.retain(|finding| match finding {
+            Finding::Unverified { evidence, .. } => *evidence == Evidence::RecordedRefusal,
+            _ => true,
+        });
     }
 
     incoming

@@ -6,7 +6,7 @@ use klamm_plan::{Refusals, Verdict};
 use super::{CheckOptions, CheckOutcome};
 use crate::Admin;
 use crate::leadership::admission::logs::has_healthy_leader;
-use crate::leadership::admission::{Incoming, Policy, Role, compare, successors};
+use crate::leadership::admission::{Finding, Incoming, Part, Policy, Role, compare, successors};
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
 
@@ -42,21 +42,21 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         // The verdict is "unverified" for whatever a strict check would refuse.
         let strict_form = Command::CheckStop { strict: !is_repair };
         let unverified = &mut outcome.assessment.unverified;
-        for item in std::mem::take(&mut comparison.unverified) {
-            let is_reported = unverified.iter().any(|other| other.broker == item.broker);
-            if !is_reported && strict_form.refuses(comparison.evidence_of(&item)) {
-                unverified.push(item);
+        comparison.findings.retain(|finding| {
+            let Finding::Unverified { part, item, .. } = finding else {
+                return true;
+            };
+
+            // The view already names a broker that cannot be read at all.
+            let is_reported = !matches!(part, Part::Logs { .. })
+                && unverified.iter().any(|other| other.broker == item.broker);
+            if !is_reported && finding.is_refused_by(strict_form) {
+                unverified.push(item.clone());
             } else {
-                outcome.notes.push(item);
+                outcome.notes.push(item.clone());
             }
-        }
-        for logs in comparison.logs.values_mut() {
-            match logs.unverified.take() {
-                Some((evidence, item)) if strict_form.refuses(evidence) => unverified.push(item),
-                Some((_, item)) => outcome.notes.push(item),
-                None => {}
-            }
-        }
+            false
+        });
 
         for broker in incoming.into_keys() {
             let admission = comparison.decide(broker, command);

@@ -190,7 +190,7 @@ async fn find_deleting(
 ) -> BTreeSet<BrokerId> {
     let policy = Policy::new(Command::OVERRIDE, clock);
     let comparison = Box::pin(compare(admin, view, incoming, &policy, Role::Leader)).await;
-    let mut deleting: BTreeSet<_> = comparison.deleting.into_keys().collect();
+    let mut deleting: BTreeSet<_> = comparison.deleting().into_keys().collect();
 
     // Responses are ordered, so an abandoned lookup must not share the drain's connections.
     let separate = Admin {

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Command, Evidence};
-use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
+use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule};
 
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
-use crate::leadership::admission::logs::{LogFindings, has_healthy_leader, read_gaps};
+use crate::leadership::admission::logs::{has_healthy_leader, read_gaps};
 use crate::leadership::admission::{
-    Accepted, Incoming, Policy, Role, compare, incoming, is_retention, replicas_of,
+    Accepted, Finding, Incoming, Part, Policy, Role, compare, incoming, is_retention, replicas_of,
 };
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
@@ -77,10 +77,11 @@ impl Reassigner<'_> {
         let policy = self.policy();
         let followers = incoming(view, removed.clone());
         let settings = compare(self.admin, view, &followers, &policy, Role::Leader).await;
+        let deleting = settings.deleting();
         let mut complete: BTreeSet<_> = removed.into_iter().collect();
         complete.retain(|(name, broker)| {
             let leader = find(&view.cluster, name).and_then(|partition| partition.leader);
-            leader == Some(*broker) || !settings.deleting.contains_key(broker)
+            leader == Some(*broker) || !deleting.contains_key(broker)
         });
         for (broker, report) in read_gaps(self.admin, view, &followers, &policy).await {
             for gap in report.wide_gaps() {
@@ -116,38 +117,27 @@ impl Reassigner<'_> {
         self.save(journal)?;
 
         // A strict run checks its missing evidence only at the start, but compares at each hand-over.
-        let is_failure = |item: &&Unverified| comparison.evidence_of(item) == Evidence::Unreadable;
-        let failure = comparison.unverified.iter().find(is_failure).cloned();
-
-        self.add_unverified(comparison.unverified);
-        comparison
-            .inconclusive
-            .retain(|item| !self.inconclusive.contains(item));
-        self.inconclusive.append(&mut comparison.inconclusive);
+        let failure = comparison
+            .findings
+            .iter()
+            .find_map(|finding| match finding {
+                Finding::Unverified {
+                    evidence: Evidence::Unreadable,
+                    item,
+                    ..
+                } if finding.is_refused_by(policy.command) => Some(item.clone()),
+                _ => None,
+            });
 
         let mut differences = Vec::new();
-        for (broker, objections) in comparison.objections {
-            for objection in objections {
-                if !policy.refuses(objection.evidence()) {
-                    self.warn(objection.detail);
-                    continue;
-                }
-                differences.push(Incompatibility {
-                    broker,
-                    step: objection.step,
-                    name: objection.name,
-                    detail: objection.detail,
-                    missing_records: None,
-                });
-            }
-        }
-        for (broker, found) in comparison.logs {
-            differences.extend(self.judge_logs(broker, found, &policy)?);
+        for finding in comparison.findings {
+            differences.extend(self.judge(finding, &policy)?);
         }
         if !differences.is_empty() {
+            differences.sort_by_key(|found| (found.step == AdmissionStep::Logs, found.broker));
             return Err(ReassignError::Incompatible(differences));
         }
-        if let Some(item) = failure.filter(|_| policy.refuses(Evidence::Unreadable)) {
+        if let Some(item) = failure {
             return Err(LeadershipError::unreadable(item.subject, item.reason).into());
         }
 
@@ -155,54 +145,79 @@ impl Reassigner<'_> {
         Ok(())
     }
 
-    /// Records the warnings about the logs of `broker`, and returns any evidence against it.
-    fn judge_logs(
+    /// Returns `finding` if it refuses its broker, and otherwise records it. Fails if it shows that
+    /// logs are unverified, and `policy` does not accept that.
+    fn judge(
         &mut self,
-        broker: BrokerId,
-        mut found: LogFindings,
+        finding: Finding,
         policy: &Policy,
     ) -> Result<Option<Incompatibility>, LeadershipError> {
-        if let Some((evidence, item)) = found.unverified.take() {
-            let is_accepted =
-                evidence == Evidence::WideGap && policy.accepted.keys.covers_key(RETENTION);
-            if policy.refuses(evidence) && !is_accepted {
-                let subject = format!("the logs of broker {broker}");
-                return Err(LeadershipError::unreadable(subject, item.reason));
+        let is_refused = finding.is_refused_by(policy.command);
+        let accepts = |key| policy.accepted.keys.covers_key(key);
+        let detail = finding.to_string();
+
+        let (broker, step, name, missing_records) = match finding {
+            Finding::Setting { broker, key, .. } => {
+                (broker, AdmissionStep::Settings, key.to_owned(), None)
             }
-            self.add_unverified(vec![item]);
-        }
+            Finding::Listener { broker, name, .. } => {
+                (broker, AdmissionStep::Listeners, name, None)
+            }
+            Finding::Gaps {
+                broker, missing, ..
+            } => {
+                let key = if missing.may_be_compacted {
+                    "log.cleanup.policy"
+                } else {
+                    RETENTION
+                };
+                if accepts(key) {
+                    return Ok(None);
+                }
+                (broker, AdmissionStep::Logs, key.to_owned(), Some(missing))
+            }
+            Finding::ExcusedGaps { broker, loss, .. } => {
+                self.warn(detail);
 
-        if let Some((loss, warning)) = found.warning.take() {
-            self.warn(warning);
-
-            let mut admission = Admission::compared(broker);
-            admission.possible_loss = Some(loss);
-            admission.merge_into(&mut self.admissions);
-        }
-
-        let Some((missing, detail)) = found.objection.take() else {
-            return Ok(None);
+                let mut admission = Admission::compared(broker);
+                admission.possible_loss = Some(loss);
+                admission.merge_into(&mut self.admissions);
+                return Ok(None);
+            }
+            Finding::Unverified {
+                part,
+                evidence,
+                item,
+            } => {
+                let is_accepted = evidence == Evidence::WideGap && accepts(RETENTION);
+                if let (Part::Logs { .. }, Some(broker)) = (part, item.broker)
+                    && is_refused
+                    && !is_accepted
+                {
+                    let subject = format!("the logs of broker {broker}");
+                    return Err(LeadershipError::unreadable(subject, item.reason));
+                }
+                self.add_unverified(vec![item]);
+                return Ok(None);
+            }
+            Finding::Inconclusive(item) => {
+                if !self.inconclusive.contains(&item) {
+                    self.inconclusive.push(item);
+                }
+                return Ok(None);
+            }
         };
-        if !policy.refuses(found.objection_evidence()) {
+
+        if !is_refused {
             self.warn(detail);
             return Ok(None);
         }
-
-        let key = if missing.may_be_compacted {
-            "log.cleanup.policy"
-        } else {
-            RETENTION
-        };
-        if policy.accepted.keys.covers_key(key) {
-            return Ok(None);
-        }
-
         Ok(Some(Incompatibility {
             broker,
-            step: AdmissionStep::Logs,
-            name: key.to_owned(),
+            step,
+            name,
             detail,
-            missing_records: Some(missing),
+            missing_records,
         }))
     }
 

@@ -14,8 +14,8 @@ use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, WaitReason, Waiver};
 use crate::leadership::admission::{
-    Accepted, Incoming, Policy, RETRY_PAUSE, incoming_of, is_retention, logs, replicas_of, screen,
-    successors,
+    Accepted, Finding, Incoming, Policy, RETRY_PAUSE, incoming_of, is_retention, logs, replicas_of,
+    screen, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
@@ -133,15 +133,27 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let admin = self.roll.admin;
             let found =
                 logs::compare_refused(admin, &self.view, id, |_| true, &policy, &mut refusals);
-            let found = boxed(found).await;
-            let Some((evidence, item)) = found.unverified else {
-                break found.objection;
+            let mut objection = None;
+            let mut unverified = None;
+            for finding in boxed(found).await {
+                match finding {
+                    Finding::Gaps {
+                        missing, detail, ..
+                    } => objection = Some((missing, detail)),
+                    Finding::Unverified { evidence, item, .. } => {
+                        unverified = Some((evidence, item));
+                    }
+                    _ => {}
+                }
+            }
+            let Some((evidence, item)) = unverified else {
+                break objection;
             };
 
             // A mere suspicion stops only a strict roll, but a gap in another replica stops any.
-            if !has_refusal && (found.objection.is_some() || !policy.refuses(evidence)) {
+            if !has_refusal && (objection.is_some() || !policy.refuses(evidence)) {
                 self.emit(RollEvent::Inconclusive(item));
-                break found.objection;
+                break objection;
             }
 
             self.pause_before_comparison().await;

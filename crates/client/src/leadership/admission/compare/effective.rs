@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::Evidence;
 use klamm_plan::{NodeProfile, SettingSource, Unverified, View};
 use klamm_protocol::SmallString;
 use tokio::task::JoinSet;
 
-use super::settings::{Difference, Overrides, harmful_changes, object, retention_keys};
-use super::{Comparison, Pairs, Policy};
+use super::settings::{Difference, Overrides, harmful_changes, object, retention_keys, unread};
+use super::{Finding, Pairs, Part, Policy};
 use crate::leadership::read::profile::client_for;
 use crate::leadership::read::retention::is_unavailable_topic;
 use crate::{Admin, BrokerId, ConfigResource, ConfigSource, DescribeConfigsOptions, ErrorCode};
@@ -35,7 +36,7 @@ pub(super) async fn compare(
     pairs: &Pairs,
     policy: &Policy,
     denied: &BTreeMap<BrokerId, String>,
-    comparison: &mut Comparison,
+    findings: &mut Vec<Finding>,
 ) {
     let pairs: Vec<_> = pairs
         .iter()
@@ -56,7 +57,7 @@ pub(super) async fn compare(
     let retentions = read_all(admin, view, requested).await;
 
     for (&id, found) in &retentions {
-        record_unverified(id, found, denied.get(&id), comparison);
+        findings.extend(unverified(id, found, denied.get(&id)));
     }
 
     for (broker, leader, topics) in pairs {
@@ -78,33 +79,29 @@ pub(super) async fn compare(
                     change,
                     topics: [topic.clone()].into(),
                 };
-                object(&difference, &retentions[&broker].overrides, comparison);
+                object(&difference, &retentions[&broker].overrides, findings);
             }
         }
     }
 }
 
-fn record_unverified(
-    broker: BrokerId,
-    found: &Retentions,
-    denial: Option<&String>,
-    comparison: &mut Comparison,
-) {
+/// Returns what remains unverified about `broker`.
+fn unverified(broker: BrokerId, found: &Retentions, denial: Option<&String>) -> Option<Finding> {
     if let Some(reason) = &found.failure {
-        return comparison.miss_settings(broker, reason);
+        return Some(unread(broker, Evidence::Unreadable, reason));
     }
-    let Some(reason) = denial else {
-        return;
-    };
 
-    comparison.denied.insert(broker);
+    let reason = denial?;
     if found.is_denied {
-        comparison.miss_settings(broker, reason);
-    } else {
-        let subject = format!("the record limits of broker {broker}");
-        let item = Unverified::new(Some(broker), subject, reason);
-        comparison.unverified.push(item);
+        return Some(unread(broker, Evidence::DeniedSettings, reason));
     }
+
+    let subject = format!("the record limits of broker {broker}");
+    Some(Finding::Unverified {
+        part: Part::RecordLimits,
+        evidence: Evidence::DeniedSettings,
+        item: Unverified::new(Some(broker), subject, reason),
+    })
 }
 
 /// Reads all brokers at once. The result omits one that does not respond, which the caller has

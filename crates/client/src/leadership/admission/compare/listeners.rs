@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_plan::policy::Evidence;
 use klamm_plan::{BrokerStatus, ListenerBaseline, ListenerFault, Listeners, Unverified, View};
 use tokio::time::sleep;
 
-use super::{AdmissionStep, Comparison, Objection, Pairs, brokers_of};
+use super::{Finding, Pairs, Part, brokers_of};
 use crate::leadership::read::listeners::{LISTENER_TIMEOUT, probe_brokers};
 use crate::retry::Deadline;
 use crate::{Admin, BrokerId};
@@ -25,57 +26,57 @@ pub(super) async fn compare(
     pairs: &Pairs,
     excluded: &BTreeSet<String>,
     tested: Option<&str>,
-    comparison: &mut Comparison,
-) {
+) -> Vec<Finding> {
     let pairs = &with_second_peers(view, pairs);
     let no_baseline = ListenerBaseline::default();
     let probe = |brokers| probe_brokers(admin, view, brokers, &no_baseline);
     let deadline = Deadline::after(LISTENER_TIMEOUT);
     let mut probed = probe(brokers_of(pairs)).await;
 
+    let mut findings = Vec::new();
     for (&broker, leaders) in pairs {
-        let findings = loop {
+        let defects = loop {
             let listed = |id| probed[&id].as_ref().ok().cloned();
             let leaders = leaders.keys().filter_map(|&id| Some((id, listed(id)?)));
-            let findings = match listed(broker) {
+            let defects = match listed(broker) {
                 Some(own) => judge(broker, &own, &leaders.collect(), excluded),
                 None => Vec::new(),
             };
 
-            let may_recover = |finding: &Finding| match finding {
-                Finding::Broken(name, ListenerFault::Unreachable, _) => tested != Some(name),
+            let may_recover = |defect: &Defect| match defect {
+                Defect::Broken(name, ListenerFault::Unreachable, _) => tested != Some(name),
                 _ => false,
             };
-            if deadline.is_over() || !findings.iter().any(may_recover) {
-                break findings;
+            if deadline.is_over() || !defects.iter().any(may_recover) {
+                break defects;
             }
             sleep(PROBE_INTERVAL).await;
             probed.extend(probe([broker].into()).await);
         };
 
-        for finding in findings {
-            match finding {
-                Finding::Broken(name, _, detail) | Finding::Missing(name, detail) => {
-                    let step = AdmissionStep::Listeners;
-                    if tested == Some(&name) {
-                        comparison.suspicion = Some(Objection { step, name, detail });
-                    } else {
-                        comparison.object(broker, step, &name, detail);
-                    }
-                }
-                Finding::Inconclusive(item) => comparison.inconclusive.push(item),
-            }
-        }
+        findings.extend(defects.into_iter().map(|defect| match defect {
+            Defect::Broken(name, _, detail) | Defect::Missing(name, detail) => Finding::Listener {
+                broker,
+                name,
+                detail,
+            },
+            Defect::Inconclusive(item) => Finding::Inconclusive(item),
+        }));
     }
 
     for unlisted in probed.into_values().filter_map(Result::err) {
         // The comparison of the settings already names a broker that cannot be read at all.
-        if unlisted.is_transient {
-            comparison.unverified.push(unlisted.item);
+        findings.push(if unlisted.is_transient {
+            Finding::Unverified {
+                part: Part::Listeners,
+                evidence: Evidence::Unreadable,
+                item: unlisted.item,
+            }
         } else {
-            comparison.inconclusive.push(unlisted.item);
-        }
+            Finding::Inconclusive(unlisted.item)
+        });
     }
+    findings
 }
 
 /// One leader cannot show whether all brokers share an address, so it gets a second broker.
@@ -98,7 +99,7 @@ fn with_second_peers(view: &View, pairs: &Pairs) -> Pairs {
 
 /// What is wrong with a listener. The first field is its name.
 #[derive(Debug)]
-enum Finding {
+enum Defect {
     Broken(String, ListenerFault, String),
     Missing(String, String),
     Inconclusive(Unverified),
@@ -110,7 +111,7 @@ fn judge(
     own: &Listeners,
     leaders: &BTreeMap<BrokerId, Listeners>,
     excluded: &BTreeSet<String>,
-) -> Vec<Finding> {
+) -> Vec<Defect> {
     let mut baseline = ListenerBaseline::default();
     for (&id, listeners) in leaders {
         baseline.record(id, listeners.clone());
@@ -128,11 +129,11 @@ fn judge(
             .any(|other| other.eq_ignore_ascii_case(name))
     });
 
-    let mut findings = Vec::new();
+    let mut defects = Vec::new();
     for name in names {
         let Some(listener) = own.get(name) else {
             let detail = format!("broker {broker} lacks listener {name}, which the leaders have");
-            findings.push(Finding::Missing(name.clone(), detail));
+            defects.push(Defect::Missing(name.clone(), detail));
             continue;
         };
 
@@ -149,7 +150,7 @@ fn judge(
                 "broker {broker} lacks listener {name} with {usual}, because it uses {}",
                 listener.protocol
             );
-            findings.push(Finding::Missing(name.clone(), detail));
+            defects.push(Defect::Missing(name.clone(), detail));
             continue;
         }
 
@@ -166,7 +167,7 @@ fn judge(
             let detail = format!(
                 "listener {name} of broker {broker} advertises {address}, as broker {other} does"
             );
-            findings.push(Finding::Broken(
+            defects.push(Defect::Broken(
                 name.clone(),
                 ListenerFault::SharedAddress,
                 detail,
@@ -175,11 +176,11 @@ fn judge(
         }
 
         match baseline.compare(broker, own, |other| other == name) {
-            Ok(doubts) => findings.extend(doubts.into_iter().map(Finding::Inconclusive)),
-            Err((fault, detail)) => findings.push(Finding::Broken(name.clone(), fault, detail)),
+            Ok(doubts) => defects.extend(doubts.into_iter().map(Defect::Inconclusive)),
+            Err((fault, detail)) => defects.push(Defect::Broken(name.clone(), fault, detail)),
         }
     }
-    findings
+    defects
 }
 
 #[cfg(test)]
@@ -222,7 +223,7 @@ mod tests {
                 let findings = judge(BrokerId(1), &listeners(own), &peers, &excluded);
                 findings
                     .iter()
-                    .any(|finding| !matches!(finding, Finding::Inconclusive(_)))
+                    .any(|finding| !matches!(finding, Defect::Inconclusive(_)))
             };
             assert_eq!(objects([].into()), is_evidence, "{own} beside {leaders:?}");
             assert!(!objects(["out".to_owned()].into()));

@@ -13,7 +13,7 @@ use klamm_plan::policy::Evidence;
 use klamm_plan::{BrokerStatus, Cluster, Gap, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
 
-use super::{compare_hosted, hosted};
+use super::{Finding, Part, compare_hosted, hosted};
 use crate::leadership::admission::{
     Admission, Incoming, MissingRecords, Policy, PossibleLoss, find,
 };
@@ -23,41 +23,14 @@ use crate::leadership::read::retention::{
 use crate::leadership::{observe, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition, TopicSelection};
 
-/// What the logs of one broker show.
-#[derive(Debug, Default)]
-pub(crate) struct LogFindings {
-    has_refusal: bool,
-    /// The evidence against the broker, with its description.
-    pub(crate) objection: Option<(MissingRecords, String)>,
-    /// The gaps that refuse no broker, with their description.
-    pub(crate) warning: Option<(PossibleLoss, String)>,
-    /// Why some logs were not compared, with the evidence that this counts as.
-    pub(crate) unverified: Option<(Evidence, Unverified)>,
-    /// Whether the cause of [`Self::unverified`] ends by itself on a healthy broker.
-    pub(super) is_transient: bool,
-    /// Whether that cause is [`LogError::NeedsTopicConfigs`].
-    pub(super) needs_topic_configs: bool,
-}
-
-impl LogFindings {
-    /// Classifies [`Self::objection`].
-    pub(crate) fn objection_evidence(&self) -> Evidence {
-        if self.has_refusal {
-            Evidence::RecordedRefusal
-        } else {
-            Evidence::WideGap
-        }
-    }
-}
-
 /// Compares the `incoming` replicas of brokers without a recorded refusal.
 pub(crate) async fn compare_incoming(
     admin: &Admin,
     view: &View,
     incoming: &Incoming,
     policy: &Policy,
-) -> BTreeMap<BrokerId, LogFindings> {
-    let mut findings = BTreeMap::new();
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
     for (broker, mut report) in read_gaps(admin, view, incoming, policy).await {
         // The replacement of a faulty leader is a repair, which must not be blocked.
         let can_wait = |gap: &Gap| {
@@ -69,14 +42,15 @@ pub(crate) async fn compare_incoming(
         let is_unproven = |gap: &&Gap| gap.is_wide && report.is_assumed(gap) && can_wait(gap);
         let doubt = report.gaps.iter().find(is_unproven).map(describe::unproven);
 
-        let mut found = LogFindings {
+        let part = Part::Logs {
             is_transient: doubt.is_some() || report.awaits_creation(),
-            unverified: doubt
-                .map(|reason| (Evidence::WideGap, reason))
-                .or_else(|| failure(&report))
-                .map(|(evidence, reason)| (evidence, unverified(broker, reason))),
-            ..Default::default()
+            needs_topic_configs: false,
         };
+        let cause = doubt
+            .map(|reason| (Evidence::WideGap, reason))
+            .or_else(|| failure(&report));
+        findings.extend(cause.map(|cause| unverified(broker, part, cause)));
+
         // The printed deletion must not reach beyond the partitions for which the run is refused.
         let gaps: Vec<_> = report
             .wide_gaps()
@@ -85,7 +59,11 @@ pub(crate) async fn compare_incoming(
             .collect();
         if gaps.is_empty() {
             let warning = describe::tolerated(broker, &report);
-            found.warning = warning.map(|detail| (PossibleLoss::Election, detail));
+            findings.extend(warning.map(|detail| Finding::ExcusedGaps {
+                broker,
+                loss: PossibleLoss::Election,
+                detail,
+            }));
         } else {
             // One restart should repair a refused broker, so the operator needs the whole list.
             let mut remark = String::new();
@@ -102,9 +80,13 @@ pub(crate) async fn compare_incoming(
                 replicas: partitions_with_gaps(&report),
                 may_be_compacted: false,
             };
-            found.objection = Some((missing, describe::deleted(broker, &report) + &remark));
+            findings.push(Finding::Gaps {
+                broker,
+                evidence: Evidence::WideGap,
+                missing,
+                detail: describe::deleted(broker, &report) + &remark,
+            });
         }
-        findings.insert(broker, found);
     }
     findings
 }
@@ -118,7 +100,7 @@ pub(crate) async fn compare_refused(
     is_incoming: impl Fn(&TopicPartition) -> bool,
     policy: &Policy,
     refusals: &mut Refusals,
-) -> LogFindings {
+) -> Vec<Finding> {
     let may_be_compacted = refusals.may_be_compacted(broker);
     let query = LogQuery {
         has_refusal: true,
@@ -132,7 +114,7 @@ pub(crate) async fn compare_refused(
         // Until the broker retains records for as long as its leaders do, its logs are complete only
         // by its own standard. This comes first, so that a correction in between ends no record.
         let settings = compare_hosted(admin, view, &cluster, broker, policy).await;
-        is_corrected = settings.deleting.is_empty() && !settings.has_unread_retention;
+        is_corrected = settings.proves_retention();
 
         // A faulty leader gets no request, so a replica that needs its log is not verified. Another
         // follower cannot stand in, because it may lack the same records.
@@ -151,25 +133,23 @@ pub(crate) async fn compare_refused(
         }
     }
 
-    let mut found = LogFindings {
-        has_refusal: true,
+    let part = Part::Logs {
         is_transient: report.awaits_creation(),
         needs_topic_configs: report.failure == Some(LogError::NeedsTopicConfigs),
-        unverified: failure(&report)
-            .map(|(evidence, reason)| (evidence, unverified(broker, reason))),
-        ..Default::default()
     };
-    if replicas.is_empty() && found.unverified.is_some() {
-        return found;
+    let mut findings =
+        Vec::from_iter(failure(&report).map(|cause| unverified(broker, part, cause)));
+    if replicas.is_empty() && !findings.is_empty() {
+        return findings;
     }
     if replicas.is_empty() && is_corrected {
         refusals.remove(broker);
-        return found;
+        return findings;
     }
 
     refusals.set_incomplete_replicas(broker, replicas.iter().map(ToString::to_string).collect());
     if replicas.is_empty() {
-        return found;
+        return findings;
     }
 
     let detail = if may_be_compacted {
@@ -185,12 +165,21 @@ pub(crate) async fn compare_refused(
             replicas,
             may_be_compacted,
         };
-        found.objection = Some((missing, detail));
+        findings.push(Finding::Gaps {
+            broker,
+            evidence: Evidence::RecordedRefusal,
+            missing,
+            detail,
+        });
     } else {
         let list = describe::followed(broker, &replicas);
-        found.warning = Some((PossibleLoss::Failover, format!("{detail}; {list}")));
+        findings.push(Finding::ExcusedGaps {
+            broker,
+            loss: PossibleLoss::Failover,
+            detail: format!("{detail}; {list}"),
+        });
     }
-    found
+    findings
 }
 
 /// Admits `broker` with a warning about its narrow `gaps`.
@@ -358,7 +347,11 @@ fn failure(report: &LogReport) -> Option<(Evidence, String)> {
     }
 }
 
-fn unverified(broker: BrokerId, reason: String) -> Unverified {
+fn unverified(broker: BrokerId, part: Part, (evidence, reason): (Evidence, String)) -> Finding {
     let subject = format!("that broker {broker} has deleted no retained records");
-    Unverified::new(Some(broker), subject, reason)
+    Finding::Unverified {
+        part,
+        evidence,
+        item: Unverified::new(Some(broker), subject, reason),
+    }
 }

@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::Evidence;
 use klamm_plan::{Change, ChangeKind, Expectations, Hazard, NodeProfile, Unverified, View};
 use klamm_protocol::SmallString;
 
 use self::Limit::{Expiry, Max, Min, Retention};
 use self::Scope::{Coordinator, Topic};
-use super::{AdmissionStep, Comparison, Pairs, Policy, Role, brokers_of, effective};
+use super::{Finding, Pairs, Part, Policy, Role, brokers_of, effective};
 use crate::leadership::admission::sample::Replica;
 use crate::leadership::admission::terms::uses_zookeeper;
 use crate::leadership::read::profile::read_profiles;
@@ -79,32 +80,31 @@ pub(super) struct Difference {
     pub(super) topics: BTreeSet<SmallString>,
 }
 
-/// Adds an objection for each setting under which a broker would harm one of its incoming topics.
+/// Finds the settings under which a broker would harm one of its incoming topics.
 pub(super) async fn compare(
     admin: &Admin,
     view: &View,
     pairs: &Pairs,
     policy: &Policy,
     role: Role<'_>,
-    comparison: &mut Comparison,
-) {
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
     let profiles = read_profiles(admin, view, None, &brokers_of(pairs)).await;
     let mut denied = BTreeMap::new();
     for (&id, profile) in &profiles {
         match profile {
             Ok(_) => {}
             Err(reason) if reason.is_denied() => denied.extend([(id, reason.to_string())]),
-            Err(reason) => comparison.miss_settings(id, reason),
+            Err(reason) => findings.push(unread(id, Evidence::Unreadable, reason)),
         }
     }
 
     // In ZooKeeper mode, even a healthy cluster would get requests for the configs of all topics.
     if !denied.is_empty() && !uses_zookeeper(admin, view) {
-        effective::compare(admin, view, pairs, policy, &denied, comparison).await;
+        effective::compare(admin, view, pairs, policy, &denied, &mut findings).await;
     } else {
         for (id, reason) in denied {
-            comparison.miss_settings(id, reason);
-            comparison.denied.insert(id);
+            findings.push(unread(id, Evidence::DeniedSettings, reason));
         }
     }
 
@@ -142,17 +142,18 @@ pub(super) async fn compare(
         overrides = read_overrides(admin, topics).await;
     }
     for difference in &differences {
-        object(difference, &overrides, comparison);
+        object(difference, &overrides, &mut findings);
     }
+    findings
 }
 
-impl Comparison {
-    /// Records that none of the settings of `broker` were compared.
-    pub(super) fn miss_settings(&mut self, broker: BrokerId, reason: impl ToString) {
-        let subject = format!("the retention and the record limits of broker {broker}");
-        let item = Unverified::new(Some(broker), subject, reason.to_string());
-        self.unverified.push(item);
-        self.has_unread_retention = true;
+/// Returns the finding that none of the settings of `broker` were compared.
+pub(super) fn unread(broker: BrokerId, evidence: Evidence, reason: impl ToString) -> Finding {
+    let subject = format!("the retention and the record limits of broker {broker}");
+    Finding::Unverified {
+        part: Part::Settings,
+        evidence,
+        item: Unverified::new(Some(broker), subject, reason.to_string()),
     }
 }
 
@@ -169,13 +170,14 @@ pub(super) fn harmful_changes(
     changes
 }
 
-/// Objects to `difference`, unless each of its topics is known to set its own value.
-pub(super) fn object(difference: &Difference, overrides: &Overrides, comparison: &mut Comparison) {
+/// Adds `difference` to `findings`, unless each of its topics is known to set its own value.
+pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &mut Vec<Finding>) {
     let &Difference { broker, leader, .. } = difference;
     let change = &difference.change;
-    let Change {
-        key, before, after, ..
-    } = change;
+    let Change { before, after, .. } = change;
+    let Some((key, limit, scope)) = setting(&change.key) else {
+        return;
+    };
 
     // A topic whose configs have not been read may use the broker's default.
     let inherits = |topic: &&SmallString| overrides.get(*topic).is_none_or(|own| applies(key, own));
@@ -183,8 +185,23 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, comparison:
         return;
     };
 
-    let victims = match setting(key) {
-        Some((_, Max | Min, Coordinator(_))) => "requests as the coordinator on",
+    // Another leader may have given rise to the same finding.
+    for finding in findings.iter_mut() {
+        if let Finding::Setting {
+            broker: known_broker,
+            key: known_key,
+            enables_compaction,
+            ..
+        } = finding
+            && (*known_broker, *known_key) == (broker, key)
+        {
+            *enables_compaction |= change.enables_compaction();
+            return;
+        }
+    }
+
+    let victims = match (limit, scope) {
+        (Max | Min, Coordinator(_)) => "requests as the coordinator on",
         _ => "records of",
     };
     let mut detail = format!(
@@ -198,10 +215,12 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, comparison:
         detail += "; klamm has not read whether the topic sets its own value";
     }
 
-    if is_retention(key) {
-        *comparison.deleting.entry(broker).or_default() |= change.enables_compaction();
-    }
-    comparison.object(broker, AdmissionStep::Settings, key, detail);
+    findings.push(Finding::Setting {
+        broker,
+        key,
+        enables_compaction: change.enables_compaction(),
+        detail,
+    });
 }
 
 /// An expected value does not excuse a shorter retention than the `leader` has with that value.
@@ -284,11 +303,6 @@ fn applies(key: &str, own: &BTreeMap<&str, String>) -> bool {
 
 fn setting(key: &str) -> Option<(&'static str, Limit, Scope)> {
     SETTINGS.into_iter().find(|&(name, ..)| name == key)
-}
-
-/// Returns `name` if it is the key of a compared setting.
-pub(super) fn key(name: &str) -> Option<&'static str> {
-    setting(name).map(|(key, ..)| key)
 }
 
 /// Whether a stricter value of `key` deletes records, instead of rejecting them.

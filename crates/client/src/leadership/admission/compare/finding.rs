@@ -1,0 +1,126 @@
+//! The findings of a comparison.
+
+use std::fmt;
+
+use klamm_plan::Unverified;
+use klamm_plan::policy::{Command, Evidence};
+
+use super::is_retention;
+use crate::BrokerId;
+use crate::leadership::admission::{AdmissionStep, MissingRecords, PossibleLoss};
+
+/// One result of comparing a broker with the present leaders.
+#[derive(Clone, Debug)]
+pub(crate) enum Finding {
+    /// Under its value of `key`, the broker would delete or reject records.
+    Setting {
+        broker: BrokerId,
+        key: &'static str,
+        enables_compaction: bool,
+        detail: String,
+    },
+    /// A listener that works on the present leaders is broken or missing.
+    Listener {
+        broker: BrokerId,
+        name: String,
+        detail: String,
+    },
+    /// The broker lacks records of the partitions that it is to lead.
+    Gaps {
+        broker: BrokerId,
+        evidence: Evidence,
+        missing: MissingRecords,
+        detail: String,
+    },
+    /// The broker lacks records, but no command refuses it for that.
+    ExcusedGaps {
+        broker: BrokerId,
+        loss: PossibleLoss,
+        detail: String,
+    },
+    /// A part of the comparison has no result. Except for the logs, `item` may name a leader.
+    Unverified {
+        part: Part,
+        evidence: Evidence,
+        item: Unverified,
+    },
+    /// klamm cannot probe a listener on a present leader either, as behind a firewall.
+    Inconclusive(Unverified),
+}
+
+/// What a comparison has not verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// All settings, including the retention.
+    Settings,
+    /// The settings other than the retention.
+    RecordLimits,
+    Listeners,
+    Logs {
+        /// Whether the cause ends by itself on a healthy broker.
+        is_transient: bool,
+        /// Whether only a command that reads topic configs can compare them.
+        needs_topic_configs: bool,
+    },
+}
+
+impl Finding {
+    pub(crate) fn is_refused_by(&self, command: Command) -> bool {
+        let evidence = match self {
+            Self::Setting { .. } => Evidence::HarmfulSetting,
+            Self::Listener { .. } => Evidence::BrokenListener,
+            Self::Gaps { evidence, .. } | Self::Unverified { evidence, .. } => *evidence,
+            Self::ExcusedGaps { .. } => Evidence::ExcusedGap,
+            Self::Inconclusive(_) => return false,
+        };
+        command.refuses(evidence)
+    }
+
+    /// Returns the step at which this finding proves a fault, if it does.
+    pub(super) fn step(&self) -> Option<AdmissionStep> {
+        match self {
+            Self::Setting { .. } => Some(AdmissionStep::Settings),
+            Self::Listener { .. } => Some(AdmissionStep::Listeners),
+            Self::Gaps { .. } => Some(AdmissionStep::Logs),
+            Self::ExcusedGaps { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => None,
+        }
+    }
+
+    /// Returns the broker that this finding shows to delete records too early, even as a follower,
+    /// and whether it does so by compaction.
+    pub(super) fn deleting_broker(&self) -> Option<(BrokerId, bool)> {
+        match *self {
+            Self::Setting {
+                broker,
+                key,
+                enables_compaction,
+                ..
+            } if is_retention(key) => Some((broker, enables_compaction)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        match self {
+            Self::Unverified {
+                part: Part::Logs { is_transient, .. },
+                ..
+            } => *is_transient,
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Setting { detail, .. }
+            | Self::Listener { detail, .. }
+            | Self::Gaps { detail, .. }
+            | Self::ExcusedGaps { detail, .. } => f.write_str(detail),
+            Self::Unverified { item, .. } | Self::Inconclusive(item) => {
+                write!(f, "not verified: {item}")
+            }
+        }
+    }
+}
