@@ -31,6 +31,7 @@ mod check;
 mod cluster;
 mod compat;
 mod drain;
+mod effect;
 mod eligibility;
 mod error;
 mod forecast;
@@ -71,6 +72,8 @@ pub use compat::{Debt, DebtExcuse, Debts};
 #[allow(deprecated, reason = "released functions")]
 pub use compat::{check_health, check_stop};
 pub use drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
+#[doc(hidden)]
+pub use effect::Effect;
 pub use eligibility::Leadership;
 pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};

@@ -517,13 +517,13 @@ impl Plan {
             return Err(Obstacle::NoOtherReplica);
         }
 
-        // Demote the broker even while no other replica can take over.
+        // Demote the broker even while no other replica can take over. A strict run skips that.
         let is_reordered = partition.replicas == goal;
         Ok(is_reordered || require_electable(preferred).is_ok())
     }
 
     /// Fails if broker `id` cannot become the leader, even in an urgent move.
-    fn require_electable(
+    pub(crate) fn require_electable(
         &self,
         change: &Move,
         partition: &Partition,

@@ -1,10 +1,11 @@
 //! `klamm drain`: moves leadership off brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use klamm_client::BrokerId;
+use klamm_client::leadership::Execution;
 use klamm_plan::{Cluster, Plan, drain_selected, drained_brokers};
 
 use crate::connect::Target;
@@ -18,7 +19,7 @@ use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::patterns::TopicArg;
-use crate::ui::table::plural;
+use crate::ui::table::{named_brokers, plural};
 
 /// Move leadership off brokers, for example before a restart.
 ///
@@ -69,7 +70,9 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
         return Err(missing_plan(args, out));
     }
 
-    let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
+    let alternative = |execution: &Execution| without_refused(args, execution).unwrap_or_default();
+    let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?
+        .with_alternative(&alternative);
     session.run(async |admin, view, stored| {
         let mut brokers = BTreeSet::from_iter(args.brokers.iter().copied());
         for rack in &args.rack {
@@ -97,9 +100,61 @@ fn missing_plan(args: &DrainArgs, out: &Output) -> Problem {
     // This records the connection flags for the printed command, which reports any error in them.
     let _ = Target::new(&args.common.connection, out);
 
+    let ids: String = args.brokers.iter().map(|id| format!("-{id}")).collect();
+    let file = PathBuf::from(format!("drain{ids}.json"));
+
+    Problem::misuse("a drain requires --plan FILE, which records how to undo it")
+        .next("for planned maintenance, run:")
+        .commands(vec![planned_command(args, &BTreeSet::new(), &file)])
+}
+
+/// Offers this drain with other successors than those that it has refused, if each of its
+/// partitions has one. Otherwise, that command would be refused too.
+fn without_refused(args: &DrainArgs, execution: &Execution) -> Option<Vec<String>> {
+    // A stranded partition needs the urgent drain of its leader first.
+    let admissions = &execution.admissions;
+    if admissions
+        .iter()
+        .any(|admission| admission.stranded.is_some())
+    {
+        return None;
+    }
+
+    let refused: BTreeSet<_> = admissions
+        .iter()
+        .filter(|admission| !admission.is_admitted())
+        .map(|admission| admission.broker)
+        .collect();
+    let drained = execution.plan.drained();
+    let is_other_successor = |id: &BrokerId| {
+        !drained.contains(id) && !refused.contains(id) && !args.exclude_broker.contains(id)
+    };
+    let can_avoid_refused = execution
+        .plan
+        .moves()
+        .iter()
+        .filter(|change| refused.contains(&change.target[0]))
+        .filter_map(|change| execution.after.partition(&change.topic, change.partition))
+        .filter(|partition| partition.leader.is_some_and(|id| drained.contains(&id)))
+        .all(|partition| partition.isr.iter().any(is_other_successor));
+    if refused.is_empty() || !can_avoid_refused {
+        return None;
+    }
+
+    let comment = format!(
+        "# alternative: to drain before that repair, choose other successors; a failover can then \
+         still elect {}",
+        named_brokers(&refused)
+    );
+    let command = planned_command(args, &refused, args.plan.as_deref()?);
+    Some(vec![comment, command])
+}
+
+/// Returns this drain in its recommended form, which also excludes the `avoided` brokers.
+fn planned_command(args: &DrainArgs, avoided: &BTreeSet<BrokerId>, file: &Path) -> String {
     let ids = args.brokers.iter().map(ToString::to_string);
     let mut words: Vec<_> = ["drain".to_owned()].into_iter().chain(ids).collect();
-    let file = format!("{}.json", words.join("-"));
+    let excluded: BTreeSet<_> = args.exclude_broker.iter().chain(avoided).collect();
 
     words.extend(flags("rack", &args.rack));
     words.extend(flags("topic", &args.topic));
@@ -107,13 +162,11 @@ fn missing_plan(args: &DrainArgs, out: &Output) -> Problem {
         "log-dir",
         args.log_dir.iter().map(|dir| dir.display()),
     ));
-    words.extend(flags("exclude-broker", &args.exclude_broker));
+    words.extend(flags("exclude-broker", excluded));
     words.extend(flags("timeout", args.common.connection.timeout.map(Shown)));
-    words.push(flag("plan", &file));
+    words.push(flag("plan", &file.to_string_lossy()));
 
-    Problem::misuse("a drain requires --plan FILE, which records how to undo it")
-        .next("for planned maintenance, run:")
-        .commands(vec![args.common.execution.planned_command(words.join(" "))])
+    args.common.execution.planned_command(words.join(" "))
 }
 
 fn flags(name: &str, values: impl IntoIterator<Item: ToString>) -> impl Iterator<Item = String> {

@@ -9,6 +9,7 @@ mod balance_load;
 mod change;
 mod check;
 mod drain;
+mod effect;
 mod eligibility;
 mod filling;
 mod format;

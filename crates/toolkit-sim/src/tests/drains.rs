@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::fault::Fault;
+use klamm_protocol::BrokerId;
+
+use crate::fault::{BadChange, Fault};
 use crate::scenario::{Command, START, Scenario};
 use crate::simulate;
 
@@ -17,4 +19,25 @@ fn drain_keeps_a_reassignment_that_ends_during_a_read() {
         let report = simulate(0, |_| drain);
         assert_eq!(report.violations, [].into(), "{}", report.trace.join("\n"));
     }
+}
+
+#[test]
+fn successor_that_fails_its_trial_is_not_moved_forward() {
+    let mut drain = Scenario::new(Command::DrainAndRestore, &[1], &[3]);
+    drain.cluster.returned = Some(BrokerId(2));
+    drain.cluster.defect = Some((BrokerId(2), BadChange::RejectsWrites));
+    drain.cluster.topics[0].partitions = 6;
+    let report = simulate(0, |_| drain);
+
+    // Broker 3 leads `t0-2`, whose replicas are 3, 1 and 2.
+    let is_promoted = |event: &String| event.contains("t0-2 (leader 3, replicas [3, 2, 1]");
+    let end = report
+        .trace
+        .iter()
+        .position(|it| it.contains("klamm fails"));
+    let (first_run, later) = report.trace.split_at(end.expect("the trial fails"));
+    let trace = report.trace.join("\n");
+    assert!(later[0].contains("broker 2 was not admitted"), "{trace}");
+    assert!(!first_run.iter().any(is_promoted), "{trace}");
+    assert!(later.iter().any(is_promoted), "{trace}");
 }

@@ -73,6 +73,9 @@ impl From<Plan> for Planned {
     }
 }
 
+/// Returns the lines that offer another way to a command's goal, after it has refused a broker.
+type Alternative<'a> = &'a dyn Fn(&Execution) -> Vec<String>;
+
 pub(crate) struct Session<'a> {
     source: Source,
     journal: Option<Journal<'a>>,
@@ -86,6 +89,7 @@ pub(crate) struct Session<'a> {
     drained: BTreeSet<BrokerId>,
     /// The missing evidence that the user has already been warned about.
     warned: Vec<Unverified>,
+    alternative: Option<Alternative<'a>>,
     out: &'a Output,
 }
 
@@ -107,8 +111,14 @@ impl<'a> Session<'a> {
             weights: None,
             drained: BTreeSet::new(),
             warned: Vec::new(),
+            alternative: None,
             out,
         })
+    }
+
+    pub(crate) fn with_alternative(mut self, alternative: Alternative<'a>) -> Self {
+        self.alternative = Some(alternative);
+        self
     }
 
     pub(crate) fn run_stored(self) -> Result<Exit, Problem> {
@@ -390,6 +400,10 @@ impl<'a> Session<'a> {
                 problem = procedure.add_to(problem);
             }
             self.out.problem(&problem);
+        }
+
+        if let Some(alternative) = self.alternative {
+            self.out.commands(&alternative(execution));
         }
     }
 

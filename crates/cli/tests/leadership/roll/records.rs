@@ -3,6 +3,7 @@
 
 mod continued;
 mod evidence;
+mod orders;
 mod prompt;
 
 use klamm_client::ConfigResource;

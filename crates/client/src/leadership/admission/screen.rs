@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::policy::{Command, Evidence};
-use klamm_plan::{BrokerStatus, Move, Obstacle, Plan, Refusals, Step, View};
+use klamm_plan::{BrokerStatus, Effect, Move, Obstacle, Plan, Refusals, Step, View};
 
 use super::compare::{Finding, Role, compare, compare_hosted, find_peer};
 use super::{Admission, Policy, find};
@@ -110,12 +110,12 @@ pub(crate) fn incoming(
     incoming
 }
 
-/// Returns the elections that `plan` has left, including those for which a restore will wait.
+/// Returns the promotions that `plan` has left, including those for which a restore will wait.
 pub(crate) fn incoming_of(plan: &Plan, view: &View) -> Incoming {
     let elections = plan
         .moves()
         .iter()
-        .filter(|change| will_elect(plan, change, view))
+        .filter(|change| will_promote(plan, change, view))
         .map(|change| {
             let name = TopicPartition::new(change.topic.clone(), change.partition);
             (name, plan.goal(change)[0])
@@ -123,9 +123,9 @@ pub(crate) fn incoming_of(plan: &Plan, view: &View) -> Incoming {
     incoming(view, elections)
 }
 
-fn will_elect(plan: &Plan, change: &Move, view: &View) -> bool {
+fn will_promote(plan: &Plan, change: &Move, view: &View) -> bool {
     match plan.step(change, &view.cluster) {
-        Step::Change { elect, .. } => elect,
+        Step::Change { .. } => plan.effect(change, &view.cluster) == Some(Effect::Promotes),
         // A restore waits for its new leader to join the ISR, if that broker is live.
         Step::Blocked(Obstacle::NotInSync(id)) => {
             let is_new_leader = id == plan.goal(change)[0];

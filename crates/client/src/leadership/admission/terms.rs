@@ -13,8 +13,10 @@ use crate::{Admin, BrokerId, TopicPartition};
 /// Everything in which the admissions of two commands differ.
 #[derive(Debug)]
 pub(crate) struct Terms {
-    /// `None` if the caller has just compared the new leaders.
+    /// `None` if the run compares no broker, for example because its caller has just done so.
     pub(crate) policy: Option<Policy>,
+    /// The replicas whose screening as new leaders still holds.
+    pub(crate) screened: Replicas,
     /// The brokers that need no trial. A paced run adds the proven and the admitted ones.
     pub(crate) admitted: BTreeSet<BrokerId>,
     /// The brokers that have failed a trial or a check. Only a passed trial admits them. A roll
@@ -58,6 +60,7 @@ impl Default for Terms {
     fn default() -> Self {
         Self {
             policy: None,
+            screened: Replicas::new(),
             admitted: BTreeSet::new(),
             failed: BTreeSet::new(),
             written: BTreeSet::new(),

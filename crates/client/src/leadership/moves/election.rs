@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Obstacle, Partition, PartitionId, Plan, Refusals, Unverified, View,
-    forecast_preferred, forecast_unclean,
+    BrokerStatus, Cluster, Effect, Obstacle, Partition, PartitionId, Plan, Refusals, Unverified,
+    View, forecast_preferred, forecast_unclean,
 };
 use klamm_protocol::SmallString;
 
@@ -19,7 +19,7 @@ use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
 use super::paced::{PacedWork, Pacer, run_paced};
-use super::screening::{require_admitted, screen_unpaced};
+use super::screening::{require_admitted, screen_run};
 use crate::leadership::admission::{DrainRecord, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
@@ -282,7 +282,7 @@ impl<'a> Election<'a> {
         if options.strict && self.election_type == ElectionType::Preferred {
             self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
             self.settle_unusable(&mut sorted)?;
-            screen_unpaced(self, &policy, &mut gate, &mut sorted, &mut notify).await?;
+            screen_run(self, &policy, &mut gate, &mut sorted, &mut notify).await?;
             // The first wave needs a view with the offsets.
             self.view = None;
         }
@@ -612,6 +612,10 @@ impl PacedWork for Election<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    fn effect(&self, id: &TopicPartition) -> Option<Effect> {
+        (self.view.is_some() && self.elects(id)).then_some(Effect::Promotes)
     }
 
     fn is_blocked(&self, id: &TopicPartition) -> bool {

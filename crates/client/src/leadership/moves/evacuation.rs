@@ -89,7 +89,8 @@ impl Evacuation {
             ..Default::default()
         };
         Box::pin(async move {
-            executor.run_unpaced(options, terms, |_| {}).await?;
+            let start = executor.begin_run(options, terms, &mut drop).await?;
+            executor.continue_unpaced(start, drop).await?;
             Ok(executor.finish())
         })
     }

@@ -41,12 +41,13 @@ pub(super) use self::work::{PacedWork, name_of};
 use super::health::Gate;
 use super::screening::Retries;
 use crate::BrokerId;
-use crate::leadership::admission::{Replicas, Terms, TrafficWatch};
+use crate::leadership::admission::{Terms, TrafficWatch};
 use crate::leadership::read::view::Reading;
 use crate::leadership::{Event, LeadershipError, postcondition};
 
 /// Like [`run_waves`](super::batched::run_waves), but paces the changes that replace a working
-/// leader. The other changes are made first. The view is read even without a health check.
+/// leader. The other changes are made first, except that those which reorder only followers come
+/// last. The view is read even without a health check.
 ///
 /// The numbers are those of "The path of one paced election" in ARCHITECTURE.md. A wave stays in
 /// the queue until step 6, so an earlier step can always start again with a new view.
@@ -59,15 +60,14 @@ pub(super) async fn run_paced<W: PacedWork>(
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
     let mut run = PacedRun {
+        queue: Queue::new(work, changes, batch_size),
         work,
         changes,
-        queue: Queue::new(changes, batch_size),
         is_prepared: false,
         retries: Retries::new(&gate),
         gate,
         pacer: Pacer::new(),
         terms,
-        screened: Replicas::new(),
         traffic: BTreeMap::new(),
         interrupted: BTreeSet::new(),
         notify,
@@ -134,8 +134,6 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
     gate: Gate,
     pacer: Pacer,
     terms: Terms,
-    /// The replicas whose screening as new leaders still holds.
-    screened: Replicas,
     retries: Retries,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,

@@ -2,6 +2,8 @@
 //! [`ExecuteOptions::batch_size`] partitions that are changed together. For each wave, the executor
 //! reads the verified view, reorders replicas, elects leaders and confirms the result.
 
+mod start;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -9,28 +11,27 @@ use std::time::{Duration, SystemTime};
 
 use klamm_plan::policy::Command;
 use klamm_plan::{
-    BrokerStatus, Cluster, Move, Obstacle, Operation, Partition, PartitionId, Plan, Refusals,
-    State, Step, View,
+    BrokerStatus, Cluster, Effect, Move, Obstacle, Operation, Partition, PartitionId, Plan,
+    Refusals, State, Step, View,
 };
 use klamm_protocol::SmallString;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::start::Start;
 use super::batched::{Work, run_waves};
-use super::health::{
-    Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
-};
+use super::health::{RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence};
 use super::paced::{PacedWork, Pacer, run_paced};
-use super::screening::{is_screened, require_admitted, screen_unpaced};
+use super::screening::{missing_successor, require_admitted, ruled_out};
 use crate::client::Route;
 use crate::leadership::admission::{Policy, Terms, preview};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
+use crate::leadership::read::view::{Focus, Reading, Refresher};
 use crate::leadership::reorder::{Rejections, reorder};
 use crate::leadership::request::{Outcome, elect};
 use crate::leadership::{
-    Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition, read_view,
+    Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition,
 };
 use crate::{
     Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
@@ -151,7 +152,8 @@ impl<'a> Executor<'a> {
     }
 
     /// Like [`Executor::new`], but the forecast also accounts for the evidence in `view`.
-    /// `read_at` is when [`read_view`] returned it: a run that starts at once needs no new one.
+    /// `read_at` is when [`read_view`](crate::leadership::read_view) returned it: a run that starts
+    /// at once needs no new one.
     pub fn with_view(
         admin: &'a Admin,
         plan: Plan,
@@ -187,6 +189,14 @@ impl<'a> Executor<'a> {
     /// would wait are shown as skipped.
     pub fn forecast_with(&self, options: ExecuteOptions) -> Execution {
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
+        let policy = options.policy();
+        let refused: BTreeSet<_> = self
+            .admissions
+            .iter()
+            .filter(|admission| !admission.is_admitted())
+            .map(|admission| admission.broker)
+            .collect();
+
         let cluster = &self.view.cluster;
         let mut after = self.view.clone();
         after.cluster = self.plan.forecast(cluster);
@@ -197,7 +207,11 @@ impl<'a> Executor<'a> {
             let Step::Change { reorder, elect } = self.step(change) else {
                 continue;
             };
-            if let Some(outcome) = self.predict_failure(change, reorder, wait.is_some())
+            let failure = missing_successor(self, &policy, change)
+                .or_else(|| ruled_out(self, &refused, change))
+                .map(Outcome::Skipped)
+                .or_else(|| self.predict_failure(change, reorder, wait.is_some()));
+            if let Some(outcome) = failure
                 && let Some(old) = cluster.partition(&change.topic, change.partition)
                 && let Some(new) = after.cluster.partition_mut(&change.topic, change.partition)
             {
@@ -213,21 +227,13 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Returns the outcome of `change` if a run would skip it, or the controller reject it.
+    /// Returns the outcome of `change` if it would wait in vain, or the controller reject it.
     fn predict_failure(
         &self,
         change: &Move,
         reorders: bool,
         waits_for_leaders: bool,
     ) -> Option<Outcome> {
-        let goal = self.plan.goal(change);
-        let leader = goal[0];
-        let refuses_leader =
-            |admission: &Admission| admission.broker == leader && !admission.is_admitted();
-        if is_screened(self, change) && self.admissions.iter().any(refuses_leader) {
-            return Some(Outcome::Skipped(Obstacle::NotAdmitted(leader)));
-        }
-
         if waits_for_leaders
             && let Some(obstacle) = self.plan.reason_to_wait(change, &self.view.cluster)
         {
@@ -237,7 +243,9 @@ impl<'a> Executor<'a> {
         if !reorders {
             return None;
         }
-        self.rejections.predict(goal).map(Outcome::Failed)
+        self.rejections
+            .predict(self.plan.goal(change))
+            .map(Outcome::Failed)
     }
 
     /// Looks for unregistered brokers in the replica lists, so that the forecast shows the changes
@@ -261,7 +269,9 @@ impl<'a> Executor<'a> {
     /// [`Executor::finish`] reports them. Dropping the future cancels the run, and a later run
     /// makes the remaining changes.
     ///
-    /// A run that is neither paced nor strict overrides the [refusals](Plan::refusals).
+    /// A paced or strict run first compares every broker that it makes a leader or a preferred
+    /// leader. If it refuses one, a plan of replica orders moves only the partitions that have no
+    /// working leader. Any other run overrides the [refusals](Plan::refusals).
     pub async fn run(
         &mut self,
         options: ExecuteOptions,
@@ -278,17 +288,31 @@ impl<'a> Executor<'a> {
     pub(crate) async fn run_with(
         &mut self,
         options: ExecuteOptions,
-        mut terms: Terms,
+        terms: Terms,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        if !options.pace {
-            return Box::pin(self.run_unpaced(options, terms, notify)).await;
+        let start = Box::pin(self.begin_run(options, terms, &mut notify)).await?;
+        self.continue_run(start, notify).await
+    }
+
+    /// Makes the changes of a run that [has begun](Self::begin_run).
+    pub(crate) async fn continue_run(
+        &mut self,
+        start: Start,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        if !start.options.pace {
+            return Box::pin(self.continue_unpaced(start, notify)).await;
         }
 
-        let gate = self.begin_run(options, &terms, &mut notify).await?;
-        let plan = Arc::clone(&self.plan);
-        let open = self.open_moves(&plan);
-        terms.failed.extend(plan.failed_leaders());
+        let Start {
+            options,
+            mut terms,
+            gate,
+            open,
+        } = start;
+        let open: Vec<_> = open.iter().collect();
+        terms.failed.extend(self.plan.failed_leaders());
 
         self.awaits_postcondition = !self.is_take_back;
         let waves = (options.batch_size, options.pause);
@@ -301,71 +325,30 @@ impl<'a> Executor<'a> {
         self.verify_result(options.strict).await
     }
 
-    /// Like [`Self::run_with`], for `options` without pacing. A caller that never paces thus
+    /// Like [`Self::continue_run`], for a run without pacing. A caller that never paces thus
     /// compiles no copy of the paced loop.
-    pub(super) async fn run_unpaced(
+    pub(super) async fn continue_unpaced(
         &mut self,
-        options: ExecuteOptions,
-        terms: Terms,
-        mut notify: impl FnMut(Event),
+        start: Start,
+        notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let mut gate = self.begin_run(options, &terms, &mut notify).await?;
-        let plan = Arc::clone(&self.plan);
-        let mut open = self.open_moves(&plan);
+        let open: Vec<_> = start.open.iter().collect();
 
         // A run without a screening overrides the refusals of the brokers that it elects.
         let mut overridden = Vec::new();
-        match &terms.policy {
-            Some(policy) if policy.command != Command::OVERRIDE => {
-                screen_unpaced(self, policy, &mut gate, &mut open, &mut notify).await?;
-            }
-            _ => overridden.extend(open.iter().copied().filter(|change| self.must_wait(change))),
+        if start.terms.policy.is_none() {
+            overridden.extend(open.iter().copied().filter(|change| self.must_wait(change)));
         }
 
-        let waves = (options.batch_size, options.pause);
-        run_waves(self, &open, waves, gate, notify).await?;
+        let waves = (start.options.batch_size, start.options.pause);
+        run_waves(self, &open, waves, start.gate, notify).await?;
 
         for change in overridden {
             if self.step(change) == Step::Done {
-                self.refusals.accept_compaction(plan.goal(change)[0]);
+                self.refusals.accept_compaction(self.plan.goal(change)[0]);
             }
         }
         require_admitted(&self.admissions)
-    }
-
-    /// Verifies the plan, and waits for its replicas. Returns the gate for the run's waves.
-    async fn begin_run(
-        &mut self,
-        options: ExecuteOptions,
-        terms: &Terms,
-        notify: &mut impl FnMut(Event),
-    ) -> Result<Gate, LeadershipError> {
-        self.admissions.clear();
-        self.firewalled.clone_from(&terms.firewalled);
-        self.is_take_back = terms.is_take_back;
-
-        self.verify(&self.view.cluster).await?;
-        self.is_verified = true;
-        Box::pin(self.wait_for_replicas(options.wait, notify)).await?;
-
-        let health = HealthCheck {
-            baseline: self.view.clone(),
-            ignored: self.drained(),
-            strict: options.strict,
-            recovery_wait: options.recovery_wait,
-        };
-        let wait = leader_wait(options.leader_wait, options.pace, options.strict);
-        let mut gate = Gate::new(Some(health), wait);
-        gate.checks_result = terms.checks_result;
-        Ok(gate)
-    }
-
-    /// Returns the moves that are neither done nor blocked, and records the blocked ones.
-    fn open_moves<'p>(&mut self, plan: &'p Plan) -> Vec<&'p Move> {
-        plan.moves()
-            .iter()
-            .filter(|change| self.next_change(change).is_some())
-            .collect()
     }
 
     /// Tests the postcondition on the partitions whose leader the plan has changed. A strict run
@@ -533,42 +516,6 @@ impl<'a> Executor<'a> {
 
         reading.clone().apply_to(&mut self.view);
         Ok(reading)
-    }
-
-    async fn wait_for_replicas(
-        &mut self,
-        timeout: Duration,
-        notify: &mut impl FnMut(Event),
-    ) -> Result<(), LeadershipError> {
-        if self.view.brokers.is_empty() && !timeout.is_zero() {
-            // The caller's snapshot does not show faulty brokers.
-            let view = read_view(self.admin, Default::default()).await?;
-            self.adopt(Reading::complete(view)).await?;
-        }
-
-        let mut poller = Poller::new(timeout);
-        let mut is_partial = false;
-        loop {
-            let lagging = self.plan.awaited(&self.view.cluster);
-            poller.postpone(self.refresher.pause);
-            let scope = if !lagging.is_empty() && poller.tick().await {
-                notify(Event::Waiting(lagging.len()));
-                Scope::Partitions(lagging)
-            } else if is_partial {
-                // The waves are chosen from this view, which is also the first baseline.
-                Scope::Everything
-            } else {
-                return Ok(());
-            };
-
-            let mut focus = Focus::from(scope);
-            focus.retested.extend(self.view.brokers.keys());
-            let reading = self
-                .refresher
-                .read(self.admin, ViewOptions::default(), Some(&self.view), &focus)
-                .await?;
-            is_partial = self.adopt(reading).await?.is_partial();
-        }
     }
 
     /// A view lists the reassignments after it has read the metadata. One that completed in between
@@ -862,6 +809,14 @@ impl PacedWork for Executor<'_> {
 
     fn is_drain(&self) -> bool {
         !self.drained().is_empty()
+    }
+
+    fn plans_orders(&self) -> bool {
+        *self.plan.operation() != Operation::Elect
+    }
+
+    fn effect(&self, change: &Move) -> Option<Effect> {
+        self.plan.effect(change, &self.view.cluster)
     }
 
     fn must_wait(&self, change: &Move) -> bool {

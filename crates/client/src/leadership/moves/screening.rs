@@ -1,15 +1,21 @@
 //! Applies the [policy for records](screen) to the changes of a run.
+//!
+//! [`screen_run`] precedes the first change of every plan, and of an unpaced election. A paced run
+//! also screens the new leaders of each wave, unless that first result still holds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, Obstacle};
+use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::{BrokerState, Effect, Obstacle};
 use tokio::time::sleep;
 
 use super::health::{Gate, Stage};
 use super::paced::{PacedWork, name_of};
 use crate::BrokerId;
-use crate::leadership::admission::{Policy, RETRY_PAUSE, incoming, is_comparable, screen};
+use crate::leadership::admission::{
+    Policy, RETRY_PAUSE, Replicas, incoming, is_comparable, replicas_of, screen,
+};
 use crate::leadership::read::view::Scope;
 use crate::leadership::{Admission, AdmissionStep, Event, LeadershipError};
 use crate::retry::Deadline;
@@ -24,6 +30,8 @@ pub(super) struct Retries {
 /// The result of [`screen_changes`].
 pub(super) struct Screening {
     pub(super) refused: BTreeSet<BrokerId>,
+    /// The compared replicas of the other brokers.
+    passed: Replicas,
     /// Whether the run has paused, and must screen the other brokers again on a new view.
     pub(super) must_repeat: bool,
 }
@@ -43,24 +51,26 @@ impl Retries {
     }
 }
 
-/// Whether the refusal of its new leader rules out `change`.
-pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
-    let is_comparable = |id| is_comparable(work.view(), &name_of::<W>(change), id);
-    work.elects(change) && work.new_leader(change).is_some_and(is_comparable)
-}
-
-/// Screens the new leaders of a run that is strict, but not paced.
-pub(super) async fn screen_unpaced<W: PacedWork>(
+/// Compares every broker that `changes` promote, before any of them is made. Removes the changes
+/// that this rules out, and returns the replicas that have passed.
+pub(super) async fn screen_run<W: PacedWork>(
     work: &mut W,
     policy: &Policy,
     gate: &mut Gate,
     changes: &mut Vec<&W::Change>,
     notify: &mut impl FnMut(Event),
-) -> Result<(), LeadershipError> {
-    Box::pin(await_addresses(work, gate, changes, notify)).await?;
+) -> Result<Replicas, LeadershipError> {
+    // A roll does its own waiting, and a move that is not strict accepts an unread broker.
+    if let Command::Move { strict: true, .. } = policy.command {
+        Box::pin(await_addresses(work, gate, changes, notify)).await?;
+    }
 
     let mut retries = Retries::new(gate);
     loop {
+        skip_changes(work, changes, |work, change| {
+            missing_successor(work, policy, change)
+        });
+
         // Every running broker is screened now, because it may join an ISR before a later wave.
         let brokers: BTreeSet<_> = changes
             .iter()
@@ -68,23 +78,67 @@ pub(super) async fn screen_unpaced<W: PacedWork>(
             .filter(|&id| work.view().status(id).is_some())
             .collect();
 
-        // A partition without a working leader must not wait.
-        let is_urgent = changes.iter().any(|change| {
-            work.elects(change) && !work.must_wait(change) && !work.is_blocked(change)
-        });
-        let retries = (!is_urgent).then_some(&mut retries);
+        let has_urgent_change = changes
+            .iter()
+            .any(|change| is_urgent(work, change) && !work.is_blocked(change));
+        let retries = (!has_urgent_change).then_some(&mut retries);
 
         let screening = screen_changes(work, policy, retries, &brokers, changes, notify).await?;
-        for broker in screening.refused {
-            skip_elections(work, changes, broker, Obstacle::NotAdmitted(broker));
-        }
+        skip_changes(work, changes, |work, change| {
+            ruled_out(work, &screening.refused, change)
+        });
         if !screening.must_repeat {
-            return Ok(());
+            return Ok(screening.passed);
         }
 
         let everything = Scope::Everything.into();
         Box::pin(work.observe(Stage::BeforeWave, &everything)).await?;
     }
+}
+
+/// Whether the new leader of `change` is compared for it.
+pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
+    let is_comparable = |id| is_comparable(work.view(), &name_of::<W>(change), id);
+    work.effect(change) == Some(Effect::Promotes)
+        && work.new_leader(change).is_some_and(is_comparable)
+}
+
+/// Returns why `change` has no successor to compare, if `policy` requires that comparison. Kafka's
+/// rebalancer would elect the new first replica as soon as it is in sync.
+pub(super) fn missing_successor<W: PacedWork>(
+    work: &W,
+    policy: &Policy,
+    change: &W::Change,
+) -> Option<Obstacle> {
+    match work.effect(change)? {
+        Effect::LacksSuccessor(obstacle) if policy.refuses(Evidence::HarmfulSetting) => {
+            Some(obstacle)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the obstacle of `change` after a comparison has `refused` these brokers.
+pub(super) fn ruled_out<W: PacedWork>(
+    work: &W,
+    refused: &BTreeSet<BrokerId>,
+    change: &W::Change,
+) -> Option<Obstacle> {
+    let &first = refused.first()?;
+    if let Some(broker) = work.new_leader(change)
+        && refused.contains(&broker)
+        && is_screened(work, change)
+    {
+        return Some(Obstacle::NotAdmitted(broker));
+    }
+
+    // Any other new order could make a refused broker the next in line for a failover.
+    (work.plans_orders() && !is_urgent(work, change)).then_some(Obstacle::NotAdmitted(first))
+}
+
+/// Whether `change` elects a leader for a partition that has no working one.
+fn is_urgent<W: PacedWork>(work: &W, change: &W::Change) -> bool {
+    work.elects(change) && !work.must_wait(change)
 }
 
 /// Lets `gate` wait for the new leaders that have a bad address, because they cannot be screened
@@ -110,7 +164,7 @@ async fn await_addresses<W: PacedWork>(
     Ok(())
 }
 
-/// Screens `brokers` for the `changes` that elect them, and records the final results in `work`.
+/// Screens `brokers` for the `changes` that promote them, and records the final results in `work`.
 pub(super) async fn screen_changes<W: PacedWork>(
     work: &mut W,
     policy: &Policy,
@@ -121,7 +175,7 @@ pub(super) async fn screen_changes<W: PacedWork>(
 ) -> Result<Screening, LeadershipError> {
     let mut elections = Vec::new();
     for change in changes {
-        if work.elects(change)
+        if work.effect(change) == Some(Effect::Promotes)
             && let Some(broker) = work.new_leader(change)
             && brokers.contains(&broker)
         {
@@ -129,7 +183,7 @@ pub(super) async fn screen_changes<W: PacedWork>(
         }
     }
 
-    let incoming = incoming(work.view(), elections);
+    let mut incoming = incoming(work.view(), elections);
     let mut refusals = work.refusals();
     let screening = screen(work.admin(), work.view(), &incoming, policy, &mut refusals);
     let mut results = Box::pin(screening).await;
@@ -165,26 +219,27 @@ pub(super) async fn screen_changes<W: PacedWork>(
         notify(Event::AwaitingLogs { broker });
         sleep(pause).await;
     }
+
+    incoming.retain(|id, _| !refused.contains(id));
     Ok(Screening {
         refused,
+        passed: replicas_of(&incoming),
         must_repeat: retry.is_some(),
     })
 }
 
-/// Removes the [screened](is_screened) elections of `broker` from `changes`, and records them as
-/// skipped.
-pub(super) fn skip_elections<W: PacedWork>(
+/// Removes the `changes` for which `find_obstacle` returns one, and records them as skipped.
+pub(super) fn skip_changes<W: PacedWork>(
     work: &mut W,
     changes: &mut Vec<&W::Change>,
-    broker: BrokerId,
-    obstacle: Obstacle,
+    find_obstacle: impl Fn(&W, &W::Change) -> Option<Obstacle>,
 ) {
     changes.retain(|change| {
-        let is_skipped = work.new_leader(change) == Some(broker) && is_screened(work, change);
-        if is_skipped {
-            work.skip(change, obstacle);
-        }
-        !is_skipped
+        let Some(obstacle) = find_obstacle(work, change) else {
+            return true;
+        };
+        work.skip(change, obstacle);
+        false
     });
 }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::run::{Run, first};
 use super::{Roll, RollEvent, StopCause};
 use crate::error::is_authorization;
-use crate::leadership::admission::{Terms, incoming_of};
+use crate::leadership::admission::Terms;
 use crate::leadership::{
     Admission, AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError,
     Outcome,
@@ -85,7 +85,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Executes a plan on a `view` that has just been read.
     pub(super) async fn execute(
         &mut self,
-        plan: Plan,
+        mut plan: Plan,
         view: View,
         purpose: Purpose,
     ) -> Result<(), Setback> {
@@ -101,14 +101,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let elections = count_elections(&plan, &view);
         let read_at = Instant::now().into_std();
 
-        // The partitions of a trial were screened before it began.
-        if purpose == Purpose::Move {
-            self.screen(&view, &incoming_of(&plan, &view), drained)
-                .await?;
-        }
-
+        plan.set_refusals(self.roll.plan.refusals.clone());
         let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
-        let terms = self.roll.terms(purpose, drained);
+        let terms = Terms {
+            // The partitions of a trial were screened before it began.
+            policy: (purpose == Purpose::Move).then(|| self.policy()),
+            ..self.roll.terms(purpose, drained)
+        };
         // The roll does the waiting, so that it also watches the rest of the cluster.
         let options = ExecuteOptions {
             pace: self.roll.options.pace && purpose == Purpose::Move,
@@ -117,6 +116,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             ..Default::default()
         };
 
+        let start = Box::pin(executor.begin_run(options, terms, &mut drop)).await;
+        let mut start = start.map_err(|error| self.handle_executor_error(error))?;
+        let (refusals, admissions) = executor.screening();
+        self.conclude_screening(refusals, admissions, start.end_screening(), drained)
+            .await?;
+
         if drained.is_none() && elections > 0 {
             self.emit(RollEvent::Electing {
                 done: 0,
@@ -124,7 +129,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             });
         }
         let mut tested = Vec::new();
-        let run = executor.run_with(options, terms, |event| {
+        let run = executor.continue_run(start, |event| {
             if let Event::Trial { broker } = event {
                 tested.push(broker);
             }

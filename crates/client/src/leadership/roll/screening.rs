@@ -14,8 +14,8 @@ use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, WaitReason, Waiver};
 use crate::leadership::admission::{
-    Accepted, Finding, Incoming, Policy, RETRY_PAUSE, incoming_of, is_retention, logs, replicas_of,
-    screen, successors,
+    Accepted, Finding, Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, is_retention, logs,
+    replicas_of, screen, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
@@ -29,13 +29,31 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         incoming: &Incoming,
         stopping: Option<BrokerId>,
     ) -> Result<(), Setback> {
-        let policy = Policy {
-            compared: self.compared.clone(),
-            ..self.roll.policy()
-        };
+        let policy = self.policy();
         let mut refusals = self.roll.plan.refusals.clone();
         let screening = screen(self.roll.admin, view, incoming, &policy, &mut refusals);
         let admissions = Box::pin(screening).await;
+
+        self.conclude_screening(refusals, admissions, replicas_of(incoming), stopping)
+            .await
+    }
+
+    /// Returns the roll's policy, for which the logs that this step has compared need no lookup.
+    pub(super) fn policy(&self) -> Policy {
+        Policy {
+            compared: self.compared.clone(),
+            ..self.roll.policy()
+        }
+    }
+
+    /// Records the result of screening the `compared` replicas, and fails as [`Self::screen`] does.
+    pub(super) async fn conclude_screening(
+        &mut self,
+        refusals: Refusals,
+        admissions: Vec<Admission>,
+        mut compared: Replicas,
+        stopping: Option<BrokerId>,
+    ) -> Result<(), Setback> {
         self.record_screening(refusals, &admissions)?;
 
         // A refusal without a step only lacks evidence, so any other comes first.
@@ -50,15 +68,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
 
         // A retry repeats only the lookups of the brokers that are not verified.
-        let mut passed = incoming.clone();
         for admission in admissions {
             if admission.is_admitted() {
                 self.emit(RollEvent::Screened(admission));
             } else {
-                passed.remove(&admission.broker);
+                compared.retain(|&(id, _)| id != admission.broker);
             }
         }
-        self.compared.extend(replicas_of(&passed));
+        self.compared.append(&mut compared);
 
         let Some(inconclusive) = refusal else {
             return Ok(());

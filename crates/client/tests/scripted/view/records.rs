@@ -1,6 +1,7 @@
 //! The requests with which logs are compared. Broker 2 follows `t-0`, and has deleted all its records.
 
 mod denied;
+mod orders;
 mod retries;
 mod unread;
 

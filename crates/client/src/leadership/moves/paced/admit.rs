@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::Obstacle;
+use klamm_plan::{Effect, Obstacle};
 use tokio::time::Instant;
 
 use super::refusal::{drain_refused, is_refused, refusal_of};
@@ -15,7 +15,7 @@ use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
 use crate::leadership::admission::{Candidate, Doubt, Terms, TrafficWatch, admit};
-use crate::leadership::moves::screening::{is_screened, screen_changes};
+use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes};
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
 
@@ -38,11 +38,7 @@ pub(super) async fn admit_proven<W: PacedWork>(
 ) {
     let mut proven = work.view().proven_leaders(|_, _| true);
     proven.retain(|id| !terms.admitted.contains(id) && !terms.failed.contains(id));
-
-    // At this point, the run has only the refusals of the brokers that an earlier run has drained.
-    for refusal in work.admissions() {
-        proven.remove(&refusal.broker);
-    }
+    proven.retain(|&id| !is_refused(work, id));
 
     let mut incoming = BTreeMap::<_, Vec<_>>::new();
     for change in changes {
@@ -82,7 +78,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         for &change in self.queue.all() {
             if let Some(broker) = screened_leader(self.work, change)
                 && brokers.contains(&broker)
-                && self.screened.insert((broker, name_of::<W>(change)))
+                && self.terms.screened.insert((broker, name_of::<W>(change)))
             {
                 unscreened.push(change);
             }
@@ -98,15 +94,18 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         let screening =
             screen_changes(self.work, policy, retries, &brokers, &unscreened, notify).await?;
         if screening.must_repeat {
-            self.screened.clear();
+            self.terms.screened.clear();
         } else if screening.refused.is_empty() {
             return Ok(started.elapsed() < MAX_SCREENING_TIME);
         }
 
-        for broker in screening.refused {
-            self.terms.admitted.remove(&broker);
-            self.skip_refused(broker);
+        for broker in &screening.refused {
+            self.terms.admitted.remove(broker);
+            self.traffic.remove(broker);
         }
+        self.queue.skip(self.work, |work, change| {
+            ruled_out(work, &screening.refused, change)
+        });
         Ok(false)
     }
 
@@ -133,14 +132,14 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         elected.require_still_reachable(self.work.view(), broker)?;
 
         // An admission can take long enough for another broker to restart with other settings.
-        self.screened.retain(|&(id, _)| id == broker);
+        self.terms.screened.retain(|&(id, _)| id == broker);
         let Some(admission) = self.test(broker).await? else {
             return Ok(());
         };
 
         // The broker may have restarted, so the second attempt includes its screening.
         if admission.is_interrupted && self.interrupted.insert(broker) {
-            self.screened.clear();
+            self.terms.screened.clear();
             return Ok(());
         }
 
@@ -164,10 +163,14 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         Ok(())
     }
 
+    /// Skips the promotions of `broker`, and the reorders that no election needs.
     fn skip_refused(&mut self, broker: BrokerId) {
         self.traffic.remove(&broker);
-        self.queue
-            .skip(self.work, broker, Obstacle::NotAdmitted(broker));
+        self.queue.skip(self.work, |work, change| {
+            let reorders_followers = work.effect(change) == Some(Effect::ReordersFollowers);
+            let is_skipped = reorders_followers || promotes(work, change, broker);
+            is_skipped.then_some(Obstacle::NotAdmitted(broker))
+        });
     }
 
     /// Runs [`admit`] for `broker`.
@@ -207,7 +210,9 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
         // Electing only its idle partitions would make the broker look tested.
         if let (Ok(None), Some(obstacle)) = (&admission, obstacle) {
-            self.queue.skip(self.work, broker, obstacle);
+            self.queue.skip(self.work, |work, change| {
+                promotes(work, change, broker).then_some(obstacle)
+            });
         }
         admission
     }
@@ -240,6 +245,10 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             watch.start(self.work.admin(), self.work.view(), broker, names);
         }
     }
+}
+
+fn promotes<W: PacedWork>(work: &W, change: &W::Change, broker: BrokerId) -> bool {
+    work.new_leader(change) == Some(broker) && is_screened(work, change)
 }
 
 /// Returns the broker with which `change` replaces a working leader, now or after a wait.

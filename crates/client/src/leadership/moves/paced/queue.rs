@@ -2,36 +2,47 @@
 
 use std::num::NonZeroUsize;
 
-use klamm_plan::Obstacle;
+use klamm_plan::{Effect, Obstacle};
 
 use super::{PacedWork, Pacer, name_of};
-use crate::leadership::moves::screening::skip_elections;
+use crate::MAX_ELECTIONS_PER_REQUEST;
+use crate::leadership::moves::screening::skip_changes;
 use crate::leadership::pacing::Activity;
 use crate::leadership::read::view::Reading;
-use crate::{BrokerId, MAX_ELECTIONS_PER_REQUEST};
 
 /// The open changes of a run, one for each partition. The next wave is at the front.
 pub(super) struct Queue<'c, C> {
     changes: Vec<&'c C>,
+    /// The changes that reorder only followers. They wait until no trial can follow, because they
+    /// could make a broker that fails it the next in line for a failover.
+    last: Vec<&'c C>,
     wave_len: usize,
     /// The maximum length of a wave.
     batch_size: NonZeroUsize,
 }
 
 impl<'c, C> Queue<'c, C> {
-    pub(super) fn new(changes: &[&'c C], batch_size: NonZeroUsize) -> Self {
+    pub(super) fn new(
+        work: &impl PacedWork<Change = C>,
+        changes: &[&'c C],
+        batch_size: NonZeroUsize,
+    ) -> Self {
+        let (last, changes) = changes
+            .iter()
+            .partition(|change| work.effect(change) == Some(Effect::ReordersFollowers));
         Self {
-            changes: changes.to_vec(),
+            changes,
+            last,
             wave_len: 0,
             batch_size,
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.changes.is_empty()
+        self.changes.is_empty() && self.last.is_empty()
     }
 
-    /// Returns the open changes, including those of the wave.
+    /// Returns the open changes, including those of the wave, but not those that come last.
     pub(super) fn all(&self) -> &[&'c C] {
         &self.changes
     }
@@ -42,6 +53,9 @@ impl<'c, C> Queue<'c, C> {
 
     /// Chooses the wave that is likely to follow, so that a read can be limited to it.
     pub(super) fn predict_wave(&mut self, work: &impl PacedWork<Change = C>, pacer: &Pacer) {
+        if self.changes.is_empty() {
+            self.changes.append(&mut self.last);
+        }
         self.wave_len = arrange(work, pacer, &mut self.changes).min(self.batch_size.get());
     }
 
@@ -88,14 +102,15 @@ impl<'c, C> Queue<'c, C> {
         self.wave_len = 0;
     }
 
-    /// Removes the elections of `broker`, and records them as skipped. This dissolves the wave.
-    pub(super) fn skip(
+    /// Removes the changes for which `find_obstacle` returns one, and records them as skipped. This
+    /// dissolves the wave.
+    pub(super) fn skip<W: PacedWork<Change = C>>(
         &mut self,
-        work: &mut impl PacedWork<Change = C>,
-        broker: BrokerId,
-        obstacle: Obstacle,
+        work: &mut W,
+        find_obstacle: impl Fn(&W, &C) -> Option<Obstacle>,
     ) {
-        skip_elections(work, &mut self.changes, broker, obstacle);
+        skip_changes(work, &mut self.changes, &find_obstacle);
+        skip_changes(work, &mut self.last, &find_obstacle);
         self.wave_len = 0;
     }
 }

@@ -1,6 +1,6 @@
 //! What a paced run needs from an election or a plan.
 
-use klamm_plan::{Obstacle, Refusals, View};
+use klamm_plan::{Effect, Obstacle, Refusals, View};
 
 use super::Pacer;
 use crate::leadership::admission::DrainRecord;
@@ -38,6 +38,14 @@ pub(crate) trait PacedWork: Work {
     fn is_drain(&self) -> bool {
         false
     }
+
+    /// Whether the changes set replica orders, and not only elect preferred leaders.
+    fn plans_orders(&self) -> bool {
+        false
+    }
+
+    /// Returns the effect of `change` according to the last view, if it has one.
+    fn effect(&self, change: &Self::Change) -> Option<Effect>;
 
     /// Whether `change` would be skipped although its new leader may lead.
     fn is_blocked(&self, _change: &Self::Change) -> bool {

@@ -1,0 +1,45 @@
+//! What a refused command leaves, and what it offers.
+
+use super::*;
+
+const DRAIN: &str = "drain 1 --topic t --plan @p --pace --strict";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_drain_offers_other_successors_only_if_it_has_them() {
+    let mut case = Case::new(DRAIN, true).await;
+    let refusal = case.keep("", 1, SHORTER).await;
+    assert!(!refusal.stderr.contains("--exclude-broker"), "{refusal}");
+
+    fs::remove_file(case.f.expand("@p")).unwrap();
+    for partition in 0..2 {
+        case.f.reassign(partition, &[1, 2, 3]).await;
+    }
+    let before = case.f.partitions().await;
+    let refusal = case.keep("", 1, "2 skipped").await;
+    assert_eq!(case.f.partitions().await, before, "{refusal}");
+
+    let printed = refusal.stderr.lines().last().unwrap().trim();
+    let start = "klamm drain 1 --topic t --exclude-broker 2 --plan";
+    assert!(printed.starts_with(start), "{refusal}");
+    assert!(printed.contains("--pace --strict"), "{refusal}");
+
+    let drained = klamm(printed.strip_prefix("klamm ").unwrap()).await;
+    assert_eq!(drained.code, Some(0), "{drained}");
+    assert_eq!(case.f.counts().await, [0, 0, 2]);
+    assert_eq!(case.records().await, RECORDS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_restore_keeps_the_drain() {
+    let mut case = Case::new("drain 2 --plan @p", true).await;
+    case.f.create("followed", &[&[1, 2, 3]]).await;
+    case.f.reassign(0, &[2, 1]).await;
+    case.keep("", 0, "").await;
+
+    case.command = "restore @p --pace --strict";
+    case.keep("", 1, SHORTER).await;
+    let cluster = usable_cluster(&case.f.admin).await;
+    for (topic, _, partition) in cluster.partitions() {
+        assert_eq!(partition.replicas.last(), Some(&BrokerId(2)), "{topic}");
+    }
+}

@@ -1,0 +1,48 @@
+//! Classifies the next step of a move by what it means for the partition's leadership. A replica
+//! order outlives its command, because Kafka's rebalancer elects the first replica.
+
+use crate::{Cluster, Move, Obstacle, Plan, Step};
+
+/// What a change means for the leadership of its partition. This type is only for `klamm-client`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It elects a follower, or makes one that could be elected the preferred leader.
+    Promotes,
+    /// It demotes a broker in favour of a follower that cannot be elected, for this reason. Such a
+    /// follower cannot be compared with the leader either.
+    LacksSuccessor(Obstacle),
+    /// It makes the present leader the preferred one.
+    PrefersLeader,
+    /// It keeps both the leader and the first replica.
+    ReordersFollowers,
+}
+
+impl Plan {
+    /// Returns the effect of the [next step](Self::step) of `change`, unless the move is done or
+    /// blocked. This method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn effect(&self, change: &Move, cluster: &Cluster) -> Option<Effect> {
+        let Step::Change { elect, .. } = self.step(change, cluster) else {
+            return None;
+        };
+        if elect {
+            return Some(Effect::Promotes);
+        }
+
+        let partition = change.locate(cluster).ok()?;
+        let preferred = self.goal(change)[0];
+        let needs_successor = !self.is_restore()
+            && cluster
+                .possible_leaders(partition)
+                .any(|id| self.drains(id));
+        if partition.preferred_leader() == Some(preferred) && !needs_successor {
+            return Some(Effect::ReordersFollowers);
+        }
+        if partition.leader == Some(preferred) {
+            return Some(Effect::PrefersLeader);
+        }
+
+        let eligibility = self.require_electable(change, partition, cluster, preferred);
+        Some(eligibility.map_or_else(Effect::LacksSuccessor, |()| Effect::Promotes))
+    }
+}
