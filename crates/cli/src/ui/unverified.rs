@@ -1,10 +1,16 @@
 //! The `--strict` flag, and the lines that name what a command could not verify.
 
+use std::collections::BTreeSet;
+
 use clap::{Arg, Args};
 use klamm_plan::Unverified;
 
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
+use crate::ui::table::abridged;
+
+/// Every advice to omit `--strict` from a command that moves leaders must name this risk.
+pub(crate) const LENIENT_RISK: &str = "klamm may then elect a broker that deletes records";
 
 /// What a command does about missing evidence.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -20,14 +26,20 @@ pub(crate) struct StrictArgs {
 impl StrictArgs {
     /// Prints a warning for each item, and then fails if there is one and `--strict` is set.
     pub(crate) fn enforce(self, unverified: &[Unverified], out: &Output) -> Result<(), Problem> {
+        const MAX_REASONS: usize = 2;
+
         warn(unverified, out);
-        if self.strict && !unverified.is_empty() {
-            return Err(
-                Problem::failure("the cluster's state was not fully verified")
-                    .next("remove the causes above, or run the command without --strict"),
-            );
+        if !self.strict || unverified.is_empty() {
+            return Ok(());
         }
-        Ok(())
+
+        // No new leader has been compared yet, so the risk of a lenient run is unknown.
+        let reasons: BTreeSet<_> = unverified.iter().map(|item| &item.reason).collect();
+        Err(
+            Problem::failure("the cluster's state was not fully verified")
+                .because(abridged(reasons, MAX_REASONS))
+                .next("remove the causes above, and repeat this command"),
+        )
     }
 }
 

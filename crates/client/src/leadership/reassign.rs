@@ -208,6 +208,9 @@ pub struct Incompatibility {
     pub detail: String,
     /// What the broker lacks, if the step is [`AdmissionStep::Logs`].
     pub missing_records: Option<MissingRecords>,
+    /// Whether the user may not read the brokers' settings. This field is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub needs_broker_configs: bool,
 }
 
 impl From<ClientError> for ReassignError {

@@ -14,6 +14,7 @@ use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::table::{abridged, id_list};
+use crate::ui::unverified::LENIENT_RISK;
 
 /// The number of topics that a comment names.
 const MAX_TOPICS: usize = 5;
@@ -194,7 +195,8 @@ impl Advisor<'_> {
         let args = &self.args.with_waiver(&Waiver::OmitStrict)?;
         let mut lines = Advisor { args, ..*self }.lines(choice, false);
         *lines.first_mut()? += &format!(
-            "; this omits --strict, which could refuse it because klamm cannot read {}",
+            "; this omits --strict, which could refuse it because klamm cannot read {}; \
+             {LENIENT_RISK}",
             named(unreadable)
         );
         Some(lines)
@@ -213,7 +215,9 @@ impl Advisor<'_> {
             Waiver::Expect(_) => {
                 "if you intend this difference, accept it on every node and continue".to_owned()
             }
-            Waiver::OmitStrict => "to accept this risk, continue without --strict".to_owned(),
+            Waiver::OmitStrict => {
+                format!("to accept this, continue without --strict; {LENIENT_RISK}")
+            }
             _ => return None,
         };
         if self.args.part() != RollPart::Whole {

@@ -15,6 +15,7 @@ use crate::ui::output::Output;
 use crate::ui::progress::left_suffix;
 use crate::ui::table::{plural, printable, reflowed};
 use crate::ui::unverified;
+use crate::ui::unverified::LENIENT_RISK;
 
 /// How long a wait lasts before it is reported, and again.
 const FIRST_REPORT: Duration = Duration::from_secs(2);
@@ -189,7 +190,10 @@ impl<'a> Progress<'a> {
                 format!("  {check_stop}"),
             ],
             (_, WaitReason::Unverified) => {
-                vec!["to accept this, press Ctrl-C and continue without --strict".to_owned()]
+                vec![
+                    "to accept this, press Ctrl-C and continue without --strict;".to_owned(),
+                    LENIENT_RISK.to_owned(),
+                ]
             }
             _ => return,
         };

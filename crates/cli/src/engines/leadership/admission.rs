@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::Procedure;
+use super::records::GRANT;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::{Interrupt, Interrupted};
@@ -17,6 +18,7 @@ use crate::ui::output::Output;
 use crate::ui::pending::changing;
 use crate::ui::progress::Progress;
 use crate::ui::table::named_brokers;
+use crate::ui::unverified::LENIENT_RISK;
 
 /// An element of the JSON key `admissions`.
 #[derive(Clone, Debug, Serialize)]
@@ -293,8 +295,11 @@ pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Probl
             "{repair}, and then repeat this command. klamm has taken the partition back"
         )),
         (None, _, Some(AdmissionStep::Listeners)) => problem.next(format!(
-            "{repair}, and then repeat this command. If no client uses that listener, omit \
-             --strict, or use the flag --exclude-listener of an election"
+            "{repair}, and then repeat this command. If no client uses that listener, give an \
+             election --exclude-listener. Another command must omit --strict, and {LENIENT_RISK}"
+        )),
+        (None, _, None) if admission.needs_broker_configs => problem.next(format!(
+            "{GRANT}, remove any other cause above, and repeat this command"
         )),
         (None, _, _) => problem.next(format!(
             "run 'klamm check', remove the cause, and repeat this command. If a follower does not \

@@ -13,6 +13,8 @@ use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
 
+pub(super) const GRANT: &str = "grant this user DESCRIBE_CONFIGS on the cluster";
+
 /// The number of partitions in a printed deletion, which must fit on a command line.
 const MAX_DELETIONS: usize = 50;
 /// More suspects are listed by a printed command, because `klamm check` must fit on a screen.
@@ -44,6 +46,8 @@ pub(crate) struct Procedure<'a> {
     broker: BrokerId,
     fault: Fault<'a>,
     pub(crate) drain: Drain<'a>,
+    /// Whether the user must first be allowed to read the brokers' settings.
+    pub(crate) needs_broker_configs: bool,
     /// The command that checks the broker's stop. It is strict, because a successor may lack
     /// records too.
     stop_check: String,
@@ -67,6 +71,7 @@ impl<'a> Procedure<'a> {
             } else {
                 Drain::NotNeeded
             },
+            needs_broker_configs: false,
             stop_check: command::klamm(&format!("check --stop {broker} --strict")),
             last_step: "repeat this command",
             unchecked: None,
@@ -82,11 +87,10 @@ impl<'a> Procedure<'a> {
             (AdmissionStep::Settings, None) => Fault::Limits,
             _ => return None,
         };
-        Some(Self::new(
-            admission.broker,
-            fault,
-            !cluster.prefers(admission.broker),
-        ))
+        Some(Self {
+            needs_broker_configs: admission.needs_broker_configs,
+            ..Self::new(admission.broker, fault, !cluster.prefers(admission.broker))
+        })
     }
 
     /// Adapts the steps to a command that has recorded the refusal in no file. Without a drain, they
@@ -160,7 +164,12 @@ impl<'a> Procedure<'a> {
             Drain::Recorded(path) => Some(path.to_owned()),
         };
 
-        let mut steps = Vec::from_iter(plan.as_deref().map(|path| self.drain_step(path)));
+        let mut steps = Vec::new();
+        if self.needs_broker_configs {
+            let comment = format!("{GRANT}, because a paced and strict command fails without it");
+            steps.push((comment, Vec::new()));
+        }
+        steps.extend(plan.as_deref().map(|path| self.drain_step(path)));
         steps.extend(self.repair_steps(plan.as_deref()));
         steps.push(match &plan {
             Some(path) => (
@@ -316,4 +325,20 @@ fn deletion(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
             &format!("--offset-json-file {file}"),
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_permission_is_the_first_step() {
+        let mut procedure = Procedure::new(BrokerId(2), Fault::Retention, false);
+        assert!(procedure.steps()[0].starts_with("# 1. drain broker 2"));
+
+        procedure.needs_broker_configs = true;
+        let steps = procedure.steps();
+        assert!(steps[0].starts_with("# 1. grant this user DESCRIBE_CONFIGS on the cluster"));
+        assert!(steps[1].starts_with("# 2. drain broker 2"));
+    }
 }

@@ -188,6 +188,7 @@ impl Comparison {
 
         let mut admission = summarize(broker, &findings);
         admission.warnings = describe(&tolerated);
+        admission.needs_broker_configs = self.needs_broker_configs();
         if let Some(first) = grounds.first() {
             admission.result = AdmissionResult::Deferred;
             admission.step = first.step();
@@ -204,6 +205,14 @@ impl Comparison {
             *deleting.entry(broker).or_default() |= compacts;
         }
         deleting
+    }
+
+    /// Whether the user may not read the brokers' settings.
+    pub(crate) fn needs_broker_configs(&self) -> bool {
+        self.findings.iter().any(|finding| match finding {
+            Finding::Unverified { evidence, .. } => *evidence == Evidence::DeniedSettings,
+            _ => false,
+        })
     }
 
     /// Whether every compared broker is known to retain records for as long as its leaders do.

@@ -40,6 +40,10 @@ pub struct Admission {
     /// configs. This field is only for `klamm-cli`.
     #[doc(hidden)]
     pub needs_topic_configs: bool,
+    /// Whether the user may not read the brokers' settings, which a paced and strict move requires.
+    /// This field is only for `klamm-cli`.
+    #[doc(hidden)]
+    pub needs_broker_configs: bool,
     /// Whether the broker is refused only for a state of its logs that ends by itself if it is
     /// healthy. This field is only for `klamm-cli`.
     #[doc(hidden)]
@@ -122,6 +126,7 @@ impl Admission {
             missing_records: None,
             possible_loss: None,
             needs_topic_configs: false,
+            needs_broker_configs: false,
             is_transient: false,
             is_interrupted: false,
         }

@@ -38,6 +38,7 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         comparison
             .add_logs(admin, view, &incoming, &policy, &mut Refusals::default())
             .await;
+        let needs_broker_configs = comparison.needs_broker_configs();
 
         // The verdict is "unverified" for whatever a strict check would refuse.
         let strict_form = Command::CheckStop { strict: !is_repair };
@@ -59,7 +60,8 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         });
 
         for broker in incoming.into_keys() {
-            let admission = comparison.decide(broker, command);
+            let mut admission = comparison.decide(broker, command);
+            admission.needs_broker_configs = needs_broker_configs;
             if !admission.is_admitted() {
                 outcome
                     .assessment

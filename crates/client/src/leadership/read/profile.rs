@@ -26,6 +26,8 @@ pub(crate) enum ProfileError {
     Unreachable,
     #[error(transparent)]
     Request(#[from] ClientError),
+    #[error("this user lacks DESCRIBE_CONFIGS on the cluster")]
+    Denied,
     #[error("DescribeConfigs failed: {0}")]
     Rejected(ItemError),
 }
@@ -33,8 +35,7 @@ pub(crate) enum ProfileError {
 impl ProfileError {
     /// Whether the user lacks DESCRIBE_CONFIGS on the cluster.
     pub(crate) fn is_denied(&self) -> bool {
-        let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-        matches!(self, Self::Rejected(error) if error.code == denied)
+        matches!(self, Self::Denied)
     }
 }
 
@@ -133,7 +134,10 @@ pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProf
     let results = node.describe_configs(&own, &options).await?;
     let configs = results[&own[0]]
         .as_ref()
-        .map_err(|error| ProfileError::Rejected(error.clone()))?;
+        .map_err(|error| match error.code {
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => ProfileError::Denied,
+            _ => ProfileError::Rejected(error.clone()),
+        })?;
 
     let settings = configs.iter().flat_map(|(key, entry)| values(key, entry));
     Ok(NodeProfile::new(settings))

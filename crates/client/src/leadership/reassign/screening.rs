@@ -129,9 +129,10 @@ impl Reassigner<'_> {
                 _ => None,
             });
 
+        let needs_broker_configs = comparison.needs_broker_configs();
         let mut differences = Vec::new();
         for finding in comparison.findings {
-            differences.extend(self.judge(finding, &policy)?);
+            differences.extend(self.judge(finding, &policy, needs_broker_configs)?);
         }
         if !differences.is_empty() {
             differences.sort_by_key(|found| (found.step == AdmissionStep::Logs, found.broker));
@@ -151,6 +152,7 @@ impl Reassigner<'_> {
         &mut self,
         finding: Finding,
         policy: &Policy,
+        needs_broker_configs: bool,
     ) -> Result<Option<Incompatibility>, LeadershipError> {
         let is_refused = finding.is_refused_by(policy.command);
         let accepts = |key| policy.accepted.keys.covers_key(key);
@@ -218,6 +220,7 @@ impl Reassigner<'_> {
             name,
             detail,
             missing_records,
+            needs_broker_configs,
         }))
     }
 

@@ -61,9 +61,11 @@ pub(super) fn check_racks(
         abridged(names, MAX_NAMED)
     );
     if strict {
-        return Err(Problem::failure(NOT_STARTED)
-            .because(cause)
-            .next("correct the file, or run the command without --strict"));
+        return Err(Problem::failure(NOT_STARTED).because(cause).next(
+            "correct the file. To accept that the failure of one rack can stop these \
+                 partitions, omit --strict; klamm may then also elect a broker that it could not \
+                 compare, and that deletes records",
+        ));
     }
     out.warn(&cause);
     Ok(())

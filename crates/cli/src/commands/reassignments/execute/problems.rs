@@ -182,6 +182,7 @@ fn procedures<'a>(differences: &'a [Incompatibility], cluster: &Cluster) -> Vec<
 
     let procedures = faults.into_iter().map(|(broker, fault)| {
         let mut procedure = Procedure::new(broker, fault, !cluster.prefers(broker));
+        procedure.needs_broker_configs = differences.iter().any(|found| found.needs_broker_configs);
         procedure.last_step = "repeat this command with the same journal";
         procedure
     });

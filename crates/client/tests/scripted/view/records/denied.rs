@@ -49,6 +49,23 @@ async fn retention_is_compared_through_the_topic() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refusals_name_the_missing_permission() {
+    let cluster = healthy(&modern(), 1);
+    deny_settings(&cluster, |id| {
+        let millis = if id == 2 { "1000" } else { "2000" };
+        Ok(vec![("retention.ms", millis, FILE)])
+    });
+
+    let outcome = check(&cluster.admin().await, strict_stop).await;
+    assert!(outcome.successors[0].needs_broker_configs);
+
+    let refusal = &preview(&cluster, false).await[0];
+    assert!(refusal.needs_broker_configs);
+    let permission = "this user lacks DESCRIBE_CONFIGS on the cluster";
+    assert!(refusal.detail.contains(permission), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_failed_read_of_the_topic_refuses() {
     for (code, passes) in [
         (ErrorCode::TOPIC_AUTHORIZATION_FAILED, true),
