@@ -70,7 +70,7 @@ pub(super) async fn compare(
 
             for change in harmful_changes(own, other, policy) {
                 // A key that only one broker lacks is an override that has not reached the other.
-                if change.before.is_empty() || change.after.is_empty() {
+                if own.value(&change.key).is_none() || other.value(&change.key).is_none() {
                     continue;
                 }
                 let difference = Difference {

@@ -174,7 +174,6 @@ pub(super) fn harmful_changes(
 pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &mut Vec<Finding>) {
     let &Difference { broker, leader, .. } = difference;
     let change = &difference.change;
-    let Change { before, after, .. } = change;
     let Some((key, limit, scope)) = setting(&change.key) else {
         return;
     };
@@ -200,6 +199,13 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &
         }
     }
 
+    let [before, after] = [&change.before, &change.after].map(|value| {
+        if value.is_empty() {
+            "empty"
+        } else {
+            value.as_str()
+        }
+    });
     let victims = match (limit, scope) {
         (Max | Min, Coordinator(_)) => "requests as the coordinator on",
         _ => "records of",

@@ -28,6 +28,9 @@ async fn retention_is_compared_through_the_topic() {
         ("retention.ms", "2000", "1000", FILE, true),
         ("retention.bytes", "-1", "1000", FILE, true),
         ("cleanup.policy", "delete", "compact", FILE, true),
+        // An empty policy keeps records forever.
+        ("cleanup.policy", "", "delete", FILE, true),
+        ("cleanup.policy", "delete", "", FILE, false),
         ("retention.ms", "2000", "2000", FILE, false),
         ("retention.ms", "1000", "2000", FILE, false),
         // The topic's new value has not reached its leader yet.
