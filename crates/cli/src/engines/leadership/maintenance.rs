@@ -86,8 +86,14 @@ pub(crate) fn warn_about_kept_drains(kept: &BTreeSet<BrokerId>, balance: &Plan, 
         return;
     }
 
-    let reason = "a weighted balance with --strict gives a drained broker no further leadership";
-    warn_with_advice(&format!("{}: {reason}", still_drained(kept)), out);
+    out.warn(&format!(
+        "{}, so this balance uses only the other brokers. A drained broker may be under \
+         maintenance, or a roll may have rejected it. To end the drain after the maintenance or \
+         the repair, {LOST_PLAN_ADVICE}",
+        still_drained(kept)
+    ));
+    out.commands(&[preview_balance()]);
+
     if !balance.moves().is_empty() {
         out.note(
             "restore this balance before that drain, whose restore skips the partitions that were \

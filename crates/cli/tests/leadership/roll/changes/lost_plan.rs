@@ -23,7 +23,15 @@ async fn retry_without_its_plan_restarts_no_broker() {
     assert!(report.contains("Broker 1 appears drained"), "{report}");
     assert!(!report.contains("--dry-run"), "{report}");
 
+    // Nor may the recommended balance elect it.
+    let servers = c.servers();
+    let balance = format!("balance --weight bytes --sample 1s --pace --strict -b {servers}");
+    let (finished, _) = under_load(config(&servers), 3, klamm(&balance)).await;
+    let is_named = finished.stderr.contains("broker 1 still appears drained");
+    assert!(finished.code == Some(0) && is_named, "{finished}");
+
     let leaders = usable_cluster(&admin).await.leader_counts();
+    assert_eq!(leaders[&BrokerId(1)], 0);
     for nodes in ["", "2"] {
         fs::remove_file(c.dir.path().join("roll.json")).unwrap();
         let retry = format!("{line} {nodes}");
