@@ -89,8 +89,8 @@ pub use load::{LoadSample, LoadUnit, Rate};
 pub use maintenance::{Correction, MaintenanceRisk};
 pub use merge::{Difference, Snapshots};
 pub use placement::{
-    Assignment, DiskSpace, Filling, PlacementObstacle, PlacementOptions, fill_brokers,
-    place_replicas,
+    Assignment, BrokerUsage, DiskSpace, Filling, PlacementObstacle, PlacementOptions, Rebalance,
+    fill_brokers, place_replicas,
 };
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{elect, transfer, transfer_partitions};

@@ -1,6 +1,8 @@
-//! Places replicas, to change a replication factor, to replace brokers, or to fill new ones.
+//! Places replicas, to change a replication factor, to replace brokers, to fill new ones, or to
+//! rebalance a cluster.
 
 mod fill;
+mod rebalance;
 mod shares;
 mod space;
 mod spread;
@@ -13,6 +15,8 @@ use thiserror::Error;
 
 pub(crate) use self::fill::fill_around;
 pub use self::fill::{Filling, fill_brokers};
+pub(crate) use self::rebalance::rebalance_around;
+pub use self::rebalance::{BrokerUsage, Rebalance};
 pub use self::space::DiskSpace;
 use self::spread::{Draft, Spreader};
 use self::trim::Trimmer;
@@ -96,7 +100,7 @@ pub enum PlacementObstacle {
          partition that is under its min ISR"
     )]
     UnderMinIsr,
-    /// A broker that is to be filled has no rack, although others do. Its replicas could end up in
+    /// A broker that the goal needs has no rack, although others do. Its replicas could end up in
     /// any rack.
     #[error("broker {0} has no broker.rack, although other brokers do")]
     MissingRack(BrokerId),
@@ -109,6 +113,13 @@ pub enum PlacementObstacle {
 /// A replica list in which `None` stands for a replica that has yet to be placed.
 type Slots = Vec<Option<BrokerId>>;
 
+/// The remaining brokers that accept replicas.
+struct Candidates {
+    usable: BTreeSet<BrokerId>,
+    /// Those that get none, because they [lack a rack](rackless_brokers).
+    rackless: BTreeSet<BrokerId>,
+}
+
 /// Returns the new replica lists of the selected partitions that do not meet the goal, or else all
 /// partitions that cannot meet it, by obstacle.
 ///
@@ -120,18 +131,15 @@ type Slots = Vec<Option<BrokerId>>;
 /// 3. for a new preferred leader, the fewest preferred leaderships;
 /// 4. the fewest replicas in all;
 /// 5. the fewest bytes.
+///
+/// A broker without a rack gets no replica if another of the remaining brokers has one.
 pub fn place_replicas(
     view: &View,
     options: &PlacementOptions,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Vec<Assignment>, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
-    let candidates: BTreeSet<_> = view
-        .brokers
-        .keys()
-        .copied()
-        .filter(|&id| view.accepts_replicas(id) && !options.remove.contains(&id))
-        .collect();
-    let mut spreader = Spreader::new(view, &candidates);
+    let candidates = Candidates::new(view, &options.remove);
+    let mut spreader = Spreader::new(view, &candidates.usable);
     let mut trimmer = options.lowers().then(|| Trimmer::new(view));
 
     let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
@@ -177,6 +185,56 @@ pub fn place_replicas(
         return Err(obstacles);
     }
     Ok(assignments)
+}
+
+/// Returns the brokers that have no rack although another does, apart from the `removed` ones.
+pub(crate) fn rackless_brokers(view: &View, removed: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+    let brokers = view.cluster.brokers.iter();
+    let remaining = brokers.filter(|(id, _)| !removed.contains(id));
+    let has_racks = remaining.clone().any(|(_, rack)| rack.is_some());
+
+    remaining
+        .filter(|(_, rack)| has_racks && rack.is_none())
+        .map(|(&id, _)| id)
+        .collect()
+}
+
+impl Candidates {
+    fn new(view: &View, removed: &BTreeSet<BrokerId>) -> Self {
+        let lacking = rackless_brokers(view, removed);
+        let (rackless, usable) = view
+            .brokers
+            .keys()
+            .filter(|&id| view.accepts_replicas(*id) && !removed.contains(id))
+            .partition(|&id| lacking.contains(id));
+        Self { usable, rackless }
+    }
+
+    /// Fails unless there are enough brokers to give `slots` this many replicas.
+    fn require(&self, view: &View, slots: &Slots, factor: usize) -> Result<(), PlacementObstacle> {
+        // A broker that accepts no new replica can still keep its present one.
+        let mut available = self.usable.len();
+        for &id in slots.iter().flatten() {
+            if !self.usable.contains(&id) {
+                view.require_keeps_replica(id)?;
+                available += 1;
+            }
+        }
+        if available >= factor {
+            return Ok(());
+        }
+
+        let mut spare = self
+            .rackless
+            .iter()
+            .filter(|&&id| !slots.contains(&Some(id)));
+        match spare.next() {
+            Some(&id) if available + 1 + spare.count() >= factor => {
+                Err(PlacementObstacle::MissingRack(id))
+            }
+            _ => Err(PlacementObstacle::TooFewBrokers(factor)),
+        }
+    }
 }
 
 impl Assignment {
@@ -245,7 +303,7 @@ impl PlacementOptions {
         view: &View,
         name: &str,
         partition: &Partition,
-        candidates: &BTreeSet<BrokerId>,
+        candidates: &Candidates,
         trimmer: Option<&mut Trimmer<'_>>,
     ) -> Result<Slots, PlacementObstacle> {
         require_source(view, partition)?;
@@ -266,17 +324,8 @@ impl PlacementOptions {
             require_min_isr(&view.cluster, name, partition, slots.len(), leaders)?;
         }
 
-        // A broker that accepts no new replica can still keep its present one.
-        let mut available = candidates.len();
-        for &id in slots.iter().flatten().filter(|id| !candidates.contains(id)) {
-            view.require_keeps_replica(id)?;
-            available += 1;
-        }
-
         let factor = slots.len().max(self.replication_factor);
-        if available < factor {
-            return Err(PlacementObstacle::TooFewBrokers(factor));
-        }
+        candidates.require(view, &slots, factor)?;
         slots.resize(factor, None);
         Ok(slots)
     }

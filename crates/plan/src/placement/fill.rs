@@ -17,8 +17,10 @@ use std::ops::Range;
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::shares::{Layout, Load, Measure};
-use super::{Assignment, DiskSpace, PlacementObstacle, require_source};
-use crate::{Partition, PartitionId, View};
+use super::{
+    Assignment, DiskSpace, PlacementObstacle, Rebalance, rackless_brokers, require_source,
+};
+use crate::{Cluster, Partition, PartitionId, View};
 
 /// The result of [`fill_brokers`] and of
 /// [`ReassignmentGoal::place`](crate::ReassignmentGoal::place).
@@ -29,6 +31,8 @@ pub struct Filling {
     pub assignments: Vec<Assignment>,
     /// The brokers that were denied a replica because of their disks, and may lack their share.
     pub short_of_space: BTreeSet<BrokerId>,
+    /// The effect on the brokers, if the goal is a rebalance.
+    pub rebalance: Option<Rebalance>,
 }
 
 /// Returns the replica lists that give `brokers` their share of the selected partitions, or else
@@ -81,37 +85,49 @@ pub(crate) fn fill_around(
         return Err(obstacles);
     }
 
-    let all = Scope {
-        load: TOTAL,
-        lists: 0..filler.lists.len(),
-    };
-    let mut has_moved = true;
-    while has_moved {
-        has_moved = false;
-        for scope in topics.iter().chain([&all]) {
-            for kind in [Move::Leadership, Move::Follower, Move::AnyReplica] {
-                has_moved |= filler.level(scope, kind);
-            }
-        }
-    }
-
+    filler.level_all(
+        &topics,
+        &[Move::Leadership, Move::Follower, Move::AnyReplica],
+    );
     filler.level_sizes();
     Ok(filler.finish())
 }
 
-fn require_fillable(view: &View, id: BrokerId) -> Result<(), PlacementObstacle> {
-    let racks = &view.cluster.brokers;
-    let rack = racks.get(&id).ok_or(PlacementObstacle::UnknownBroker(id))?;
+/// Returns the reorders that give `brokers` their share of the preferred leaderships in `cluster`,
+/// as far as they have the replicas. Its selected partitions must be movable in `view`.
+pub(super) fn share_leaderships(
+    view: &View,
+    cluster: &Cluster,
+    brokers: &BTreeSet<BrokerId>,
+    pinned: &BTreeSet<PartitionId>,
+    is_selected: impl Fn(&str, i32) -> bool,
+) -> Vec<Assignment> {
+    let mut filler = Filler::new(view, brokers);
+    let mut topics = Vec::new();
+    for (name, topic) in &cluster.topics {
+        let mut selected: Vec<_> = topic.partitions.iter().collect();
+        selected.retain(|partition| is_selected(name, partition.index));
+        topics.push(filler.add_topic(name, &selected, pinned));
+    }
+
+    filler.level_all(&topics, &[Move::Reorder]);
+    filler.finish().assignments
+}
+
+pub(super) fn require_fillable(view: &View, id: BrokerId) -> Result<(), PlacementObstacle> {
+    if !view.cluster.brokers.contains_key(&id) {
+        return Err(PlacementObstacle::UnknownBroker(id));
+    }
     if !view.accepts_replicas(id) {
         return Err(PlacementObstacle::UnusableBroker(id));
     }
-    if rack.is_none() && racks.values().any(Option::is_some) {
+    if rackless_brokers(view, &BTreeSet::new()).contains(&id) {
         return Err(PlacementObstacle::MissingRack(id));
     }
     Ok(())
 }
 
-fn require_movable(view: &View, partition: &Partition) -> Result<(), PlacementObstacle> {
+pub(super) fn require_movable(view: &View, partition: &Partition) -> Result<(), PlacementObstacle> {
     require_source(view, partition)?;
     partition
         .replicas
@@ -158,6 +174,8 @@ struct Scope {
 enum Move {
     /// The first position. It goes first, because it usually needs a replica too.
     Leadership,
+    /// The first position of a list in which it already has a replica.
+    Reorder,
     Follower,
     /// A replica in any position. This last resort can exceed the share of the leaderships.
     AnyReplica,
@@ -206,11 +224,28 @@ impl<'a> Filler<'a> {
         }
     }
 
+    /// Levels each of the `topics`, and then the totals, until none of these moves is left.
+    fn level_all(&mut self, topics: &[Scope], kinds: &[Move]) {
+        let all = Scope {
+            load: TOTAL,
+            lists: 0..self.lists.len(),
+        };
+        let mut has_moved = true;
+        while has_moved {
+            has_moved = false;
+            for scope in topics.iter().chain([&all]) {
+                for &kind in kinds {
+                    has_moved |= self.level(scope, kind);
+                }
+            }
+        }
+    }
+
     /// Makes one kind of move from the fullest old broker to the emptiest new one, for as long as
     /// there is any. Returns whether it made one.
     fn level(&mut self, scope: &Scope, kind: Move) -> bool {
         let measure = match kind {
-            Move::Leadership => Measure::Leaderships,
+            Move::Leadership | Move::Reorder => Measure::Leaderships,
             Move::Follower | Move::AnyReplica => Measure::Replicas,
         };
         let offers = self.offers(scope, measure);
@@ -289,10 +324,11 @@ impl<'a> Filler<'a> {
         let slot = list.replicas.iter().position(|&id| id == from)?;
         match (kind, slot) {
             (Move::Leadership, 0) => self.with_leader(scope, list, to),
+            (Move::Reorder, 0) if list.replicas.contains(&to) => self.with_leader(scope, list, to),
             (Move::Follower, 1..) | (Move::AnyReplica, _) => self
                 .may_replace(scope, list, from, to)
                 .then(|| list.with_replica(from, to)),
-            (Move::Leadership | Move::Follower, _) => None,
+            (Move::Leadership | Move::Reorder | Move::Follower, _) => None,
         }
     }
 
@@ -375,6 +411,7 @@ impl<'a> Filler<'a> {
         Filling {
             assignments,
             short_of_space: self.short_of_space,
+            rebalance: None,
         }
     }
 }

@@ -58,6 +58,11 @@ impl Layout {
         layout
     }
 
+    /// Returns a number that the brokers of one rack share.
+    pub(super) fn rack(&self, id: BrokerId) -> usize {
+        self.racks[&id]
+    }
+
     /// Whether `replicas` are spread over the racks at least as evenly once `to` replaces `from`.
     pub(super) fn keeps_rack_spread(
         &self,

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::relocation::Relocation;
-use crate::placement::fill_around;
+use crate::placement::{fill_around, rackless_brokers, rebalance_around};
 use crate::{
     Filling, PartitionId, PlacementObstacle, PlacementOptions, ReassignmentJournal, View,
     matches_glob, place_replicas,
@@ -31,6 +31,12 @@ pub struct ReassignmentGoal {
     /// The brokers that get [their share](crate::fill_brokers). A goal that has any must neither
     /// remove brokers nor state a factor.
     pub add_brokers: BTreeSet<BrokerId>,
+    /// Whether to repair the racks and even out the brokers. Such a goal must neither name brokers
+    /// nor state a factor.
+    ///
+    /// Racks come first, then each topic's replica counts, and sizes decide the remainders. Brokers
+    /// that are even within 10% stay as they are. [`Filling::rebalance`] has the effect.
+    pub rebalance: bool,
     /// The minimum number of replicas.
     pub replication_factor: Option<usize>,
     /// Whether a partition with more replicas than that
@@ -130,10 +136,18 @@ impl ReassignmentGoal {
         remaining
     }
 
+    /// Returns the brokers that get no replica because they have no rack, although others do.
+    pub fn rackless_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
+        rackless_brokers(view, &self.remove_brokers)
+    }
+
     fn place_around(&self, view: &View, underway: &Underway) -> Result<Filling, Obstacles> {
         let is_selected = |name: &str, index| self.selects(name, index);
+        let pinned = underway.keys().cloned().collect();
+        if self.rebalance {
+            return rebalance_around(view, &pinned, is_selected);
+        }
         if !self.add_brokers.is_empty() {
-            let pinned = underway.keys().cloned().collect();
             return fill_around(view, &self.add_brokers, &pinned, is_selected);
         }
 

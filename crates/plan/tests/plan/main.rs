@@ -22,6 +22,7 @@ mod reassignment;
 mod reassignment_goal;
 mod reassignment_journal;
 mod reassignment_schedule;
+mod rebalance;
 mod recovery;
 mod released;
 mod released_0_6;

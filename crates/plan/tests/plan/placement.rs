@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use klamm_plan::PlacementObstacle::{
-    AbsentReplica, CordonedReplica, Hidden, NoLeader, Reassigning, TooFewBrokers,
+    AbsentReplica, CordonedReplica, Hidden, MissingRack, NoLeader, Reassigning, TooFewBrokers,
 };
 use klamm_plan::{
     BrokerId, BrokerStatus, LogDir, PlacementOptions, Reassignment, View, place_replicas,
@@ -40,7 +40,11 @@ fn for_random_placements(test: impl Fn(u64, &PlacementOptions, [&View; 2], &[Bro
     for seed in 0..1_000 {
         let mut rng = Rng::with_seed(seed);
         let mut cluster = healthy(&mut rng, 30);
-        let racks = &[Some("a"), Some("b"), Some("c"), None][rng.usize(..4)..];
+        let named = [Some("a"), Some("b"), Some("c"), Some("d")];
+        let racks = match rng.usize(..=4) {
+            0 => &[None],
+            count => &named[..count],
+        };
         let rack = |id| (BrokerId(id), rng.choice(racks).unwrap().map(Into::into));
         cluster.brokers = (1..=8).map(rack).collect();
         let mut view = View::new(cluster);
@@ -150,6 +154,35 @@ fn impossible_placement_names_every_partition() {
     );
     let selected = place_replicas(&view, &options, |_, index| index >= 5);
     assert_eq!(selected.unwrap().len(), 1);
+}
+
+#[test]
+fn broker_without_a_rack_gets_no_replica_while_another_has_one() {
+    let mut view = View::new(cluster(4, &[&[1, 2], &[2, 3], &[3, 1]]));
+    view.cluster.brokers.insert(BrokerId(4), None);
+    for options in [options(3, &[]), options(0, &[1])] {
+        let after = reassigned(&view, &options).cluster;
+        assert!(partitions(&after).all(|partition| !partition.replicas.contains(&BrokerId(4))));
+    }
+
+    let obstacles = |options| {
+        let obstacles = place_replicas(&view, &options, |_, _| true).unwrap_err();
+        Vec::from_iter(obstacles.into_keys())
+    };
+    assert_eq!(obstacles(options(4, &[])), [MissingRack(BrokerId(4))]);
+    assert_eq!(obstacles(options(3, &[1])), [MissingRack(BrokerId(4))]);
+    assert_eq!(obstacles(options(5, &[])), [TooFewBrokers(5)]);
+}
+
+#[test]
+fn only_broker_with_a_rack_can_be_removed() {
+    let mut view = without_racks(3, &[&[1, 2]]);
+    view.cluster.brokers.insert(BrokerId(1), Some("a".into()));
+    let after = reassigned(&view, &options(0, &[1])).cluster;
+    assert_eq!(
+        after.topics["t"].partitions[0].replicas,
+        [3, 2].map(BrokerId)
+    );
 }
 
 /// Gives a broker a disk of 1,000 bytes, with replicas of the first partitions of `t`.

@@ -1,7 +1,9 @@
 //! Generating for a goal, and judging a run by it.
 
 use klamm_plan::PlacementObstacle::{ExtraReplicas, OutOfSyncReplica, TooFewReplicas};
-use klamm_plan::{FindingKind, LogDir, PlacementObstacle, ReassignmentGoal, View};
+use klamm_plan::{
+    FindingKind, LogDir, PlacementObstacle, ReassignmentGoal, ReassignmentPlan, View,
+};
 
 use super::*;
 use crate::placement::without_racks;
@@ -122,6 +124,23 @@ fn remaining_replicas_follow_the_selection() {
     assert_eq!(count(&goal), 2);
     goal.partitions = [1].into();
     assert!(goal.remaining_replicas(&view).is_empty());
+}
+
+#[test]
+fn file_that_piles_up_preferred_leaders_skews_its_topic() {
+    let view = without_racks(4, &[&[1][..], &[2], &[3], &[4]].repeat(6));
+    let skew = |lists: &[&[i32]]| {
+        let targets = (0..24).zip(lists.iter().cycle());
+        let targets = targets.map(|(index, list)| (("t".into(), index), ids(list)));
+        let plan = ReassignmentPlan::new(&view, &targets.collect()).unwrap();
+        let skewed = plan.skewed_topics(&view.cluster);
+        skewed.first().map(|topic| (topic.before, topic.after))
+    };
+    assert_eq!(skew(&[&[1, 2, 3]]), Some((6, 24)));
+    assert_eq!(skew(&[&[1, 3], &[2, 4]]), Some((6, 12)));
+    assert_eq!(skew(&[&[1, 2], &[2, 3], &[3, 4], &[4, 1]]), None);
+    // Fewer brokers lead more partitions each.
+    assert_eq!(skew(&[&[1, 2], &[2, 1]]), None);
 }
 
 /// Returns ten topics on six of the `brokers`, and the skewed size of each partition.

@@ -1,0 +1,107 @@
+//! Reorders replicas, so that a rebalance leaves no trace that looks like a drain.
+//!
+//! Followers move first, so a broker that receives many replicas leads few of them. Other commands
+//! would take it for [drained](drained_brokers), and keep leadership away from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+
+use super::{Context, apply};
+use crate::placement::fill::share_leaderships;
+use crate::{Cluster, drained_brokers};
+
+/// A broker that still appears to be drained is put first in one of this many lists at a time.
+const PROMOTION_STEP: usize = 20;
+/// Five rounds suffice for one broker. The limit ends a contest for too few partitions.
+const MAX_ROUNDS: usize = 12;
+
+/// The brokers that lead nothing before the rebalance, or almost nothing.
+pub(super) struct Roles {
+    pub(super) drained: BTreeSet<BrokerId>,
+    /// The brokers without a replica that a drain could have reordered.
+    empty: BTreeSet<BrokerId>,
+}
+
+impl Roles {
+    pub(super) fn new(cluster: &Cluster) -> Self {
+        let mut empty: BTreeSet<_> = cluster.brokers.keys().copied().collect();
+        for id in replicated_lists(cluster).flatten() {
+            empty.remove(id);
+        }
+        Self {
+            drained: &drained_brokers(cluster, None) - &empty,
+            empty,
+        }
+    }
+}
+
+/// Gives their share of the preferred leaders to the brokers that were empty, and to those that
+/// newly appear to be drained in `cluster`.
+pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
+    let newly_drained =
+        |cluster: &Cluster| &drained_brokers(cluster, None) - &context.roles.drained;
+
+    let mut receivers = &newly_drained(cluster) | &context.roles.empty;
+    receivers.retain(|&id| context.view.accepts_replicas(id));
+    if receivers.is_empty() {
+        return;
+    }
+    let reorders = share_leaderships(
+        context.view,
+        cluster,
+        &receivers,
+        context.pinned,
+        context.is_selected,
+    );
+    apply(cluster, reorders);
+
+    // The share is too small for a broker with far more replicas than others, as in a small rack.
+    for _ in 0..MAX_ROUNDS {
+        let mut has_promoted = false;
+        for id in newly_drained(cluster) {
+            has_promoted |= promote(context, cluster, id);
+        }
+        if !has_promoted {
+            return;
+        }
+    }
+}
+
+/// Puts a broker first in some of its lists, and returns whether there was any.
+fn promote(context: &Context<'_>, cluster: &mut Cluster, id: BrokerId) -> bool {
+    let mut leaderships: BTreeMap<_, usize> = BTreeMap::new();
+    for list in replicated_lists(cluster) {
+        *leaderships.entry(list[0]).or_default() += 1;
+    }
+
+    let mut candidates = 0;
+    for (name, topic) in &mut cluster.topics {
+        for partition in &mut topic.partitions {
+            let is_follower = partition.replicas.iter().skip(1).any(|&other| other == id);
+            let may_lead = is_follower && partition.isr.contains(&id);
+            if !may_lead || !context.is_movable(name, partition) {
+                continue;
+            }
+
+            // The present leader must not appear to be drained instead.
+            let remaining = leaderships.entry(partition.replicas[0]).or_default();
+            if *remaining < 2 {
+                continue;
+            }
+            if candidates % PROMOTION_STEP == 0 {
+                *remaining -= 1;
+                partition.replicas.sort_by_key(|&other| other != id);
+            }
+            candidates += 1;
+        }
+    }
+    candidates > 0
+}
+
+fn replicated_lists(cluster: &Cluster) -> impl Iterator<Item = &Vec<BrokerId>> {
+    cluster
+        .partitions()
+        .map(|(.., partition)| &partition.replicas)
+        .filter(|list| list.len() > 1)
+}
