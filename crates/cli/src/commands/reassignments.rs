@@ -54,8 +54,8 @@ const MAX_NAMED: usize = 50;
 ///
 /// Shows how much of the leader's log each new replica has copied, and which broker a stuck
 /// reassignment waits for. Cancelling removes the new replicas and keeps the original ones.
-/// --generate plans another replication factor, a new broker's share of the replicas, or the
-/// replacement of a broker's replicas, and --execute carries it out.
+/// --generate plans another replication factor, a new broker's share of the replicas, the
+/// replacement of a broker's replicas, or a rebalance of all brokers, and --execute carries it out.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
@@ -65,6 +65,7 @@ More examples:
   klamm reassignments --cancel --stuck --bootstrap-server kafka-1:9092
   klamm reassignments --generate --replication-factor 3 --topic audit > a.json
   klamm reassignments --generate --remove-broker 3 > remove-3.json
+  klamm reassignments --generate --rebalance > rebalance.json
 
 Exit status:
   0         listed, generated, executed, configured, or no selected

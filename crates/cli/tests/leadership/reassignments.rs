@@ -3,6 +3,7 @@
 mod execute;
 mod goals;
 mod handover;
+mod rebalance;
 mod steps;
 
 use klamm_client::{ConfigChange, ConfigOperation, ConfigResource, ConfigSource};

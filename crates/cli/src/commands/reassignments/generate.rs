@@ -1,13 +1,15 @@
 //! `klamm reassignments --generate`: prints a reassignment file.
 
 mod min_isr;
+mod rebalance;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
 use klamm_client::leadership::read_view;
 use klamm_plan::{
-    Assignment, BrokerId, BrokerStatus, PartitionId, PlacementObstacle, ReassignmentGoal, View,
+    Assignment, BrokerId, BrokerStatus, Filling, PartitionId, PlacementObstacle, ReassignmentGoal,
+    View,
 };
 
 use super::file::{self, File};
@@ -39,7 +41,7 @@ const MAX_CHANGES: usize = 10_000;
 #[command(group = ArgGroup::new("goal").multiple(true))]
 #[command(group = ArgGroup::new("generating")
     .args(["generate", "replication_factor", "allow_lower"])
-    .args(["remove_broker", "add_broker", "exclude_topic"])
+    .args(["remove_broker", "add_broker", "rebalance", "exclude_topic"])
     .multiple(true)
     .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute"]))]
 pub(super) struct GenerateArgs {
@@ -72,6 +74,15 @@ pub(super) struct GenerateArgs {
     #[arg(group = "goal", requires = "generate")]
     #[arg(conflicts_with_all = ["replication_factor", "remove_broker"])]
     add_broker: Vec<BrokerId>,
+
+    /// Spread each partition over the racks, and even out the brokers, with few copies.
+    ///
+    /// Evens out the replicas of each topic, and lets their sizes decide the remainders. The file
+    /// is empty if no rack needs a repair, and the brokers are even within 10%.
+    #[arg(long, group = "goal", requires = "generate")]
+    #[arg(conflicts_with_all = ["replication_factor", "allow_lower"])]
+    #[arg(conflicts_with_all = ["remove_broker", "add_broker"])]
+    rebalance: bool,
 
     /// Leave out topics that match this name or pattern; may be repeated.
     #[arg(long, value_name = "PATTERN", requires = "generate")]
@@ -116,12 +127,21 @@ async fn generate(
     min_isr::read_for_lowering(&admin, &mut view, &goal)
         .await
         .map_err(read_problem)?;
-    let assignments = place(args, &goal, &view, out)?;
+    let filling = place(args, &goal, &view, out)?;
+    let assignments = filling.assignments;
+    let effect = filling.rebalance.as_ref();
     let overrides = min_isr::overrides(&admin, &mut view, &assignments).await?;
+    view.unverified
+        .extend(effect.and_then(rebalance::unverified));
     args.strict.enforce(&view.unverified, out)?;
     let file = File::new(&view.cluster, &assignments, overrides).with_goal(goal);
+    if let Some(effect) = effect {
+        rebalance::warn(effect, &assignments, out);
+    }
     if assignments.is_empty() {
-        let cause = if args.placement.add_broker.is_empty() {
+        let cause = if let Some(effect) = effect {
+            rebalance::why_empty(effect)
+        } else if args.placement.add_broker.is_empty() {
             "the selected partitions already meet the goal, or are being reassigned to replicas \
              that do"
         } else {
@@ -143,9 +163,12 @@ async fn generate(
              once; use klamm, or generate smaller files with --topic"
         ));
     }
+    let table = match effect {
+        Some(effect) => rebalance::table(effect, &volume, &view, out.talk_look()),
+        None => volume.table(out.talk_look()),
+    };
     let text = format!(
-        "{}\n{} to reassign; the cluster is unchanged. {}",
-        volume.table(out.talk_look()),
+        "{table}\n{} to reassign; the cluster is unchanged. {}",
         plural(assignments.len(), "partition"),
         next_step(args, out.talk_look().width)
     );
@@ -156,6 +179,7 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
     let (mut goal, flags) = (ReassignmentGoal::default(), &args.placement);
     goal.remove_brokers.extend(&flags.remove_broker);
     goal.add_brokers.extend(&flags.add_broker);
+    goal.rebalance = flags.rebalance;
     (goal.replication_factor, goal.allow_lower) = (flags.replication_factor, flags.allow_lower);
     goal.topics = args.topic.iter().map(ToString::to_string).collect();
     goal.excluded_topics = flags
@@ -173,7 +197,7 @@ fn next_step(args: &ReassignmentsArgs, width: Option<usize>) -> String {
     let throttle = args.throttle_or_default();
     let mut flags = args.kept_flags();
     // The other goals are also steps of an incident, in which evidence may be missing.
-    let is_planned = !args.placement.add_broker.is_empty();
+    let is_planned = args.placement.rebalance || !args.placement.add_broker.is_empty();
     if is_planned && !args.strict.strict {
         flags += " --strict";
     }
@@ -216,24 +240,26 @@ fn place(
     goal: &ReassignmentGoal,
     view: &View,
     out: &Output,
-) -> Result<Vec<Assignment>, Problem> {
+) -> Result<Filling, Problem> {
     view.require_nodes(&(&goal.remove_brokers | &goal.add_brokers))
         .map_err(plan_problem)?;
     validate_selection(args, view)?;
     warn_if_unmatched(view, &args.placement.exclude_topic, out);
     if goal.add_brokers.is_empty() {
-        warn_of_unused_brokers(view, &goal.remove_brokers, out);
+        warn_of_unused_brokers(view, goal, out);
     }
     note_higher_factors(view, goal, out);
-    let placed = goal.place(view, &journal::read(args, view, out));
+    let journal = journal::read(args, view, out);
+    let placed = goal.place(view, &journal);
     let filling = placed.map_err(|obstacles| impossible(args, view, goal, &obstacles))?;
-    for id in filling.short_of_space {
+    rebalance::require_donor(goal, view, &journal, args)?;
+    for id in &filling.short_of_space {
         out.warn(&format!(
             "broker {id} may get less than its share, because further replicas would fill one of \
              its log directories to 90%"
         ));
     }
-    Ok(filling.assignments)
+    Ok(filling)
 }
 
 fn impossible(
@@ -305,10 +331,10 @@ fn note_higher_factors(view: &View, goal: &ReassignmentGoal, out: &Output) {
     }
 }
 
-fn warn_of_unused_brokers(view: &View, removed: &BTreeSet<BrokerId>, out: &Output) {
+fn warn_of_unused_brokers(view: &View, goal: &ReassignmentGoal, out: &Output) {
     let mut unused: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (&id, broker) in &view.brokers {
-        if !view.accepts_replicas(id) && !removed.contains(&id) {
+        if !view.accepts_replicas(id) && !goal.remove_brokers.contains(&id) {
             let state = if view.is_cordoned(id) {
                 "cordoned"
             } else {
@@ -321,6 +347,14 @@ fn warn_of_unused_brokers(view: &View, removed: &BTreeSet<BrokerId>, out: &Outpu
         out.warn(&format!(
             "{state} brokers get no new replicas: {}",
             abridged(ids, MAX_NAMED)
+        ));
+    }
+
+    let rackless = goal.rackless_brokers(view);
+    if !rackless.is_empty() {
+        out.warn(&format!(
+            "brokers without a broker.rack get no new replicas, because others have one: {}",
+            abridged(rackless, MAX_NAMED)
         ));
     }
 }

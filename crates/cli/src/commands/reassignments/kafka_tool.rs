@@ -136,11 +136,11 @@ impl<'a> Flags<'a> {
         } else if self.has("--execute") {
             ("pass the file to --execute", vec![execute])
         } else if self.has("--generate") || self.has("--broker-list") {
-            let goals =
-                ["--add-broker", "--remove-broker"].map(|it| format!(" --generate {it} ID"));
+            let goals = ["--rebalance", "--add-broker ID", "--remove-broker ID"];
             (
-                "name the brokers that join or leave, and any topics with --topic",
-                goals.into(),
+                "even out all brokers, or name only those that join or leave; select any topics \
+                 with --topic",
+                goals.map(|goal| format!(" --generate {goal}")).into(),
             )
         } else {
             ("to list the reassignments, omit it", vec![String::new()])
@@ -211,6 +211,7 @@ mod tests {
                 "--generate --broker-list 1,2",
                 " --generate --add-broker ID",
             ),
+            ("--generate --broker-list 1,2", " --generate --rebalance"),
         ] {
             for others in ["-bk:1 --journal j", "--bootstrap-server k:1 --strict"] {
                 let message = translate(&format!("{flags} {others}")).unwrap();

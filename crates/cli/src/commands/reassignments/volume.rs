@@ -92,6 +92,18 @@ impl Volume {
         self.0.values().map(|it| it.bytes).max().unwrap_or_default()
     }
 
+    /// Formats the bytes that some brokers receive together.
+    pub(super) fn received(&self, is_counted: impl Fn(BrokerId) -> bool) -> String {
+        let mut bytes = 0_u64;
+        let mut is_partial = false;
+        for (_, incoming) in self.0.iter().filter(|(id, _)| is_counted(**id)) {
+            bytes = bytes.saturating_add(incoming.bytes);
+            is_partial |= incoming.is_partial;
+        }
+        let bound = if is_partial { "at least " } else { "" };
+        format!("{bound}{}", size(bytes))
+    }
+
     /// Renders the brokers that receive the most.
     pub(super) fn table(&self, look: Look) -> String {
         let columns = ["BROKER", "NEW REPLICAS", "RECEIVES", "PENDING", "FREE"];
@@ -99,12 +111,11 @@ impl Volume {
         let mut rows = Vec::from_iter(&self.0);
         rows.sort_by_key(|(_, it)| Reverse(it.bytes));
         for (id, incoming) in rows.iter().take(MAX_ROWS) {
-            let bound = if incoming.is_partial { "at least " } else { "" };
             let cell = |bytes: Option<u64>| bytes.map_or("-".to_owned(), size).into();
             table.row(vec![
                 id.0.into(),
                 incoming.replicas.into(),
-                format!("{bound}{}", size(incoming.bytes)).into(),
+                self.received(|receiver| receiver == **id).into(),
                 cell(incoming.space.map(|it| it.pending_bytes)),
                 cell(incoming.space.map(|it| it.free_bytes)),
             ]);

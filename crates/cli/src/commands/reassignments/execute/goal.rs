@@ -87,6 +87,11 @@ pub(super) fn show_last_steps(
         out.commands(&[generate_again(goal, args)]);
     }
 
+    if goal.rebalance && !report.partitions.is_empty() {
+        out.talk("The rebalance has not considered the traffic. To even out the leaders by bytes:");
+        out.commands(&[balance_by_bytes(goal, view)]);
+    }
+
     let mut everywhere = ReassignmentGoal::default();
     everywhere.remove_brokers.clone_from(&goal.remove_brokers);
     let hosted = everywhere.remaining_replicas(view);
@@ -128,6 +133,18 @@ fn count_moves(goal: &ReassignmentGoal, view: &View) -> usize {
 fn generate_again(goal: &ReassignmentGoal, args: &ReassignmentsArgs) -> String {
     let generate = command::klamm(&(generate_args(goal) + &args.kept_flags()));
     format!("{generate} > {NEXT_FILE}")
+}
+
+/// Builds a balance that leaves the goal's excluded topics alone, and undoes no drain.
+fn balance_by_bytes(goal: &ReassignmentGoal, view: &View) -> String {
+    let mut words = vec!["balance --weight bytes --plan balance.json".to_owned()];
+    for id in view.cluster.unrestored_brokers() {
+        words.push(format!("--exclude-broker {id}"));
+    }
+    for pattern in &goal.excluded_topics {
+        words.push(command::flag("exclude-topic", pattern));
+    }
+    command::planned(&words.join(" "))
 }
 
 fn retirement(view: &View, id: BrokerId) -> Vec<String> {

@@ -71,7 +71,7 @@ pub(super) fn check_racks(
     Ok(())
 }
 
-/// Warns of whatever weakens durability, or overrides the throttle.
+/// Warns of whatever weakens durability, overrides the throttle, or misplaces the leaders.
 pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
     let view = reassigner.view();
     let plan = reassigner.plan();
@@ -125,6 +125,14 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
     warn(
         "the file makes preferred leaders of brokers that appear to be drained",
         drained.iter().map(ToString::to_string).collect(),
+    );
+    let skewed = plan.skewed_topics(&view.cluster);
+    warn(
+        "the file puts more of a topic's preferred leaders, the first replicas, on one broker",
+        skewed
+            .iter()
+            .map(|topic| format!("{} ({} -> {})", topic.name, topic.before, topic.after))
+            .collect(),
     );
     let volume = Volume::new(view, &plan.pending);
     for warning in volume.warnings() {

@@ -13,6 +13,8 @@ pub(super) struct Goal {
     remove_brokers: Vec<i32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     add_brokers: Vec<i32>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    rebalance: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     replication_factor: Option<usize>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -30,6 +32,7 @@ impl From<ReassignmentGoal> for Goal {
         Self {
             remove_brokers: goal.remove_brokers.iter().map(|id| id.0).collect(),
             add_brokers: goal.add_brokers.iter().map(|id| id.0).collect(),
+            rebalance: goal.rebalance,
             replication_factor: goal.replication_factor,
             allow_lower: goal.allow_lower,
             topics: goal.topics,
@@ -44,6 +47,7 @@ impl From<Goal> for ReassignmentGoal {
         let mut goal = Self::default();
         goal.remove_brokers = stored.remove_brokers.into_iter().map(BrokerId).collect();
         goal.add_brokers = stored.add_brokers.into_iter().map(BrokerId).collect();
+        goal.rebalance = stored.rebalance;
         goal.replication_factor = stored.replication_factor;
         goal.allow_lower = stored.allow_lower;
         goal.topics = stored.topics;

@@ -1,0 +1,148 @@
+//! Says what `--rebalance` achieves, and what it leaves.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{
+    Assignment, BrokerUsage, ReassignmentGoal, ReassignmentJournal, Rebalance, Unverified, View,
+};
+
+use super::NO_FILE;
+use crate::commands::reassignments::volume::Volume;
+use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
+use crate::engines::remedy::goals::generate_args;
+use crate::ui::command;
+use crate::ui::errors::Problem;
+use crate::ui::number::size;
+use crate::ui::output::Output;
+use crate::ui::table::{Align, Look, Table, abridged, named_brokers, plural};
+
+/// Fails if `goal` fills every broker that has a replica to give, although they are not even.
+/// Kafka's `--broker-list` takes such a list.
+pub(super) fn require_donor(
+    goal: &ReassignmentGoal,
+    view: &View,
+    journal: &ReassignmentJournal,
+    args: &ReassignmentsArgs,
+) -> Result<(), Problem> {
+    let has_donor = view
+        .cluster
+        .partitions()
+        .filter(|(name, _, partition)| goal.selects(name, partition.index))
+        .flat_map(|(.., partition)| &partition.replicas)
+        .any(|id| !goal.add_brokers.contains(id));
+    if goal.add_brokers.is_empty() || has_donor {
+        return Ok(());
+    }
+
+    let mut rebalance = goal.clone();
+    rebalance.add_brokers.clear();
+    rebalance.rebalance = true;
+    let is_even = rebalance.place(view, journal).is_ok_and(|filling| {
+        let unknown = filling.rebalance.as_ref().and_then(unverified);
+        filling.assignments.is_empty() && unknown.is_none()
+    });
+    if is_even {
+        return Ok(());
+    }
+
+    let generate = command::klamm(&(generate_args(&rebalance) + &args.kept_flags()));
+    Err(Problem::failure(NO_FILE)
+        .because(
+            "--add-broker takes replicas only from the brokers that it does not name, and those \
+             have none",
+        )
+        .next("name only the new brokers, or even out all of them:")
+        .commands(vec![format!("{generate} > rebalance.json")]))
+}
+
+pub(super) fn unverified(rebalance: &Rebalance) -> Option<Unverified> {
+    let topics = &rebalance.unmeasured_topics;
+    let reason = format!(
+        "no broker reported the size of some partitions, so only the racks are repaired: {}",
+        abridged(topics, MAX_NAMED)
+    );
+    (!topics.is_empty()).then(|| Unverified::new(None, "that the brokers are even", reason))
+}
+
+/// Names the side effects of the `assignments`, and whatever stays uneven.
+pub(super) fn warn(rebalance: &Rebalance, assignments: &[Assignment], out: &Output) {
+    if let Some(id) = rebalance.overfilled_broker {
+        out.warn(&format!(
+            "repairing the racks makes broker {id} fuller than the fullest broker is now ({}); if \
+             its rack has fewer brokers than the others, add one there first",
+            stored(rebalance.after[&id])
+        ));
+    }
+    if !rebalance.unrepaired_topics.is_empty() {
+        out.warn(&format!(
+            "replicas still share a rack, because the other racks lack disk space: {}",
+            abridged(&rebalance.unrepaired_topics, MAX_NAMED)
+        ));
+    }
+
+    let receivers = assignments.iter().flat_map(|moved| &moved.adding);
+    let drained = &receivers.copied().collect::<BTreeSet<_>>() & &rebalance.drained_brokers;
+    if !drained.is_empty() {
+        out.note(&format!(
+            "brokers that appear to be drained get replicas, but no preferred leaders: {}",
+            abridged(drained, MAX_NAMED)
+        ));
+    }
+    if !rebalance.uneven_topics.is_empty() {
+        out.note(&format!(
+            "these topics stay uneven, because the brokers that have fewer of their replicas are \
+             too full, or drained: {}",
+            abridged(&rebalance.uneven_topics, MAX_NAMED)
+        ));
+    }
+    if !rebalance.uneven_brokers.is_empty() {
+        out.note(&format!(
+            "the stored bytes of {} stay more than 10% from the mean; unequal racks or disks, \
+             large partitions and unselected topics can cause that",
+            named_brokers(&rebalance.uneven_brokers)
+        ));
+    }
+}
+
+/// Explains an empty file.
+pub(super) fn why_empty(rebalance: &Rebalance) -> &'static str {
+    let is_even = rebalance.unrepaired_topics.is_empty()
+        && rebalance.uneven_topics.is_empty()
+        && rebalance.uneven_brokers.is_empty();
+    if !rebalance.unmeasured_topics.is_empty() {
+        "no rack can be repaired, and the sizes are unknown"
+    } else if is_even {
+        "the racks need no repair, and the brokers are even within the tolerance of 10%"
+    } else {
+        "no permitted move repairs a rack, or makes the brokers clearly more even"
+    }
+}
+
+/// Renders each broker's usage before and after, and the total to copy.
+pub(super) fn table(rebalance: &Rebalance, volume: &Volume, view: &View, look: Look) -> String {
+    let columns = ["BROKER", "REPLICAS", "STORED", "RECEIVES", "FREE"];
+    let mut table = Table::new(&columns.map(|name| (name, Align::Right)));
+    let space = view.disk_space();
+    for (id, &before) in &rebalance.before {
+        let after = rebalance.after[id];
+        let free = space.get(id).map(|space| space.free_bytes);
+        table.row(vec![
+            id.0.into(),
+            format!("{} -> {}", before.replicas, after.replicas).into(),
+            format!("{} -> {}", stored(before), stored(after)).into(),
+            volume.received(|receiver| receiver == *id).into(),
+            free.map_or("-".to_owned(), size).into(),
+        ]);
+    }
+
+    let mut total = format!("{} to copy", volume.received(|_| true));
+    if rebalance.repaired_partitions > 0 {
+        let repaired = plural(rebalance.repaired_partitions, "partition");
+        total += &format!("; the file repairs the racks of {repaired}");
+    }
+    format!("{}\n{total}", table.render(look))
+}
+
+fn stored(usage: BrokerUsage) -> String {
+    usage.bytes.map_or("unknown".to_owned(), size)
+}

@@ -1,0 +1,73 @@
+//! `--rebalance`, and the placements that must not succeed in silence.
+
+use super::*;
+
+const EXECUTE: &str = "reassignments --execute @file --journal @journal --yes";
+const GENERATE: &str = "reassignments --generate";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rebalance_repairs_the_racks_and_then_has_nothing_to_do() {
+    let builder = EmbeddedCluster::builder().brokers(4);
+    let cluster = builder.racks(["a", "a", "b", "b"]).start().await.unwrap();
+    let f = Fixture::on(cluster, &[&[1, 2], &[2, 1], &[1, 2], &[2, 1]]).await;
+    f.create("pinned", &[&[1, 2]]).await;
+
+    let rebalance = format!("{GENERATE} --rebalance --exclude-topic pinned");
+    let generated = klamm(&f.line(&rebalance)).await;
+    let words: Vec<_> = generated.stderr.split_whitespace().collect();
+    for text in [
+        "BROKER REPLICAS STORED RECEIVES FREE 1 5 -> 3 0 B -> 0 B 0 B",
+        " 4 0 -> 2 0 B -> 0 B 0 B",
+        "0 B to copy; the file repairs the racks of 4 partitions",
+        "--throttle 50000000 --strict",
+    ] {
+        assert!(words.join(" ").contains(text), "{text}\n{generated}");
+    }
+
+    fs::write(f.expand("@file"), generated.stdout).unwrap();
+    let balance = "klamm balance --weight bytes --plan balance.json --exclude-topic pinned --pace";
+    f.expect(EXECUTE, 0, balance).await;
+    f.wait(|cluster| {
+        let in_b = |partition: &Partition| partition.replicas.iter().filter(|id| id.0 > 2).count();
+        cluster.topics["t"].partitions.iter().map(in_b).eq([1; 4])
+            && cluster.topics["pinned"].partitions[0].replicas == ids(&[1, 2])
+            && (1..=4).all(|id| cluster.prefers(BrokerId(id)))
+    })
+    .await;
+
+    let file = f.expect(&rebalance, 0, "the brokers are even").await;
+    assert!(file.contains(r#""partitions":[]"#), "{file}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filling_all_brokers_fails_unless_they_are_even() {
+    let f = Fixture::new(&[&[1, 2] as &[i32], &[2, 1]].repeat(3)).await;
+    f.create("even", EVEN).await;
+
+    let fill = format!("{GENERATE} --add-broker 1,2,3 --topic");
+    let advice = "klamm reassignments --generate --rebalance --topic t ";
+    assert_eq!(f.expect(&format!("{fill} t"), 1, advice).await, "");
+    f.expect(&format!("{fill} even"), 0, "already have their share")
+        .await;
+
+    for other in [
+        "--add-broker 3",
+        "--remove-broker 3",
+        "--replication-factor 3",
+    ] {
+        let command = format!("{GENERATE} --rebalance --all {other}");
+        f.expect(&command, 2, "cannot be used").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_that_piles_up_preferred_leaders_gets_a_warning() {
+    let f = Fixture::new(EVEN).await;
+    let entry =
+        |index| serde_json::json!({"topic": "t", "partition": index, "replicas": [1, 2, 3]});
+    let file = serde_json::json!({"partitions": Vec::from_iter((0..6).map(entry))});
+    fs::write(f.expand("@file"), file.to_string()).unwrap();
+
+    let dry_run = EXECUTE.replace("--yes", "--dry-run");
+    f.expect(&dry_run, 0, "on one broker: t (2 -> 6)").await;
+}
