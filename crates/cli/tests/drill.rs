@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use klamm_client::{
-    Admin, Bootstrap, BrokerId, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType,
-    NewTopic, ServerAddress, TopicSelection,
+    Admin, Bootstrap, BrokerId, ClientConfig, ConfigChange, ConfigOperation, ConfigResource,
+    ElectLeadersOptions, ElectionScope, ElectionType, NewTopic, ServerAddress, TopicSelection,
 };
 use klamm_server::EmbeddedCluster;
 use klamm_testkit::eventually;
@@ -172,6 +172,15 @@ impl Progress {
         panic!("expected {text:?} in the drill output: {:#?}", self.printed);
     }
 
+    /// Returns the remaining output, once the drill has exited.
+    async fn rest(&mut self) -> String {
+        let mut rest = String::new();
+        while let Ok(Ok(Some(line))) = timeout(LINE_TIMEOUT, self.lines.next_line()).await {
+            rest += &line;
+        }
+        rest
+    }
+
     /// Waits until `count` partitions have moved to `leader`, possibly over several lines.
     async fn expect_moves_to(&mut self, leader: &str, mut count: usize) {
         while count > 0 {
@@ -250,6 +259,8 @@ async fn drill_reports_a_failover_on_an_existing_cluster() {
     progress.expect_moves_to("1", 2).await;
     interrupt(&child);
     progress.expect("reading the records back").await;
+    let rest = progress.rest().await;
+    assert!(!rest.contains("warning"), "{rest}");
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(0), "{finished}");
     let report: Value =
@@ -300,6 +311,10 @@ async fn drill_with_the_keep_topic_flag_does_not_delete_its_topic() {
     );
     assert!(
         finished.stderr.contains("keeping topic rehearsal"),
+        "{finished}"
+    );
+    assert!(
+        finished.stderr.contains("warning: no leader changed"),
         "{finished}"
     );
     wait_for_topics(&admin, &["rehearsal"]).await;
@@ -370,4 +385,52 @@ async fn failover_drill_fails_unless_the_cluster_is_reachable_and_has_at_least_t
     let printed =
         "error: failed to connect to the cluster\n  cause: 127.0.0.1:1: connection refused";
     assert!(finished.stderr.contains(printed), "{finished}");
+}
+
+/// A compacted topic rejects the drill's records, which have no key.
+#[tokio::test(flavor = "multi_thread")]
+async fn drill_fails_without_asking_for_a_disruption_if_writes_never_begin() {
+    let cluster = EmbeddedCluster::builder()
+        .brokers(2)
+        .property("log.cleanup.policy", "compact");
+    let cluster = cluster.start().await.expect("cluster should start");
+
+    let servers = cluster.bootstrap_servers();
+    let finished = klamm(&format!(
+        "drill --bootstrap-server {servers} --duration 300ms"
+    ))
+    .await;
+    assert_eq!(finished.code, Some(1), "{finished}");
+    assert!(finished.stderr.contains("INVALID_RECORD"), "{finished}");
+    assert!(!finished.stderr.contains("disrupt"), "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drill_fails_if_writes_do_not_resume() {
+    let (mut cluster, admin) = cluster(3).await;
+    let servers = cluster.bootstrap_servers();
+    let flags = "--partitions 3 --rate 1000 --topic t --output json";
+    let (child, mut progress) = start_drill(&format!("drill --bootstrap-server {servers} {flags}"));
+    progress.expect("disrupt the cluster now").await;
+
+    // A new leader has applied this earlier change, so it rejects every record.
+    let compact = ConfigChange {
+        name: "cleanup.policy".into(),
+        operation: ConfigOperation::Set("compact".into()),
+    };
+    let changes = [(ConfigResource::topic("t"), vec![compact])].into();
+    let altered = admin.incremental_alter_configs(&changes, Default::default());
+    assert!(altered.await.unwrap().values().all(Result::is_ok));
+    cluster.kill_broker(BrokerId(1)).await.unwrap();
+    progress.expect("from broker 1 to").await;
+
+    interrupt(&child);
+    let finished = finish(child).await;
+    assert_eq!(finished.code, Some(1), "{finished}");
+    let report: Value = serde_json::from_str(&finished.stdout).unwrap();
+    assert_eq!(report["lost"], 0, "{finished}");
+    assert!(
+        report["partitions_unwritable"].as_u64() > Some(0),
+        "{finished}"
+    );
 }

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &DrillArgs, out: &Output) -> Result<Exit, Problem> {
             sent,
         }))?;
     }
-    Ok(match report.is_sound() {
+    Ok(match report.is_sound() && report.unwritable == 0 {
         true => Exit::Done,
         false => Exit::Failed,
     })

@@ -85,6 +85,7 @@ fn content(scene: &Scene<'_>, html: &mut Html) {
     html.leaf("p", &[("class", "lead")], &subject(report));
     let (class, verdict) = match (report.is_sound(), report.audit.acked) {
         (true, 0) => ("bad", "No record was acknowledged."),
+        (true, _) if report.unwritable > 0 => ("bad", "Writes did not resume."),
         (true, _) => (
             "good",
             "Every acknowledged record was read back once and in order.",

@@ -17,7 +17,7 @@ use super::load::{Load, LoadSpec, MAX_RECORDS, Sent, produce_problem};
 use super::messages::with_leader;
 use super::progress::Progress;
 use super::read_back::{ReadTimeouts, read_back};
-use super::report::{ClusterKind, Report, failures, leaderless};
+use super::report::{ClusterKind, Report, failures, leaderless, unwritable};
 use super::snapshot::{PartitionState, Snapshot, busiest};
 use super::spread::{Spread, longest_wait};
 use super::watch::Watch;
@@ -111,6 +111,7 @@ async fn drill(
             .filter(|affected| **affected)
             .count(),
         failures: failures(&failover.sent),
+        unwritable: unwritable(&failover.sent),
         leaders: leaders.collect(),
         events: progress.events(),
         form: ClusterKind::Embedded {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use klamm_client::{Admin, BrokerId, ClientBuilder};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::audit::audit;
 use super::history::History;
@@ -17,7 +17,7 @@ use super::load::{Load, LoadSpec, MAX_RECORDS, Sent, produce_problem};
 use super::messages::EventFormatter;
 use super::progress::Progress;
 use super::read_back::{ReadTimeouts, read_back};
-use super::report::{ClusterKind, Report, failures, leaderless};
+use super::report::{ClusterKind, Report, failures, leaderless, unwritable};
 use super::snapshot::{PartitionState, Snapshot};
 use super::spread::{Spread, longest_wait};
 use super::topic::DrillTopic;
@@ -29,7 +29,8 @@ use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::Output;
 use crate::ui::table::plural;
 
-/// Timeout for the new topic's partitions to have a leader and a full ISR.
+/// Timeout for the new topic's partitions to have a leader and a full ISR, and then for their first
+/// acknowledgements.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks that the producer is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,7 +42,7 @@ const STALL: Duration = Duration::from_secs(1);
 /// by a signal.
 enum Outcome {
     Completed(Box<DrillResult>),
-    /// A signal stopped the drill before the producer started.
+    /// A signal stopped the drill before every partition had acknowledged a record.
     Cancelled(Interrupted),
     /// A signal stopped the drill while it was awaiting the last acknowledgements or verifying the
     /// records. The drill's topic is not deleted.
@@ -66,11 +67,7 @@ pub(crate) async fn run(
         Ok(created) => created?,
         Err(interrupted) => {
             drop(progress);
-            out.warn(
-                &setup
-                    .topic
-                    .leftover_warning("interrupted during its creation"),
-            );
+            out.warn(&setup.topic.interrupted_creation_warning());
             return Ok(Err(interrupted));
         }
     }
@@ -78,7 +75,15 @@ pub(crate) async fn run(
     let ended = progress.draw_during(drill).await;
     setup.clean_up(options, &ended, progress, out).await;
     match ended? {
-        Outcome::Completed(result) => Ok(Ok(*result)),
+        Outcome::Completed(result) => {
+            if !result.history.has_leader_change() {
+                out.warn(
+                    "no leader changed, so the drill tested no failover; disrupt a broker that \
+                     leads one of its partitions",
+                );
+            }
+            Ok(Ok(*result))
+        }
         Outcome::Cancelled(interrupted) | Outcome::Aborted(interrupted) => Ok(Err(interrupted)),
     }
 }
@@ -124,6 +129,11 @@ impl Setup {
         progress.step("waiting for leaders and full ISRs");
         let begin = async {
             let watch = self.watch(options.partitions).await?;
+            progress.event(&format!(
+                "producing {} records/s with acks=all",
+                options.rate
+            ));
+            progress.step("waiting for every partition to acknowledge a record");
             let load = self.load(options).await?;
             Ok((watch, load))
         };
@@ -141,10 +151,6 @@ impl Setup {
             formatter: EventFormatter::default(),
             progress,
         };
-        progress.event(&format!(
-            "producing {} records/s with acks=all",
-            options.rate
-        ));
         progress
             .event("disrupt the cluster now: kill or restart brokers, elect leaders; Ctrl-C stops");
         progress.step("producing; disrupt the cluster, or press Ctrl-C");
@@ -183,6 +189,7 @@ impl Setup {
         }
     }
 
+    /// Starts the producer, and waits until every partition has acknowledged a record.
     async fn load(&self, options: &Options) -> Result<Load, Problem> {
         let spec = LoadSpec {
             topic: self.topic.name.clone(),
@@ -190,7 +197,24 @@ impl Setup {
             rate: options.rate,
         };
         let load = Load::begin(self.client.clone(), spec, self.began).await;
-        load.map_err(|error| produce_problem(&error))
+        let mut load = load.map_err(|error| produce_problem(&error))?;
+
+        // At a low rate, the last partition gets its first record late.
+        let limit = TIMEOUT + Duration::from_secs(options.partitions.into()) / options.rate;
+        let cause = match timeout(limit, load.wait_for_writes()).await {
+            Ok(Ok(())) => return Ok(load),
+            Ok(Err(error)) => error,
+            Err(_) => format!(
+                "not every partition acknowledged a record within {} s",
+                limit.as_secs()
+            ),
+        };
+        Err(Problem::failure("failed to write to the drill's topic")
+            .because(cause)
+            .next(
+                "check that the client has WRITE on the topic, that the brokers' default \
+                 cleanup.policy is not compact, and that 'klamm check' passes",
+            ))
     }
 
     /// Stops the producer, reads the records back and builds the report.
@@ -243,6 +267,7 @@ impl Setup {
             leaderless: leaderless(&history, took),
             affected,
             failures: failures(&sent),
+            unwritable: unwritable(&sent),
             leaders: vec![("before", leads(&monitor.before)), ("after", leads(&after))],
             events: monitor.progress.events(),
             form: ClusterKind::External {
@@ -294,7 +319,7 @@ impl Setup {
 
 /// Prints cluster events as they occur.
 struct Monitor<'a> {
-    /// When the producer started, relative to the start of the drill.
+    /// When the disruption could begin, relative to the start of the drill.
     from: Duration,
     before: Arc<Snapshot>,
     events: broadcast::Receiver<ClusterEvent>,

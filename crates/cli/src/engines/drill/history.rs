@@ -101,6 +101,15 @@ impl History {
         leaders.is_some_and(|leaders| leaders.iter().any(|(at, _)| *at > after))
     }
 
+    /// Whether any partition has had more than one leader.
+    pub(crate) fn has_leader_change(&self) -> bool {
+        self.partitions.iter().any(|changes| {
+            let mut leaders = changes.iter().filter_map(|&(_, leader)| leader);
+            let first = leaders.next();
+            leaders.any(|leader| Some(leader) != first)
+        })
+    }
+
     /// The intervals in which a partition was leaderless. An open interval is closed at `end`.
     pub(crate) fn gaps(
         &self,
@@ -203,6 +212,20 @@ mod tests {
             history.gaps(1, ms(99)).collect::<Vec<_>>(),
             [(ms(95), ms(99))]
         );
+    }
+
+    #[test]
+    fn return_of_the_same_leader_is_no_leader_change() {
+        let mut history = History::default();
+        for (leader, has_changed) in [(1, false), (-1, false), (1, false), (2, true), (1, true)] {
+            let change = Change::Leader {
+                partition: 0,
+                before: None,
+                leader: BrokerId(leader).known(),
+            };
+            history.note(Duration::ZERO, &change);
+            assert_eq!(history.has_leader_change(), has_changed);
+        }
     }
 
     #[test]

@@ -40,6 +40,8 @@ pub(crate) struct Load {
     stop: watch::Sender<bool>,
     sending: JoinHandle<Result<(), ProduceError>>,
     partitions: Vec<JoinHandle<Vec<Sent>>>,
+    /// The first record of each partition, once it was acknowledged or has failed.
+    first_records: mpsc::Receiver<Sent>,
 }
 
 /// Producer counters, shared with the status display.
@@ -132,6 +134,7 @@ impl Load {
         let producer = client.producer(options).await?;
         let counts = Arc::new(Counts::default());
         let (stop, stopped) = watch::channel(false);
+        let (first_record, first_records) = mpsc::channel(spec.partitions.into());
         let mut queues = Vec::new();
         let mut tasks = Vec::new();
         for _ in 0..spec.partitions {
@@ -139,6 +142,7 @@ impl Load {
             queues.push(queue);
             tasks.push(tokio::spawn(collect_outcomes(
                 waiting,
+                first_record.clone(),
                 Arc::clone(&counts),
                 began,
             )));
@@ -155,7 +159,24 @@ impl Load {
             stop,
             sending: tokio::spawn(sender.run(stopped)),
             partitions: tasks,
+            first_records,
         })
+    }
+
+    /// Waits until every partition has acknowledged a record. Fails with the first delivery error.
+    pub(crate) async fn wait_for_writes(&mut self) -> Result<(), String> {
+        for _ in 0..self.partitions.len() {
+            let Some(first) = self.first_records.recv().await else {
+                let stopped = joined((&mut self.sending).await).err();
+                return Err(
+                    stopped.map_or("the producer has stopped".into(), |error| error.to_string())
+                );
+            };
+            if let Some(failure) = first.failure {
+                return Err(failure.into());
+            }
+        }
+        Ok(())
     }
 
     /// Whether the producer has stopped after an error or at the record limit.
@@ -251,6 +272,7 @@ impl Sender {
 /// Collects the outcomes of one partition's records, which complete in send order.
 async fn collect_outcomes(
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
+    first_record: mpsc::Sender<Sent>,
     counts: Arc<Counts>,
     began: Instant,
 ) -> Vec<Sent> {
@@ -259,7 +281,13 @@ async fn collect_outcomes(
         let failure = delivery.await.err().map(|error| error.to_string().into());
         let ended = began.elapsed();
         counts.ended(ended.saturating_sub(at), failure.is_none());
-        all.push(Sent { at, ended, failure });
+
+        let sent = Sent { at, ended, failure };
+        if all.is_empty() {
+            // The channel has room for every partition, so this fails only if the load was dropped.
+            let _ = first_record.try_send(sent.clone());
+        }
+        all.push(sent);
     }
     all
 }

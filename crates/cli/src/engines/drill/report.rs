@@ -33,6 +33,8 @@ pub(crate) struct Report {
     pub(crate) affected: usize,
     /// The producer's delivery error messages, without duplicates.
     pub(crate) failures: Vec<String>,
+    /// The number of partitions in which writes did not resume.
+    pub(crate) unwritable: usize,
     /// Leader counts per broker after each phase.
     pub(crate) leaders: Vec<(&'static str, BTreeMap<BrokerId, usize>)>,
     pub(crate) events: Vec<Event>,
@@ -75,6 +77,14 @@ pub(crate) fn failures(sent: &[Vec<Sent>]) -> Vec<String> {
         }
     }
     failures
+}
+
+/// Counts the partitions whose last record was not acknowledged.
+pub(crate) fn unwritable(sent: &[Vec<Sent>]) -> usize {
+    sent.iter()
+        .filter_map(|records| records.last())
+        .filter(|last| last.failure.is_some())
+        .count()
 }
 
 /// Returns the minimum, median and maximum time for which partitions were leaderless. A partition
@@ -139,6 +149,10 @@ impl Report {
             let consumed =
                 format!("{unacked} not acknowledged, of which {unacked_written} were written");
             lines.push(("", consumed));
+        }
+        if self.unwritable > 0 {
+            let partitions = plural(self.unwritable, "partition");
+            lines.push(("", format!("writes did not resume in {partitions}")));
         }
         if unread > 0 {
             let line = format!("{unread} acknowledged in partitions that cannot be read back");
@@ -231,6 +245,7 @@ impl Report {
             "unavailability_ms": self.unavailability.map(|spread| spread.json()),
             "leaderless_ms": self.leaderless.map(|spread| spread.json()),
             "partitions_hit": self.affected,
+            "partitions_unwritable": self.unwritable,
             "leaders": leaders,
             "brokers": self.brokers().len(),
             "partitions": self.partitions,

@@ -25,6 +25,8 @@ const DELETION: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DrillTopic {
     pub(super) name: SmallString,
+    /// Whether the name is random, so that no application can have a topic with it.
+    is_name_generated: bool,
     partitions: u16,
     replicas: i16,
 }
@@ -42,6 +44,7 @@ impl DrillTopic {
                 .because(format!("{consumed} online; a failover needs at least two"))
                 .next("start another broker, or use an embedded cluster: klamm drill"));
         }
+        let is_name_generated = name.is_none();
         let name = match name {
             Some(name) => name.into(),
             None => {
@@ -54,6 +57,7 @@ impl DrillTopic {
         };
         Ok(Self {
             name,
+            is_name_generated,
             partitions,
             replicas: brokers.min(MAX_REPLICAS) as i16,
         })
@@ -126,7 +130,20 @@ impl DrillTopic {
         refused.map(Err).next().unwrap_or(Ok(()))
     }
 
-    /// The warning for a topic that was not cleaned up.
+    /// The warning if the result of the creation is unknown.
+    pub(super) fn interrupted_creation_warning(&self) -> String {
+        if self.is_name_generated {
+            return self.leftover_warning("interrupted during its creation");
+        }
+
+        format!(
+            "interrupted during the creation of topic {}: the drill may have created it, or it may \
+             have existed before",
+            self.name
+        )
+    }
+
+    /// The warning for a topic of the drill that was not cleaned up.
     pub(super) fn leftover_warning(&self, why: &str) -> String {
         let name = &self.name;
         let args = format!("--delete --topic {}", quoted(name));
@@ -160,6 +177,15 @@ mod tests {
                 .expect_err("drill should require at least two brokers")
                 .to_string();
             assert!(problem.contains("online"), "{problem}");
+        }
+    }
+
+    #[test]
+    fn deletion_is_not_advised_for_a_topic_that_may_have_existed() {
+        for (name, advises_deletion) in [(Some("orders"), false), (None, true)] {
+            let topic = DrillTopic::plan(name, 1, 3).expect("drill topic should be valid");
+            let warning = topic.interrupted_creation_warning();
+            assert_eq!(warning.contains("delete"), advises_deletion, "{warning}");
         }
     }
 

@@ -93,6 +93,7 @@ fn report() -> Report {
         leaderless: leaderless(&history(), ms(9_000)),
         affected: 4,
         failures: Vec::new(),
+        unwritable: 0,
         leaders: vec![
             ("before", leads([4, 4, 4])),
             ("failover", leads([6, 0, 6])),
@@ -202,4 +203,12 @@ fn drill_html_page_highlights_data_loss() {
     report.audit.lost = 1;
     let page = render(&report, &history(), &sent());
     assert!(page.contains(r#"<p class="bad">Records were lost"#));
+}
+
+#[test]
+fn drill_html_page_highlights_writes_that_did_not_resume() {
+    let mut report = report();
+    report.unwritable = 1;
+    let page = render(&report, &history(), &sent());
+    assert!(page.contains(r#"<p class="bad">Writes did not resume"#));
 }
