@@ -77,6 +77,8 @@ struct Known {
     brokers_refuse: bool,
     /// The servers that are tried first when a route leaves a choice.
     preferred: HashSet<ServerAddress>,
+    /// The brokers that have failed to forward a request to the controller.
+    failed_forwarders: HashSet<ServerAddress>,
 }
 
 impl Client {
@@ -185,6 +187,12 @@ impl Client {
         self.invalidate_cluster();
     }
 
+    /// Sets the brokers that are tried last for a request that they would forward.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn avoid_forwarders(&self, brokers: HashSet<ServerAddress>) {
+        self.known().failed_forwarders = brokers;
+    }
+
     /// Fetches the node list from the first server that responds. A hung server delays this only
     /// by [`HEAD_START`].
     #[cfg(feature = "leadership")]
@@ -234,7 +242,7 @@ impl Client {
         let server = match route {
             Route::Any | Route::Discovery => first_untried(self.candidates(), failed),
             Route::Avoiding(node) => first_untried(self.candidates_avoiding(node), failed),
-            Route::Controller if self.brokers_forward() => first_untried(self.candidates(), failed),
+            Route::Controller if self.brokers_forward() => first_untried(self.forwarders(), failed),
             Route::Controller => {
                 let cluster = self.cluster(deadline).await?;
                 let server = cluster.server.clone();
@@ -316,6 +324,18 @@ impl Client {
         }
         let known = self.known();
         candidates.sort_by_key(|server| !known.preferred.contains(server));
+        candidates
+    }
+
+    /// The servers to try for a forwarded request. The preferred ones stay first, because the others
+    /// may be unreachable.
+    fn forwarders(&self) -> Vec<ServerAddress> {
+        let mut candidates = self.candidates();
+        let known = self.known();
+        candidates.sort_by_key(|server| {
+            let has_failed = known.failed_forwarders.contains(server);
+            (!known.preferred.contains(server), has_failed)
+        });
         candidates
     }
 

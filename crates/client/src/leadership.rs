@@ -84,14 +84,18 @@ pub use pacing::Pacing;
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
 pub use read::progress::report_download;
+#[doc(hidden)]
+pub use read::quorums::separate_quorums;
 #[allow(deprecated, reason = "released functions")]
 pub use read::view::compat::{probe_brokers, read_cluster, read_quorum};
+#[doc(hidden)]
+pub use read::view::fetch_age;
 pub use read::view::{
     PlatformError, ViewOptions, ViewPoller, compare_followers, confirm_quorum, observe_merged,
     read_min_isr, read_view,
 };
 #[doc(hidden)]
-pub use read::voters::unreachable_voters;
+pub use read::voters::{unreachable_voters, voter_faults};
 pub use readiness::{Readiness, ReadinessCheck};
 pub use reassign::{
     CancelResult, Cancellation, Incompatibility, ReassignError, ReassignEvent, ReassignOptions,

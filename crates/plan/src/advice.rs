@@ -26,6 +26,7 @@ use klamm_protocol::{BrokerId, SmallString};
 
 pub use self::effects::{Effect, TopicEffect, effects, is_internal_topic};
 pub use self::min_isr::MinIsrChange;
+pub use self::quorum::voter_steps;
 pub use self::replacement::{IdReuse, Replacement};
 pub use self::risks::{MAX_RISKS_PER_KIND, Mitigation, risk_steps};
 pub use self::step::{Action, Condition, Link, Loss, Place, Section, Shutdown, Step, Suspect};

@@ -56,6 +56,7 @@ mod roll;
 mod standing;
 mod verdict;
 mod view;
+mod voters;
 
 pub use balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, balance, plan_balance};
 pub use certificate::Certificate;
@@ -115,3 +116,5 @@ pub use verdict::{Assessment, Cause, Verdict};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,
 };
+#[doc(hidden)]
+pub use voters::{VoterFault, VoterFaultKind, VoterProbes};

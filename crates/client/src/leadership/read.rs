@@ -7,6 +7,7 @@ pub(super) mod listeners;
 pub(super) mod metadata;
 pub(super) mod profile;
 pub(super) mod progress;
+pub(super) mod quorums;
 pub(super) mod retention;
 pub(super) mod view;
 pub(super) mod voters;

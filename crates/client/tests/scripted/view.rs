@@ -21,6 +21,7 @@ mod traffic;
 mod unreachable;
 mod unread;
 mod unserved;
+mod voters;
 mod waves;
 
 use std::sync::{Arc, Mutex};
@@ -95,6 +96,8 @@ fn set_quorum_with_endpoints(cluster: &Cluster, stopped: &'static [i32], nodes: 
             ..Default::default()
         }
     };
+    // Brokers 7 to 9 would be combined nodes, which are no observers.
+    let brokers = cluster.brokers.len().min(6) as i32;
     for server in &cluster.brokers {
         let nodes = nodes.to_vec();
         server.on(move |_, _: DescribeQuorumRequest| {
@@ -102,7 +105,7 @@ fn set_quorum_with_endpoints(cluster: &Cluster, stopped: &'static [i32], nodes: 
                 leader_id: 7,
                 high_watermark: COMMITTED,
                 current_voters: (7..=9).map(state).collect(),
-                observers: (1..=3).map(state).collect(),
+                observers: (1..=brokers).map(state).collect(),
                 ..Default::default()
             };
             let topic = ResponseTopicData {

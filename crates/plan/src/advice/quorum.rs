@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
-use super::{Action, Condition, Procedure, Section, Situation, Step, Suspect, offline};
+use super::{Action, Condition, Procedure, Section, Situation, Step, Suspect, merge, offline};
 use crate::{BrokerStatus, Controllers, View};
 
 /// The settings in which a broker finds a static quorum, and a dynamic one.
@@ -12,6 +12,21 @@ const ADDRESS_KEYS: [&str; 2] = [
     "controller.quorum.voters",
     "controller.quorum.bootstrap.servers",
 ];
+
+/// Returns only the steps for the lagging voters, from a view with nothing but the quorum. They are
+/// for dedicated controllers: a combined node must follow the steps of its broker.
+pub fn voter_steps(view: &View) -> Vec<Step> {
+    let Controllers::Quorum(quorum) = &view.controllers else {
+        return Vec::new();
+    };
+
+    let lagging = quorum.voters.difference(&quorum.caught_up);
+    let procedures = lagging.map(|&id| lagging_voter(view, id)).collect();
+    merge(procedures)
+        .into_iter()
+        .flat_map(Procedure::into_steps)
+        .collect()
+}
 
 /// Returns the steps for a cluster that has no controller, or none that knows its brokers.
 pub(super) fn restore(situation: Situation<'_>) -> Option<Procedure> {

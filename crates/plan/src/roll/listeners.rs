@@ -34,6 +34,9 @@ pub struct Listener {
     pub issuer: Option<String>,
     /// The faults, each with a description.
     pub faults: BTreeMap<ListenerFault, String>,
+    /// Whether a controller's listener is unreachable because it refuses connections.
+    #[serde(skip)]
+    pub is_refusing: bool,
 }
 
 /// A reason why a client may fail to use a [`Listener`].

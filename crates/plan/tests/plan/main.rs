@@ -37,6 +37,7 @@ mod roll_listeners;
 mod unfinished;
 mod unrelated;
 mod verdict;
+mod voters;
 
 use std::collections::BTreeSet;
 

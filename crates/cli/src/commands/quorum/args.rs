@@ -20,8 +20,8 @@ More examples:
   klamm quorum remove 103 --bootstrap-server kafka-1:9092
 
 Exit status:
-  0         every voter is caught up (status), or the change is in effect
-  1         a voter lags (status), the change was refused, or a request failed
+  0         the quorum is healthy (status), or the change is in effect
+  1         it is degraded (status), the change was refused, or a request failed
   2         invalid arguments or an unusable --config file
   128+N     interrupted by signal N
 
@@ -35,7 +35,7 @@ pub(crate) struct QuorumArgs {
 pub(super) enum QuorumCommand {
     /// Show the leader, and the lag of every voter and observer.
     ///
-    /// Exits with status 1 unless every voter is caught up.
+    /// Exits with status 1 unless every voter is caught up and can vote.
     Status(CommonArgs),
 
     /// Make a running controller a voter.
@@ -52,7 +52,7 @@ pub(super) enum QuorumCommand {
 
     /// Remove a voter, which may be down or the leader.
     ///
-    /// Refused unless a majority of the remaining voters is caught up.
+    /// Refused unless a majority of the remaining voters is caught up and can vote.
     Remove {
         /// The voter's node id.
         #[arg(value_name = "CONTROLLER", value_parser = controller_id)]

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use klamm_client::{
-    Admin, BrokerId, ErrorCode, QuorumDescription, QuorumReplica, ServerAddress, SmallString, Uuid,
+    Admin, BrokerId, ClientError, ErrorCode, QuorumDescription, QuorumReplica, ServerAddress,
+    SmallString, Uuid,
 };
-use klamm_plan::{Finding, Quorum};
+use klamm_plan::{Finding, Quorum, VoterFault, VoterFaultKind};
 use klamm_server::format::{DirectoryState, inspect};
 use klamm_server::settings::NodeSettings;
 use thiserror::Error;
 
+use super::observation::{Observation, REPAIR_VOTER, confirm};
+use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 
@@ -44,29 +47,43 @@ pub(super) enum Refusal {
     DuplicateId(BrokerId),
     #[error("the change would leave {0}")]
     NoMajority(Finding),
+    #[error("controller {} could not vote: {}", .0, .1.reason)]
+    CannotVote(BrokerId, VoterFault),
+    #[error("the resulting voters could not elect a leader\n{}", .0.join("\n"))]
+    NoElection(Vec<String>),
 }
 
 impl Refusal {
-    /// Whether waiting can help: the refused voter change may become safe once lagging controllers
-    /// catch up.
+    /// Whether waiting can help: lagging controllers may catch up, and a starting one fetches before
+    /// it opens its listener.
     pub(super) fn is_transient(&self) -> bool {
-        matches!(self, Self::NotCaughtUp(..) | Self::NoMajority(_))
+        match self {
+            Self::NotCaughtUp(..) | Self::NoMajority(_) | Self::NoElection(_) => true,
+            Self::CannotVote(_, fault) => fault.kind != VoterFaultKind::WrongAddress,
+            _ => false,
+        }
     }
 
     pub(super) fn into_problem(self) -> Problem {
-        let problem = Problem::failure("refused to change the voters").because(self.to_string());
+        let mut problem =
+            Problem::failure("refused to change the voters").because(self.to_string());
+        if let Self::OtherDirectory(id) = self {
+            problem = problem.commands(vec![command::klamm(&format!("quorum remove {id}"))]);
+        }
+
         problem.next(match self {
             Self::StaticQuorum => "upgrade kraft.version to 1; see docs/nodes/quorum.md",
             Self::NotVoter(_) => "list the voters with 'klamm quorum status'",
             Self::LastVoter(_) => "add another voter first",
             Self::OtherDirectory(_) => {
-                "if its disk was replaced, run 'klamm quorum remove' first; otherwise change node.id"
+                "change node.id, unless its disk was replaced. In that case, remove it first:"
             }
             Self::NotCaughtUp(..) => {
                 "start the controller and use --wait; if it is running, check its log and cluster id"
             }
             Self::DuplicateId(_) => "give the new controller an unused node.id, and format it again",
             Self::NoMajority(_) => "restart or remove the lagging voters first, or use --wait",
+            Self::CannotVote(..) | Self::NoElection(_) => REPAIR_VOTER,
         })
     }
 }
@@ -113,8 +130,46 @@ impl Change {
         *id
     }
 
-    /// Checks that the change is safe, and returns the resulting quorum.
-    pub(super) fn check(&self, quorum: &QuorumDescription) -> Result<Quorum, Refusal> {
+    /// The controller that is added, and its endpoints.
+    pub(super) fn added(&self) -> Option<(BrokerId, &BTreeMap<SmallString, ServerAddress>)> {
+        match self {
+            Self::Add { id, endpoints, .. } => Some((*id, endpoints)),
+            Self::Remove { .. } => None,
+        }
+    }
+
+    /// The controller that is removed.
+    pub(super) fn removed(&self) -> Option<BrokerId> {
+        matches!(self, Self::Remove { .. }).then(|| self.id())
+    }
+
+    /// Checks that the change is safe, and returns the resulting quorum. Its caught-up voters are
+    /// only those that can vote.
+    pub(super) fn check(&self, observed: &Observation) -> Result<Quorum, Refusal> {
+        let mut after = self.resulting_voters(&observed.quorum)?;
+        let is_in_effect = self.is_in_effect(&observed.quorum);
+        after
+            .caught_up
+            .retain(|&id| observed.proven_fault(id).is_none());
+        if is_in_effect {
+            return Ok(after);
+        }
+
+        if let Some((id, _)) = self.added()
+            && let Some(fault) = observed.proven_fault(id)
+        {
+            return Err(Refusal::CannotVote(id, fault.clone()));
+        }
+        if after.require_majority().is_err() {
+            return Err(Refusal::NoElection(
+                observed.describe_faults(self.removed()),
+            ));
+        }
+        Ok(after)
+    }
+
+    /// Checks what DescribeQuorum alone shows.
+    fn resulting_voters(&self, quorum: &QuorumDescription) -> Result<Quorum, Refusal> {
         if quorum
             .voters
             .iter()
@@ -200,10 +255,8 @@ impl Change {
                 error.code(),
                 Some(ErrorCode::DUPLICATE_VOTER | ErrorCode::VOTER_NOT_FOUND)
             );
-            if !(may_be_retry && self.is_in_effect(&super::observe(admin).await?)) {
-                return Err(Problem::failure("failed to change the voters")
-                    .because(error.to_string())
-                    .next("run 'klamm quorum status': a change that timed out may still commit"));
+            if !(may_be_retry && self.is_in_effect(&confirm(admin).await?)) {
+                return Err(self.failure(&error));
             }
         }
         if let Self::Remove {
@@ -220,6 +273,26 @@ impl Change {
             })?;
         }
         Ok(())
+    }
+
+    fn failure(&self, error: &ClientError) -> Problem {
+        const STATUS: &str = "run 'klamm quorum status': a change that timed out may still commit";
+        let problem = Problem::failure("failed to change the voters");
+        let cause = error.to_string();
+
+        // The leader also reports a failed connection to the new voter as a timeout.
+        let has_timed_out = matches!(error, ClientError::GaveUp { .. })
+            || error.code() == Some(ErrorCode::REQUEST_TIMED_OUT);
+        let Some((id, endpoints)) = self.added().filter(|_| has_timed_out) else {
+            return problem.because(cause).next(STATUS);
+        };
+
+        let addresses: Vec<_> = endpoints.values().map(ToString::to_string).collect();
+        let (cause, _advice) = cause.split_once("; increase ").unwrap_or((&cause, ""));
+        problem.because(cause).next(format!(
+            "check that the quorum leader can connect to controller {id} at {}. Then {STATUS}",
+            addresses.join(" and ")
+        ))
     }
 
     /// Returns the controller's directory id in the current voter set, or `None` if none is listed.

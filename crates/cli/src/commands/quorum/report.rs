@@ -1,25 +1,40 @@
 //! The output of `klamm quorum`.
 
-use klamm_client::{QuorumDescription, QuorumReplica};
-use klamm_plan::{BrokerId, Quorum};
+use std::time::Duration;
+
+use klamm_client::leadership::fetch_age;
+use klamm_client::{QuorumReplica, SmallString};
+use klamm_plan::advice::voter_steps;
+use klamm_plan::{BrokerId, Cluster, Controllers, Quorum, View};
 use serde::Serialize;
 
 use super::change::{Change, Refusal};
+use super::observation::Observation;
+use crate::engines::remedy::StepList;
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
-use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, word};
+use crate::ui::table::{
+    Align, Cell, Look, Style, Table, closing, plural, printable, word, wrapped,
+};
+
+/// The quorum does not show a node's roles, and the start of a broker can lose records.
+const COMBINED_NODES: &str = "If a lagging controller is also a broker, follow the steps of klamm \
+    check instead: only that shows whether its start can lose records.";
 
 #[derive(Serialize)]
 pub(super) struct StatusReport {
-    /// Whether the leader has committed a record and every voter is caught up with its log.
+    /// Whether the leader has committed a record, and every voter is caught up and can vote.
     pub(super) ok: bool,
+    cluster_id: Option<String>,
     leader: i32,
     leader_epoch: i32,
     high_watermark: Option<i64>,
     dynamic: bool,
     tolerated_failures: usize,
     replicas: Vec<ReplicaRow>,
+    #[serde(skip)]
+    steps: StepList,
 }
 
 #[derive(Serialize)]
@@ -29,14 +44,23 @@ struct ReplicaRow {
     caught_up: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     diverged: bool,
+    /// Why a caught-up voter cannot vote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fault: Option<String>,
     log_end_offset: Option<i64>,
     lag: Option<i64>,
+    last_fetch_age_ms: Option<u64>,
     directory_id: Option<String>,
     endpoints: Vec<String>,
 }
 
 impl StatusReport {
-    pub(super) fn new(quorum: &QuorumDescription, diverged: &[BrokerId]) -> Self {
+    pub(super) fn new(
+        observed: &Observation,
+        diverged: &[BrokerId],
+        cluster_id: Option<SmallString>,
+    ) -> Self {
+        let quorum = &observed.quorum;
         let leader_end = quorum
             .leader_replica()
             .and_then(|leader| leader.log_end_offset);
@@ -49,10 +73,15 @@ impl StatusReport {
             },
             caught_up: quorum.is_caught_up(replica) && !diverged.contains(&replica.id),
             diverged: diverged.contains(&replica.id),
+            fault: observed
+                .proven_fault(replica.id)
+                .filter(|_| quorum.voters.contains(replica))
+                .map(|fault| fault.reason.clone()),
             log_end_offset: replica.log_end_offset,
             lag: leader_end
                 .zip(replica.log_end_offset)
                 .map(|(leader, own)| (leader - own).max(0)),
+            last_fetch_age_ms: fetch_age(quorum, replica).map(|age| age.as_millis() as u64),
             directory_id: replica.directory_id.map(|id| id.to_string()),
             endpoints: replica
                 .endpoints
@@ -65,10 +94,21 @@ impl StatusReport {
             .observers
             .iter()
             .map(|observer| row(observer, "observer"));
+
+        // A restart would erase the evidence of a divergence.
+        let steps = if diverged.is_empty() {
+            lagging_voter_steps(Quorum::from(quorum))
+        } else {
+            StepList::default()
+        };
+
         let mut health = Quorum::from(quorum);
-        health.caught_up.retain(|id| !diverged.contains(id));
+        health
+            .caught_up
+            .retain(|&id| !diverged.contains(&id) && observed.proven_fault(id).is_none());
         Self {
             ok: quorum.high_watermark.is_some() && health.caught_up == health.voters,
+            cluster_id: cluster_id.map(|id| id.to_string()),
             leader: quorum.leader.0,
             leader_epoch: quorum.leader_epoch,
             high_watermark: quorum.high_watermark,
@@ -78,6 +118,7 @@ impl StatusReport {
                 .all(|voter| voter.directory_id.is_some()),
             tolerated_failures: health.tolerated_failures(),
             replicas: voters.chain(observers).collect(),
+            steps,
         }
     }
 
@@ -95,21 +136,20 @@ impl StatusReport {
             ("ROLE", Align::Left),
             ("STATE", Align::Left),
             ("LAG", Align::Right),
+            ("LAST FETCH", Align::Right),
             ("DIRECTORY", Align::Left),
             ("ENDPOINTS", Align::Text),
         ]);
         for row in &self.replicas {
+            let last_fetch = row
+                .last_fetch_age_ms
+                .map(|age| format!("{} ago", klamm_net::seconds(Duration::from_millis(age))));
             table.row(vec![
                 row.id.into(),
                 row.role.into(),
-                if row.caught_up {
-                    "caught up".into()
-                } else if row.diverged {
-                    Cell::new("diverged", Style::Bad)
-                } else {
-                    Cell::new("lagging", Style::Bad)
-                },
+                row.state(),
                 or_dash(row.lag).into(),
+                or_dash(last_fetch).into(),
                 or_dash(&row.directory_id).into(),
                 or_dash(&row.endpoints).into(),
             ]);
@@ -126,14 +166,44 @@ impl StatusReport {
             or_dash(self.high_watermark),
             plural(self.tolerated_failures, "failure"),
         );
-        table.render(look) + "\n" + &closing(&summary, style, look)
+
+        let mut text = table.render(look) + "\n";
+        let steps = self.steps.render_steps(look);
+        if !steps.is_empty() {
+            text += &closing("next steps", Style::Warn, look);
+            text += &wrapped(COMBINED_NODES, "  ", look.width);
+            text += &(steps + "\n");
+        }
+        if let Some(id) = &self.cluster_id {
+            text += &format!("cluster {}\n", printable(id));
+        }
+        text + &closing(&summary, style, look)
     }
 }
 
+fn lagging_voter_steps(quorum: Quorum) -> StepList {
+    let mut view = View::new(Cluster::new(""));
+    view.controllers = Controllers::Quorum(quorum);
+    StepList::new(&view, voter_steps(&view))
+}
+
 impl ReplicaRow {
+    fn state(&self) -> Cell {
+        if self.diverged {
+            Cell::new("diverged", Style::Bad)
+        } else if !self.caught_up {
+            Cell::new("lagging", Style::Bad)
+        } else if self.fault.is_some() {
+            Cell::new("cannot vote", Style::Bad)
+        } else {
+            "caught up".into()
+        }
+    }
+
     fn plain(&self) -> String {
         format!(
-            "id={} role={} caught_up={} log_end_offset={} lag={} directory_id={} endpoints={}\n",
+            "id={} role={} caught_up={} log_end_offset={} lag={} directory_id={} endpoints={} \
+             last_fetch_age_ms={}\n",
             self.id,
             self.role,
             self.caught_up,
@@ -141,6 +211,7 @@ impl ReplicaRow {
             or_dash(self.lag),
             or_dash(&self.directory_id),
             word(&or_dash(&self.endpoints)),
+            or_dash(self.last_fetch_age_ms),
         )
     }
 }
@@ -161,13 +232,13 @@ pub(super) struct ChangeReport {
 }
 
 impl ChangeReport {
-    /// Checks `change` against `quorum` and describes its result.
+    /// Checks `change` and describes its result.
     pub(super) fn new(
         change: &Change,
-        quorum: &QuorumDescription,
+        observed: &Observation,
         dry_run: bool,
     ) -> Result<Self, Problem> {
-        let after = change.check(quorum).map_err(Refusal::into_problem)?;
+        let after = change.check(observed).map_err(Refusal::into_problem)?;
         let (operation, unregister) = match *change {
             Change::Add { .. } => ("add", false),
             Change::Remove { unregister, .. } => ("remove", unregister),
@@ -177,7 +248,7 @@ impl ChangeReport {
             operation,
             id: change.id().0,
             dry_run,
-            changed: !change.is_in_effect(quorum),
+            changed: !change.is_in_effect(&observed.quorum),
             unregister,
             voters: after.voters.iter().map(|id| id.0).collect(),
             tolerated_failures: after.tolerated_failures(),

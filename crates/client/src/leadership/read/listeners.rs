@@ -194,7 +194,13 @@ pub(super) async fn probe_voter(admin: &Admin, address: &ServerAddress) -> Liste
                 .map(Some)
                 .map_err(|error| format!("{cause}; with TLS: {error}"))
         }
-        Err(error) => Err(describe(error)),
+        Err(error) => {
+            listener.is_refusing = matches!(
+                &error,
+                VersionsError::Net(error) if matches!(error.cause, Cause::Refused)
+            );
+            Err(describe(error))
+        }
     };
 
     record(&mut listener, result);

@@ -47,8 +47,8 @@ pub(crate) use min_isr::caps_min_isr;
 pub use min_isr::read_min_isr;
 pub use platform::PlatformError;
 pub use poller::ViewPoller;
-pub use quorum::confirm_quorum;
-pub(crate) use quorum::{confirm_voters, fetch_age, find_replica};
+pub use quorum::{confirm_quorum, fetch_age};
+pub(crate) use quorum::{confirm_voters, find_replica};
 pub(crate) use readiness::read_readiness;
 pub(crate) use refresh::{Coverage, Focus, Reading, Refresher};
 pub use replication::compare_followers;
@@ -429,8 +429,6 @@ async fn read_controllers(
     view: &mut View,
     is_first_view: bool,
 ) -> Result<(), ClientError> {
-    let admin = brokers.forwarder();
-
     match reader.quorum {
         None => {}
         Some(Err(error @ ClientError::NotAuthorized { .. })) => {
@@ -440,21 +438,29 @@ async fn read_controllers(
         }
         Some(Err(error)) => return Err(error),
         Some(Ok(earlier)) => {
-            record_quorum(&admin, earlier, brokers.timeout, view, is_first_view).await?
+            // The requests may reach only brokers that wait for a former controller.
+            let first = record_quorum(brokers, earlier.clone(), view, is_first_view).await;
+            if first.as_ref().is_err_and(quorum::is_timeout) && brokers.find_forwarders().await {
+                return record_quorum(brokers, earlier, view, is_first_view).await;
+            }
+            return first;
         }
     }
 
-    read_reassignments(&admin, view).await
+    read_reassignments(&brokers.forwarder(), view).await
 }
 
-/// Records the confirmed quorum in `view`, and the brokers that do not follow its leader.
+/// Records the confirmed quorum in `view`, the brokers that do not follow its leader, and the
+/// reassignments.
 async fn record_quorum(
-    admin: &Admin,
+    brokers: &Brokers<'_>,
     mut earlier: QuorumDescription,
-    timeout: Duration,
     view: &mut View,
     is_first_view: bool,
 ) -> Result<(), ClientError> {
+    let admin = &brokers.forwarder();
+    let timeout = brokers.timeout;
+
     let expected = observers::expected(admin, view);
     let mut missing = observers::find_missing(admin, &mut earlier, expected, timeout).await?;
 
@@ -485,7 +491,7 @@ async fn record_quorum(
     }
 
     view.controllers = Controllers::Quorum(confirmed);
-    Ok(())
+    read_reassignments(admin, view).await
 }
 
 /// Records the running reassignments in `view`. This must follow the read of the metadata, so that

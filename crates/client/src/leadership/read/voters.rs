@@ -1,21 +1,31 @@
-//! Probes the voters' controller listeners.
-//!
-//! A voter fetches from the quorum leader, so it catches up even if its own listener is broken. The
-//! fault shows only in the next election, in which it receives no Vote request.
+//! Probes the voters' controller listeners. [`VoterProbes`] decides what the results mean.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{ListenerFault, Listeners, Quorum, Unverified};
-use klamm_protocol::BrokerId;
+use klamm_plan::{
+    Listener, Listeners, Quorum, Unverified, VoterFault, VoterFaultKind, VoterProbes,
+};
+use klamm_protocol::{BrokerId, SmallString};
 use tokio::task::JoinSet;
 
 use super::listeners::probe_voter;
 use super::view::forwarder;
-use crate::{Admin, ClientError, QuorumDescription};
+use crate::{Admin, ClientError, QuorumDescription, ServerAddress};
 
-/// Names the voters that do not respond or have an expired certificate, if a majority depends on
-/// them once `stopping` are down. If no voter responds, a firewall is the likely cause. A failed
-/// read of the voters' endpoints is missing evidence too.
+/// A controller's addresses by listener name.
+type Endpoints = BTreeMap<SmallString, ServerAddress>;
+
+/// Returns the faults of the caught-up voters, and of a controller that is to be `added`.
+pub async fn voter_faults(
+    admin: &Admin,
+    described: &QuorumDescription,
+    added: Option<(BrokerId, &Endpoints)>,
+) -> BTreeMap<BrokerId, VoterFault> {
+    find_faults(admin, described, added, |_| true).await
+}
+
+/// Names the voters that may be unable to vote, if a majority depends on them once `stopping` are
+/// down. A failed read of the voters' endpoints is missing evidence too, but a firewall is not.
 pub async fn unreachable_voters(
     admin: &Admin,
     stopping: &BTreeSet<BrokerId>,
@@ -33,49 +43,10 @@ pub async fn unreachable_voters(
         }
     };
 
-    let quorum = Quorum::from(&described);
-    let probed = probe_voters(admin, described, &quorum.caught_up).await;
-    at_risk(quorum, &probed, stopping, is_checked)
-}
+    let mut faults = find_faults(admin, &described, None, is_checked).await;
+    faults.retain(|id, fault| fault.kind != VoterFaultKind::Firewalled && !stopping.contains(id));
 
-fn at_risk(
-    mut quorum: Quorum,
-    probed: &BTreeMap<BrokerId, Listeners>,
-    stopping: &BTreeSet<BrokerId>,
-    is_checked: impl Fn(&str) -> bool,
-) -> Vec<Unverified> {
-    let describe = |listeners: &Listeners, fault, summary| {
-        listeners
-            .iter()
-            .filter(|(name, _)| is_checked(name))
-            .find_map(|(name, listener)| {
-                let cause = listener.faults.get(&fault)?;
-                let address = &listener.address;
-                Some(format!(
-                    "its listener {name} at {address} {summary}: {cause}"
-                ))
-            })
-    };
-    let unreachable =
-        |listeners| describe(listeners, ListenerFault::Unreachable, "does not respond");
-    let expired = |listeners| describe(listeners, ListenerFault::Expired, "is broken");
-
-    // If no voter responds, a firewall is the likely cause.
-    if probed
-        .values()
-        .all(|listeners| unreachable(listeners).is_some())
-    {
-        return Vec::new();
-    }
-
-    // Unlike trust and host names, an expiry does not depend on the other voters' settings.
-    let mut faults = BTreeMap::new();
-    for (&id, listeners) in probed {
-        if let Some(reason) = unreachable(listeners).or_else(|| expired(listeners)) {
-            faults.insert(id, reason);
-        }
-    }
-
+    let mut quorum = Quorum::from(&described);
     quorum
         .caught_up
         .retain(|id| !stopping.contains(id) && !faults.contains_key(id));
@@ -85,9 +56,9 @@ fn at_risk(
 
     faults
         .into_iter()
-        .filter(|(id, _)| !stopping.contains(id))
-        .map(|(id, reason)| {
-            Unverified::new(Some(id), format!("that controller {id} can vote"), reason)
+        .map(|(id, fault)| {
+            let subject = format!("that controller {id} can vote");
+            Unverified::new(Some(id), subject, fault.reason)
         })
         .collect()
 }
@@ -98,60 +69,73 @@ pub(crate) async fn probe_voters(
     quorum: QuorumDescription,
     ids: &BTreeSet<BrokerId>,
 ) -> BTreeMap<BrokerId, Listeners> {
-    let mut probes = JoinSet::new();
-    for voter in quorum.voters {
-        if !ids.contains(&voter.id) {
-            continue;
-        }
+    let selected = quorum
+        .voters
+        .iter()
+        .filter(|voter| ids.contains(&voter.id))
+        .map(|voter| (voter.id, &voter.endpoints))
+        .collect();
+    probe(admin, selected).await
+}
 
+async fn find_faults(
+    admin: &Admin,
+    described: &QuorumDescription,
+    added: Option<(BrokerId, &Endpoints)>,
+    is_checked: impl Fn(&str) -> bool,
+) -> BTreeMap<BrokerId, VoterFault> {
+    let quorum = Quorum::from(described);
+
+    // A lagging voter does not count anyway, so its probe would only cost a timeout.
+    let (mut probed, lagging): (Vec<_>, Vec<_>) = described
+        .voters
+        .iter()
+        .map(|voter| (voter.id, &voter.endpoints))
+        .partition(|(id, _)| quorum.caught_up.contains(id));
+    probed.extend(added.filter(|(id, _)| !quorum.voters.contains(id)));
+
+    let mut listeners = probe(admin, probed).await;
+    for (id, endpoints) in lagging {
+        listeners.insert(id, unprobed(endpoints));
+    }
+    for listeners in listeners.values_mut() {
+        listeners.retain(|name, _| is_checked(name));
+    }
+
+    let probes = VoterProbes {
+        quorum: &quorum,
+        leader: described.leader,
+        listeners: &listeners,
+    };
+    probes.faults()
+}
+
+async fn probe(
+    admin: &Admin,
+    controllers: Vec<(BrokerId, &Endpoints)>,
+) -> BTreeMap<BrokerId, Listeners> {
+    let mut probes = JoinSet::new();
+    for (id, endpoints) in controllers {
         let admin = admin.clone();
+        let endpoints = endpoints.clone();
         probes.spawn(async move {
             let mut listeners = Listeners::new();
-            for (name, address) in voter.endpoints {
+            for (name, address) in endpoints {
                 listeners.insert(name.to_uppercase(), probe_voter(&admin, &address).await);
             }
-            (voter.id, listeners)
+            (id, listeners)
         });
     }
 
     probes.join_all().await.into_iter().collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use ListenerFault::{Expired, Unreachable, Untrusted};
-    use klamm_plan::Listener;
-
-    use super::*;
-
-    #[test]
-    fn only_needed_voters_with_a_proven_fault_are_named() {
-        for (faults, expected) in [
-            ([None, Some(Unreachable), None], &[2][..]),
-            ([None, Some(Expired), None], &[2]),
-            ([Some(Expired); 3], &[2, 3]),
-            ([Some(Expired), None, None], &[]),
-            ([Some(Unreachable); 3], &[]),
-            ([Some(Untrusted); 3], &[]),
-        ] {
-            let mut probed = BTreeMap::new();
-            for (id, fault) in (1..).zip(faults) {
-                let mut listener = Listener::default();
-                listener
-                    .faults
-                    .extend(fault.map(|fault| (fault, String::new())));
-                probed.insert(BrokerId(id), [("C".to_owned(), listener)].into());
-            }
-
-            let mut quorum = Quorum::default();
-            quorum.voters.extend(probed.keys());
-            quorum.caught_up.extend(probed.keys());
-
-            let named: Vec<_> = at_risk(quorum, &probed, &[BrokerId(1)].into(), |_| true)
-                .iter()
-                .filter_map(|unverified| Some(unverified.broker?.0))
-                .collect();
-            assert_eq!(named, expected, "{faults:?}");
-        }
+fn unprobed(endpoints: &Endpoints) -> Listeners {
+    let mut listeners = Listeners::new();
+    for (name, address) in endpoints {
+        let mut listener = Listener::default();
+        listener.address = address.to_string();
+        listeners.insert(name.to_uppercase(), listener);
     }
+    listeners
 }

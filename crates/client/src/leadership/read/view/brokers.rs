@@ -88,6 +88,25 @@ impl<'a> Brokers<'a> {
         let client = client.extending_timeouts();
         Admin { client }
     }
+
+    /// Sends DescribeQuorum to all brokers at once, and returns whether any of them reaches the
+    /// active controller. The client then sends its forwarded requests to the others last.
+    ///
+    /// A broker notices that a former controller is silent only when a request that it has forwarded
+    /// times out. This also starts that timeout on every broker.
+    pub(super) async fn find_forwarders(&self) -> bool {
+        // All requests must end, because a pending one would block its connection.
+        let requests = self.spawn(|_, broker| async move { broker.describe_quorum().await });
+        let responses = requests.join_all().await;
+
+        let failed = responses
+            .iter()
+            .filter(|(_, response)| response.is_err())
+            .map(|(id, _)| self.addresses[id].clone());
+        self.admin.client.avoid_forwarders(failed.collect());
+
+        responses.iter().any(|(_, response)| response.is_ok())
+    }
 }
 
 /// Returns a client that sends everything to `address`. A request times out if no response is

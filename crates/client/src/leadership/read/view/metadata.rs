@@ -10,7 +10,7 @@ use tokio::time::sleep_until;
 
 use super::brokers::{Brokers, addresses, evidence_timeout, forwarder, pinned};
 use super::liveness::{Failure, classify};
-use super::quorum::{describe, fetch_age, find_replica, is_lagging};
+use super::quorum::{describe, describe_through_any, fetch_age, find_replica, is_lagging};
 use super::round::{Method, Round};
 use crate::leadership::read::metadata::observe;
 use crate::retry::Deadline;
@@ -176,7 +176,7 @@ impl<'a> MetadataReader<'a> {
         let first_offsets = round.offsets.clone();
         let highest = round.highest_offset();
         let (mut cluster, mut differences) = round.merge(admin, &round.below(highest));
-        self.refresh_quorum(&forwarder).await;
+        self.refresh_quorum(&round).await;
 
         // A broker must have fetched the metadata log up to `committed`, and published it up to
         // `target`. Both are fixed, so that a broker that keeps up with a growing log reaches them.
@@ -208,7 +208,7 @@ impl<'a> MetadataReader<'a> {
             pause = (2 * pause).min(MAX_PAUSE);
 
             // The quorum comes first, so that the metadata is at least as recent as it shows.
-            self.refresh_quorum(&forwarder).await;
+            self.refresh_quorum(&round).await;
             behind = self.lagging(&cluster, committed);
             round = self.read_round().await?;
             unpublished = round.below(target);
@@ -271,9 +271,10 @@ impl<'a> MetadataReader<'a> {
     }
 
     /// Does nothing after an error, because each attempt would take as long again.
-    async fn refresh_quorum(&mut self, forwarder: &Admin) {
+    async fn refresh_quorum(&mut self, round: &Round) {
         if !matches!(self.quorum, Some(Err(_))) {
-            self.quorum = describe(forwarder).await;
+            let brokers = Brokers::new(self.admin, round.responded.clone());
+            self.quorum = describe_through_any(&brokers).await;
         }
     }
 

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use klamm_plan::Quorum;
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, ErrorCode};
+use tokio::time::Instant;
 
+use super::Brokers;
 use crate::leadership::Poller;
 use crate::{Admin, ClientError, QuorumDescription, QuorumReplica};
 
@@ -47,7 +49,7 @@ pub(super) async fn confirm(
     timeout: Duration,
     is_watched: impl Fn(&QuorumReplica) -> bool,
 ) -> Result<QuorumDescription, ClientError> {
-    let started = tokio::time::Instant::now();
+    let started = Instant::now();
     let timeout = timeout.max(CONFIRM_TIMEOUT);
     let mut poller = Poller::new(timeout);
     let mut watch = QuorumWatch::default();
@@ -118,6 +120,28 @@ pub(super) async fn describe(admin: &Admin) -> Option<Result<QuorumDescription, 
     }
 }
 
+/// Like [`describe`], but tries all `brokers` after a timeout.
+pub(super) async fn describe_through_any(
+    brokers: &Brokers<'_>,
+) -> Option<Result<QuorumDescription, ClientError>> {
+    let forwarder = brokers.forwarder();
+    let started = Instant::now();
+    let first = describe(&forwarder).await;
+
+    // Even if a second broker has responded, the next request may not be so lucky.
+    let has_timed_out = started.elapsed() >= brokers.timeout;
+    if has_timed_out && brokers.find_forwarders().await {
+        return describe(&forwarder).await;
+    }
+    first
+}
+
+/// Whether a forwarded request got no response from a controller.
+pub(super) fn is_timeout(error: &ClientError) -> bool {
+    matches!(error, ClientError::GaveUp { .. })
+        || error.code() == Some(ErrorCode::REQUEST_TIMED_OUT)
+}
+
 /// Whether a node has stopped following the metadata log, or has not fetched it up to `committed`.
 /// The converse proves nothing, because a hung broker fetches records without applying them.
 pub(super) fn is_lagging(quorum: &QuorumDescription, id: BrokerId, committed: Option<i64>) -> bool {
@@ -136,7 +160,7 @@ pub(crate) fn find_replica(quorum: &QuorumDescription, id: BrokerId) -> Option<&
 }
 
 /// Returns the time since the replica last fetched from the current leader, if it ever did.
-pub(crate) fn fetch_age(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<Duration> {
+pub fn fetch_age(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<Duration> {
     let age = quorum.time_ms()?.saturating_sub(replica.last_fetch_ms?);
     Some(Duration::from_millis(age.max(0).unsigned_abs()))
 }

@@ -1,0 +1,173 @@
+//! Decides whether a caught-up voter can take part in an election.
+//!
+//! A voter fetches from the quorum leader, so it catches up even if its advertised address is wrong.
+//! The fault shows only in the next election: it receives no Vote request, and if it wins, no other
+//! node can reach it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use klamm_protocol::BrokerId;
+
+use crate::{Listener, ListenerFault, Listeners, Quorum};
+
+/// The evidence about the voters' controller listeners.
+#[derive(Clone, Copy, Debug)]
+pub struct VoterProbes<'a> {
+    /// The present voters.
+    pub quorum: &'a Quorum,
+    /// The quorum leader.
+    pub leader: BrokerId,
+    /// The listeners of every voter, and of a controller that is to be added. Those of a lagging
+    /// voter need only their addresses.
+    pub listeners: &'a BTreeMap<BrokerId, Listeners>,
+}
+
+/// Why a voter cannot vote, or is not known to be able to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct VoterFault {
+    /// What the evidence shows.
+    pub kind: VoterFaultKind,
+    /// A description for operators.
+    pub reason: String,
+}
+
+/// The kinds of [`VoterFault`], most severe first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum VoterFaultKind {
+    /// The advertised address leads the other voters to another node.
+    WrongAddress,
+    /// The listener refuses connections, or its certificate has expired.
+    BrokenListener,
+    /// The probe failed in another way, such as a timeout, although another voter responds.
+    NoResponse,
+    /// No voter responds on that listener, so a firewall in front of klamm is the likely cause.
+    Firewalled,
+}
+
+impl VoterFault {
+    /// Whether the voter does not count towards a majority. Otherwise, evidence is only missing.
+    pub fn is_proven(&self) -> bool {
+        self.kind <= VoterFaultKind::BrokenListener
+    }
+}
+
+impl VoterProbes<'_> {
+    /// Returns the most severe fault of each caught-up voter, and of the controller to be added.
+    pub fn faults(self) -> BTreeMap<BrokerId, VoterFault> {
+        self.listeners
+            .keys()
+            .filter(|&id| self.quorum.caught_up.contains(id) || self.is_new(*id))
+            .filter_map(|&id| Some((id, self.fault(id)?)))
+            .collect()
+    }
+
+    fn fault(self, id: BrokerId) -> Option<VoterFault> {
+        // The other voters fetch from the leader, so its address works for them.
+        let is_address_proven = id == self.leader && self.quorum.caught_up.len() > 1;
+
+        let mut faults = Vec::new();
+        for (name, listener) in &self.listeners[&id] {
+            let mut add = |kind, problem: String| {
+                let reason = format!("its listener {name} at {} {problem}", listener.address);
+                faults.push(VoterFault { kind, reason });
+            };
+
+            if !is_address_proven && let Some(problem) = self.address_problem(id, name) {
+                add(VoterFaultKind::WrongAddress, problem);
+            }
+            if let Some((kind, problem)) = self.connection_problem(name, listener) {
+                add(kind, problem);
+            }
+        }
+        faults.into_iter().min_by_key(|fault| fault.kind)
+    }
+
+    fn address_problem(self, id: BrokerId, name: &str) -> Option<String> {
+        if let Some(other) = self.voter_with_addresses_of(id) {
+            return Some(format!("has the same address as controller {other}"));
+        }
+
+        let others: Vec<_> = self
+            .listeners
+            .iter()
+            .filter(|&(&other, _)| other != id)
+            .filter_map(|(_, listeners)| listeners.get(name))
+            .collect();
+        let are_others_remote = !others.is_empty() && !others.into_iter().any(is_loopback);
+
+        (are_others_remote && is_loopback(&self.listeners[&id][name]))
+            .then(|| "has a loopback address, unlike the other controllers".to_owned())
+    }
+
+    /// Returns a present voter that has all the addresses of `id`. One common address is harmless
+    /// on a listener that Raft does not use, and DescribeQuorum does not say which those are.
+    fn voter_with_addresses_of(self, id: BrokerId) -> Option<BrokerId> {
+        // A running voter may have taken over the address of a dead one, which must stay removable.
+        let rivals = if self.is_new(id) {
+            &self.quorum.voters
+        } else {
+            &self.quorum.caught_up
+        };
+
+        let has_address = |other: BrokerId, own: &Listener| {
+            let mut listeners = self.listeners.get(&other).into_iter().flatten();
+            listeners.any(|(_, listener)| listener.address.eq_ignore_ascii_case(&own.address))
+        };
+        let own = &self.listeners[&id];
+        rivals
+            .iter()
+            .copied()
+            .filter(|&other| other != id)
+            .find(|&other| own.values().all(|listener| has_address(other, listener)))
+    }
+
+    fn connection_problem(
+        self,
+        name: &str,
+        listener: &Listener,
+    ) -> Option<(VoterFaultKind, String)> {
+        // Unlike trust and host names, an expiry does not depend on the other voters' settings.
+        if let Some(cause) = listener.faults.get(&ListenerFault::Expired) {
+            return Some((
+                VoterFaultKind::BrokenListener,
+                format!("is broken: {cause}"),
+            ));
+        }
+
+        let cause = listener.faults.get(&ListenerFault::Unreachable)?;
+        let kind = if !self.reaches_voter_on(name) {
+            VoterFaultKind::Firewalled
+        } else if listener.is_refusing {
+            VoterFaultKind::BrokenListener
+        } else {
+            VoterFaultKind::NoResponse
+        };
+        Some((kind, format!("does not respond: {cause}")))
+    }
+
+    /// A controller to be added is no evidence against a firewall, because klamm runs on its host.
+    fn reaches_voter_on(self, name: &str) -> bool {
+        self.quorum
+            .caught_up
+            .iter()
+            .filter_map(|id| self.listeners.get(id)?.get(name))
+            .any(|listener| !listener.faults.contains_key(&ListenerFault::Unreachable))
+    }
+
+    fn is_new(self, id: BrokerId) -> bool {
+        !self.quorum.voters.contains(&id)
+    }
+}
+
+/// Names are not resolved, because many hosts resolve their own name to a loopback address.
+fn is_loopback(listener: &Listener) -> bool {
+    let Some((host, _port)) = listener.address.rsplit_once(':') else {
+        return false;
+    };
+
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
+}
