@@ -6,6 +6,7 @@ mod postcondition;
 mod records;
 mod removals;
 mod roll_admission;
+mod roll_failures;
 mod roll_settings;
 mod rolls;
 mod sampling;

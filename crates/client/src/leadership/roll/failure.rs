@@ -148,7 +148,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Some(summary)
     }
 
-    /// Returns the unverified brokers of each step with a failed node. They have the same change.
+    /// Returns the unverified brokers of each step with a failed node, and the
+    /// [untested](Self::untested_brokers) ones of a later step. They have the same change.
     fn brokers_to_drain(&self, stopped_at: BrokerId) -> BTreeSet<BrokerId> {
         let plan = &self.roll.plan;
         // In a plan of klamm 0.5 or earlier, only the time identifies a step.
@@ -166,6 +167,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             node.is_broker && is_unverified && failed_steps.contains(&step_of(node))
         });
 
+        // A drain needs a successor, and an untested one is better than a failed leader.
+        let suspects = &brokers | &self.untested_brokers();
+        let live = &self.roll.latest_view().cluster.brokers;
+        let leaves_successor = live.keys().any(|id| !suspects.contains(id));
+        if !failed_steps.is_empty() && leaves_successor {
+            brokers = suspects;
+        }
+
         // The broker must not copy its replicas from a leader that has the same change.
         if self.failed.get(&stopped_at) == Some(&StopCause::IncompleteReplicas) {
             let has_same_change =
@@ -174,6 +183,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
 
         brokers
+    }
+
+    /// Returns the restarted brokers of the latest step that await their trial. The unverified
+    /// brokers of earlier steps have passed theirs, and may be the only repaired ones.
+    fn untested_brokers(&self) -> BTreeSet<BrokerId> {
+        let latest_step = self.roll.nodes().iter().filter_map(|node| node.step).max();
+
+        self.roll.select(|node| {
+            let awaits_trial = (RollPhase::Starting..RollPhase::Tested).contains(&node.phase());
+            node.is_broker && awaits_trial && node.step == latest_step
+        })
     }
 
     fn failed_with(&self, cause: StopCause) -> BTreeSet<BrokerId> {
