@@ -82,6 +82,12 @@ impl Checker {
             if it.traffic == Traffic::Idle && !tests_idle && !change.shows_in_comparison() {
                 return None;
             }
+            let mut followers = it.replicas.iter().map(|it| &cluster.nodes[it.broker]);
+            if change == BadChange::CutsLink
+                && followers.all(|follower| follower.can_fetch_from(leader, &cluster.spec))
+            {
+                return None;
+            }
             let could_move =
                 it.state.isr().len() > 1 || it.replicas.len() > 1 && it.traffic == Traffic::Steady;
             let is_abandoned = it.state.isr().len() == 1 && self.kills.has_abandoned(it);

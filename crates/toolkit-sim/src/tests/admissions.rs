@@ -211,3 +211,19 @@ fn min_isr_is_compared_with_the_target_replicas() {
         assert_eq!(report.time_of("klamm fails").is_some(), is_refused);
     }
 }
+
+#[test]
+fn cut_link_to_a_broker_without_replicas_fails_no_trial() {
+    let spec = ElectSpec {
+        runs: 1,
+        has_plan: true,
+    };
+    let mut elect = Scenario::new(Command::Elect(spec), &[3], &[3]);
+    elect.cluster.returned = Some(BrokerId(3));
+
+    // Only broker 4 cannot reach broker 3. It hosts nothing, as after its retirement.
+    (elect.cluster.brokers, elect.cluster.empty_brokers) = (4, 1);
+    elect.cluster.defect = Some((BrokerId(3), BadChange::CutsLink));
+
+    assert_eq!(elect.pass(0).count(Admission("passed")), 1);
+}
