@@ -10,6 +10,7 @@ mod roll_failures;
 mod roll_settings;
 mod rolls;
 mod sampling;
+mod standing;
 mod sweep;
 mod unread;
 
