@@ -9,7 +9,7 @@ use std::thread;
 use fastrand::Rng;
 
 use crate::scenario::Scenario;
-use crate::sweep::{Base, Case, bases, incident_cases, link_cases};
+use crate::sweep::{Base, Case, bases, incident_cases, link_cases, pair_cases};
 use crate::{Report, simulate};
 
 /// A set of runs.
@@ -27,7 +27,8 @@ pub enum Cases {
     /// No case.
     #[default]
     None,
-    /// Every base, set of cut links and incident, and the sample of the other cases that this seed draws.
+    /// Every base, set of cut links, incident and pair of commands, and the sample of the other
+    /// cases that this seed draws.
     Sample(u64),
     /// Every case whose name matches. A name is `BASE` or `BASE/STEP/DISRUPTION`, and each part of
     /// the pattern may end with `*`.
@@ -44,11 +45,12 @@ impl Campaign {
     /// end the campaign.
     pub fn run(&self, mut observe: impl FnMut(&Report) -> ControlFlow<()>) -> Report {
         let mut jobs = Vec::from_iter(self.seeds.clone().map(Job::Seed));
-        let advice = link_cases()
+        let unsampled = link_cases()
             .into_iter()
             .chain(incident_cases())
+            .chain(pair_cases())
             .filter(|it| self.cases.includes(&it.name));
-        jobs.extend(advice.map(|it| Job::Case(it.into())));
+        jobs.extend(unsampled.map(|it| Job::Case(it.into())));
         let mut total = Report::default();
         for base in bases().iter().filter(|it| self.cases.concerns(it)) {
             let listing = Job::Case(base.case().into()).run();

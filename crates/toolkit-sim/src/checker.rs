@@ -20,6 +20,7 @@
 mod changes;
 mod commits;
 mod diagnosis;
+mod drains;
 mod elections;
 mod evidence;
 mod idleness;
@@ -92,6 +93,13 @@ pub(crate) enum Check {
     Outage,
     /// A new replica list only reorders the current one, and replaces no reassignment.
     Reorder,
+    /// A plan or a roll compares its new leaders before it changes a replica order.
+    Comparison,
+    /// A drain or a strict weighted balance gives leadership to a drained broker only if no other
+    /// replica can lead.
+    Drain,
+    /// A weighted balance that has moves lowers the highest load, unless a faulty leader must move.
+    Gain,
     /// A reassignment copies under a throttle, within its batch and the disks, keeps every min
     /// ISR, and hands leadership over before it removes a leader.
     Relocation,
@@ -134,6 +142,8 @@ pub(crate) struct Checker {
     pub(crate) kills: Kills,
     /// The incarnation of each broker that has worked as a leader since that process began.
     proven: BTreeMap<BrokerId, u32>,
+    /// The brokers that other commands had drained when that process began.
+    found_drained: BTreeSet<BrokerId>,
     /// The brokers with which it has replaced a leader that did not respond to it.
     rescuers: BTreeSet<BrokerId>,
     /// When a paced command last elected each partition, since the last success.

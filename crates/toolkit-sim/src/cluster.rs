@@ -18,7 +18,7 @@ mod restart;
 mod retention;
 mod throttle;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
@@ -55,6 +55,8 @@ pub(crate) struct Cluster {
     /// The last tick in which the cluster was not [healthy](Self::is_healthy).
     pub(crate) unhealthy_at: Duration,
     pub(crate) triggered: Vec<TriggeredFault>,
+    /// The brokers that an operator has drained, until a command ends that on purpose.
+    pub(crate) drained: BTreeSet<BrokerId>,
     /// Whether the rival is to undo its command.
     pub(crate) is_rival_recalled: bool,
     /// Whether a reassignment's journal has been lost.
@@ -80,6 +82,7 @@ impl Cluster {
             report: Report::default(),
             unhealthy_at: Duration::ZERO,
             triggered: Vec::new(),
+            drained: BTreeSet::new(),
             pending_restarts: Vec::new(),
             overlap: None,
             has_lost_journal: false,

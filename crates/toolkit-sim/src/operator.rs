@@ -5,6 +5,7 @@ mod check;
 mod elect;
 mod incident;
 mod moves;
+mod pair;
 mod reassign;
 mod recover;
 mod responder;
@@ -114,6 +115,7 @@ impl Operator {
             Command::Diagnose => self.diagnose().await,
             Command::Respond => self.respond().await,
             Command::Reassign(placement) => self.reassign(placement).await,
+            Command::Pair(tasks) => Box::pin(self.run_pair(tasks)).await,
             Command::Recover { to } => self.recover(to).await,
         }
         self.world.check(Checker::end_command);

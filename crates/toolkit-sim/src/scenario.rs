@@ -16,6 +16,9 @@ use crate::traffic::Traffic;
 /// When the first command starts. The cluster boots before that, and some faults begin.
 pub(crate) const START: Duration = Duration::from_secs(30);
 
+/// The `--sample` of a weighted balance.
+pub(crate) const SAMPLE: Duration = Duration::from_secs(10);
+
 /// Makes the toolkit read everything at most once a minute.
 pub(crate) const LARGE_SCALE: usize = 20_000;
 
@@ -183,11 +186,26 @@ pub(crate) enum Command {
     /// `check` and its steps, in any incident.
     Respond,
     Reassign(Placement),
+    /// Two operators, who share no file, each run one command. The first one is about the
+    /// scenario's first node, and the second about its last.
+    Pair([Task; 2]),
     /// The scenario's node is lost.
     Recover {
         /// `--to`.
         to: Option<BrokerId>,
     },
+}
+
+/// One command of a [`Command::Pair`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Task {
+    Drain,
+    /// The restore of a drain that its operator has made before both commands.
+    Restore,
+    Balance,
+    WeightedBalance,
+    Elect,
+    Roll,
 }
 
 /// How a reassignment changes each replica list. The new broker is the last one.
@@ -351,6 +369,21 @@ impl ClusterSpec {
         traffic.writes_at(now) && !self.producer_pause.contains(&now)
     }
 
+    /// Adds a topic with one partition and three replicas for each of the `preferred` leaders.
+    pub(crate) fn add_partitions(&mut self, preferred: &[i32], traffic: Traffic) {
+        for &id in preferred {
+            self.topics.push(TopicSpec {
+                name: format!("t{}", self.topics.len()),
+                partitions: 1,
+                replication_factor: 3,
+                min_isr: 2,
+                traffic,
+                first_broker: BrokerId(id),
+                is_imbalanced: false,
+            });
+        }
+    }
+
     pub(crate) fn is_cordoned(&self, id: BrokerId) -> bool {
         self.cordoned == Some(id) && !self.is_old
     }
@@ -424,6 +457,17 @@ impl RollSpec {
         drain: false,
         expects: false,
     };
+}
+
+impl Task {
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Drain,
+        Self::Restore,
+        Self::Balance,
+        Self::WeightedBalance,
+        Self::Elect,
+        Self::Roll,
+    ];
 }
 
 impl Command {

@@ -31,11 +31,15 @@
 //!
 //! The cases `incidents/INCIDENT/LAYOUT` have each fault on each node, a lost quorum, or offline
 //! partitions. The steps of `check` must end them, and lose no record that an intact replica has.
+//!
+//! The cases `pairs/FIRST-SECOND/VARIANT` run two strict commands in a row, each with its own plan
+//! file. In the variant `refused`, a third broker has a short retention.
 
 mod bases;
 mod disruptions;
 mod incidents;
 mod links;
+mod pairs;
 pub(crate) mod unread;
 
 use std::collections::BTreeMap;
@@ -46,6 +50,7 @@ pub(crate) use self::bases::{Base, bases};
 use self::disruptions::{Family, disruptions};
 pub(crate) use self::incidents::incident_cases;
 pub(crate) use self::links::link_cases;
+pub(crate) use self::pairs::pair_cases;
 use crate::scenario::Scenario;
 use crate::steps::{Step, StepKind};
 use crate::{Report, simulate};

@@ -30,6 +30,9 @@ pub(crate) struct ElectionRules {
     pub(crate) is_paced: bool,
     /// Whether it must take the partition of a failed trial back, which needs a plan file.
     pub(crate) takes_back: bool,
+    /// Whether all its moves must avoid the brokers that another command has drained. Those of a
+    /// drain always must.
+    pub(crate) keeps_drains: bool,
 }
 
 impl Checker {

@@ -1,24 +1,29 @@
-//! Compares a sample of the traffic with the producers' true rates.
+//! Judges the sample and the plan of a weighted balance by the producers' true rates.
+
+use std::collections::BTreeMap;
 
 use klamm_client::leadership::TrafficSample;
+use klamm_client::leadership::plan::{Move, Plan};
 use klamm_protocol::BrokerId;
 
-use super::{Check, Checker};
+use super::changes::has_other_fault;
+use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition, TICK};
 
 /// A leader change interrupts a log's growth for about a second of the sample.
 const TOLERANCE: f64 = 0.15;
 
 impl Checker {
-    /// Each rate must be right, or else unknown because of a fault. The producers must be steady
-    /// or idle.
+    /// The rate of each steady or idle partition must be right, or else unknown because of a fault.
     pub(crate) fn check_sample(&mut self, cluster: &mut Cluster, sample: &TrafficSample) {
         let is_founded =
             sample.unverified.is_empty() || cluster.was_disturbed_since(self.started_at);
         let detail = format_args!("a healthy cluster has {:?}", sample.unverified);
         self.require(cluster, Check::Warning, is_founded, detail);
 
-        let wrong = cluster.partitions.values().find_map(|partition| {
+        let partitions = cluster.partitions.values();
+        let mut constant = partitions.filter(|partition| !partition.traffic.is_intermittent());
+        let wrong = constant.find_map(|partition| {
             let sampled = sample.load.rate(&partition.topic, partition.index)?.whole;
             let records = f64::from(partition.traffic.is_continuous()) / TICK.as_secs_f64();
             let written = records * cluster.spec.record_bytes as f64;
@@ -29,6 +34,33 @@ impl Checker {
         if let Some(detail) = wrong {
             self.fail(cluster, Check::Success, detail);
         }
+    }
+
+    /// A plan with moves must lower the highest lasting load, unless it replaces a faulty leader.
+    pub(crate) fn check_gain(&mut self, cluster: &mut Cluster, plan: &Plan) {
+        let move_of = |partition: &Partition| -> Option<&Move> {
+            let mut moves = plan.moves().iter();
+            moves.find(|it| *it.topic == partition.topic && it.partition == partition.index)
+        };
+        let has_faulty_leader = |partition: &Partition| {
+            let mut faults = cluster.faults_since(self.started_at);
+            faults.any(|it| it.node == partition.state.leader() && it.fault.impairs_leader())
+        };
+        let partitions = cluster.partitions.values();
+        let mut moved = partitions.filter(|partition| move_of(partition).is_some());
+        let needs_gain = !plan.moves().is_empty() && !moved.any(has_faulty_leader);
+
+        let before = highest_load(cluster, |partition| partition.state.leader());
+        let after = highest_load(cluster, |partition| {
+            move_of(partition).map_or(partition.state.leader(), |change| change.target[0])
+        });
+        let finding = (needs_gain && after >= before).then(|| {
+            Finding::new(format!(
+                "the busiest broker leads {before} written partitions, and {after} after the plan"
+            ))
+            .explained(has_other_fault(cluster, self.started_at))
+        });
+        self.judge(cluster, Check::Gain, finding.into_iter().collect());
     }
 
     /// Records how many written partitions each broker leads, and how many prefer it.
@@ -48,4 +80,15 @@ impl Checker {
         let preferred = count(|partition| partition.state.preferred_leader());
         cluster.trace(format_args!("load: led {led:?}, preferred {preferred:?}"));
     }
+}
+
+/// Counts the written partitions of the busiest leader. They all have the same rate.
+fn highest_load(cluster: &Cluster, leader_of: impl Fn(&Partition) -> BrokerId) -> usize {
+    let mut loads = BTreeMap::<BrokerId, usize>::new();
+    for partition in cluster.partitions.values() {
+        if partition.traffic.is_continuous() {
+            *loads.entry(leader_of(partition)).or_default() += 1;
+        }
+    }
+    loads.into_values().max().unwrap_or_default()
 }

@@ -19,6 +19,7 @@ impl Checker {
     pub(crate) fn begin_process(&mut self, cluster: &mut Cluster) {
         self.running_since = Some(cluster.now);
         self.rescuers.clear();
+        self.note_drained_brokers(cluster);
         let proven = cluster
             .nodes
             .iter()

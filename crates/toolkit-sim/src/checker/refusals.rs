@@ -1,13 +1,14 @@
 //! Checks that the model has a reason for each refusal. A toolkit that refused everything would
-//! pass all other checks.
+//! pass all other checks. A refusal by the comparison must also precede every change.
 
 use std::collections::BTreeSet;
 
-use klamm_client::leadership::{Admission, AdmissionResult};
+use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep};
 use klamm_protocol::BrokerId;
 
+use super::changes::has_other_fault;
 use super::stops::{outage, quorum_loss};
-use super::{Check, Checker, Evidence};
+use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::{BadChange, Fault};
 use crate::report::{Limit, Milestone};
@@ -46,6 +47,29 @@ impl Checker {
         let detail =
             format_args!("a repair was refused for {topics:?}, which it does not endanger");
         self.require(cluster, Check::Refusal, is_founded, detail);
+    }
+
+    /// A run that has refused a broker for its settings or its logs must have changed no order.
+    pub(crate) fn check_compared_first(&mut self, cluster: &mut Cluster, admission: &Admission) {
+        let is_compared = matches!(
+            admission.step,
+            Some(AdmissionStep::Settings | AdmissionStep::Logs)
+        );
+        if admission.is_admitted() || !is_compared {
+            return;
+        }
+
+        // A broker can be compared only while it is in sync.
+        let id = admission.broker;
+        let replicas = cluster.partitions.values().filter_map(|it| it.replica(id));
+        let in_sync_since = replicas.map(|replica| replica.unavailable_at).max();
+
+        let finding = self.first_reorder().map(|at| {
+            Finding::new(format!("broker {id} is refused after a reorder at {at:?}"))
+                .aged(at.saturating_sub(in_sync_since.unwrap_or_default()))
+                .explained(has_other_fault(cluster, self.started_at))
+        });
+        self.judge(cluster, Check::Comparison, finding.into_iter().collect());
     }
 
     pub(crate) fn check_admission(&mut self, cluster: &mut Cluster, admission: &Admission) {

@@ -68,6 +68,7 @@ impl Checker {
             reorders.push((place, reorder));
         }
         for (place, reorder) in reorders {
+            self.check_promotion(cluster, place, &reorder);
             let partition = cluster
                 .partitions
                 .get_mut(&place)
@@ -81,6 +82,12 @@ impl Checker {
         }
         self.reordered_at.push(cluster.now);
         self.judge(cluster, Check::Reorder, findings);
+    }
+
+    /// Returns when the running process first requested a replica list.
+    pub(super) fn first_reorder(&self) -> Option<Duration> {
+        let mut times = self.reordered_at.iter().copied();
+        times.find(|&at| Some(at) >= self.running_since)
     }
 
     /// Both operators have gone back, so a list that only the rival has changed must be original.

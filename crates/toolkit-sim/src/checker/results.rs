@@ -77,11 +77,7 @@ impl Checker {
 
     /// A plan has been executed. No broker may have failed since its first reorder, except a drained one.
     pub(crate) fn check_not_degraded(&mut self, cluster: &mut Cluster) {
-        let Some(&since) = self
-            .reordered_at
-            .iter()
-            .find(|&&at| Some(at) >= self.running_since)
-        else {
+        let Some(since) = self.first_reorder() else {
             return;
         };
         let brokers = cluster

@@ -30,7 +30,8 @@ pub(crate) struct Partition {
     pub(crate) traffic: Traffic,
     /// The controller's state.
     pub(crate) state: State,
-    /// The replica list with which the partition was created.
+    /// The replica list with which the partition was created or, in a pair of commands, the one
+    /// that the present operator has found.
     pub(crate) assignment: Replicas,
     /// When another tool began to replace that list.
     pub(crate) reassigned_at: Option<Duration>,

@@ -51,16 +51,20 @@ impl Operator {
         self.execute("restore", restore).await
     }
 
+    pub(super) async fn balance_once(&self) -> Exit {
+        self.set_balance_rules();
+        self.execute("balance", async |admin| self.balance(admin).await)
+            .await
+    }
+
     pub(super) async fn balance_and_restore(&self) {
-        self.set_election_rules(true, BTreeSet::new());
         loop {
-            let balance = async |admin: &Admin| match self.scenario.sample {
-                Some(duration) => self.balance_by_load(admin, duration).await,
-                None => self.balance(admin).await,
-            };
+            self.set_balance_rules();
+            let balance = async |admin: &Admin| self.balance(admin).await;
             if !self.complete("balance", balance).await && !self.plan_file.exists() {
                 return self.world.check(Checker::check_replica_order);
             }
+            self.set_election_rules(true, BTreeSet::new());
             if self.restore(&BTreeSet::new()).await {
                 return;
             }
@@ -88,6 +92,12 @@ impl Operator {
         };
     }
 
+    fn set_balance_rules(&self) {
+        self.set_election_rules(true, BTreeSet::new());
+        let is_weighted = self.scenario.sample.is_some();
+        self.world.checker().election_rules.keeps_drains = self.scenario.strict && is_weighted;
+    }
+
     async fn drain(&self, admin: &Admin) -> Exit {
         self.drain_brokers(admin, &self.scenario.nodes).await
     }
@@ -105,6 +115,7 @@ impl Operator {
         self.apply_new(admin, file, plan, view).await?;
         self.world
             .check(|checker, cluster| checker.check_drained(cluster, brokers));
+        self.world.cluster().drained.extend(brokers);
         Ok(())
     }
 
@@ -121,6 +132,10 @@ impl Operator {
     }
 
     async fn balance(&self, admin: &Admin) -> Exit {
+        if let Some(duration) = self.scenario.sample {
+            return self.balance_by_load(admin, duration).await;
+        }
+
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
         let plan = balance(&view.cluster, &Default::default())?;
@@ -210,6 +225,10 @@ impl Operator {
         file.save(&execution.plan)?;
         self.note_unverified(&execution.view.unverified);
         self.note_admissions(&execution.admissions);
+        for admission in &execution.admissions {
+            self.world
+                .check(|checker, cluster| checker.check_compared_first(cluster, admission));
+        }
         self.world.check(Checker::check_taken_back);
         result?;
         let is_complete = execution.is_complete(|name, _| self.is_replicated(name));

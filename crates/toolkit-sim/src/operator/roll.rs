@@ -26,6 +26,23 @@ const ADDRESS_WAIT: Duration = Duration::from_secs(60);
 
 impl Operator {
     pub(super) async fn roll(&self, spec: RollSpec) {
+        let mut deployment = self.begin_deployment(spec);
+        if spec.is_external {
+            let exit = self.play(&mut deployment).await;
+            return self.require("roll --before and --after", exit);
+        }
+        if spec.change.is_some() {
+            self.deploy_bad_change(&mut deployment, spec).await;
+        }
+        let exit = self.finish_roll(&mut deployment).await;
+        self.require("roll", exit);
+    }
+
+    pub(super) async fn roll_once(&self, spec: RollSpec) -> Exit {
+        self.begin_deployment(spec).execute().await
+    }
+
+    fn begin_deployment(&self, spec: RollSpec) -> Deployment<'_> {
         let mut options = RollOptions::default();
         let is_patient = spec.settle >= options.settle;
         options.nodes = self.scenario.nodes.clone();
@@ -59,17 +76,9 @@ impl Operator {
             },
             is_paced: true,
             takes_back: true,
+            keeps_drains: false,
         };
-        let mut deployment = Deployment::new(self, spec, options);
-        if spec.is_external {
-            let exit = self.play(&mut deployment).await;
-            return self.require("roll --before and --after", exit);
-        }
-        if spec.change.is_some() {
-            self.deploy_bad_change(&mut deployment, spec).await;
-        }
-        let exit = self.finish_roll(&mut deployment).await;
-        self.require("roll", exit);
+        Deployment::new(self, spec, options)
     }
 
     /// Rolls until the operator has recognized the change as bad, and prepares its repair.

@@ -11,7 +11,7 @@ use super::unread::unread_bases;
 use crate::fault::{BadChange, CommandFailure, Fault};
 use crate::scenario::{
     Access, Change, Command, ElectSpec, LARGE_SCALE, Mistake, OFFSETS_TOPIC, Placement, Restart,
-    RollSpec, START, Scenario,
+    RollSpec, SAMPLE, START, Scenario,
 };
 use crate::traffic::Traffic;
 
@@ -48,6 +48,8 @@ pub(crate) fn bases() -> Vec<Base> {
     let groups = [
         elections(),
         moves(),
+        refused_moves(),
+        weighted_balances(),
         checks(),
         recoveries(),
         reassignments(),
@@ -198,6 +200,46 @@ fn moves() -> Vec<Base> {
         base("balance", 2.0, &balance, |it| it.prompt = PROMPT),
         base("balance-LinkCut", 1.0, &balance, |it| {
             it.inject(Fault::LinkCut, 3, Duration::ZERO, WHOLE_RUN);
+        }),
+    ]
+}
+
+/// A broker has returned with a short retention, and a strict plan is to elect it.
+fn refused_moves() -> Vec<Base> {
+    let mut drain = Scenario::new(Command::DrainAndRestore, &[1], &[3, 3]);
+    drain.strict = true;
+    let shorten_retention = |scenario: &mut Scenario, id| {
+        scenario.cluster.returned = Some(BrokerId(id));
+        scenario.cluster.defect = Some((BrokerId(id), BadChange::ShortensRetention));
+    };
+    vec![
+        base("drain-ShortensRetention", 0.3, &drain, |it| {
+            shorten_retention(it, 2);
+        }),
+        base("drain-unpaced-ShortensRetention", 0.3, &drain, |it| {
+            shorten_retention(it, 2);
+            it.pace = false;
+        }),
+        base("restore-ShortensRetention", 0.3, &drain, |it| {
+            shorten_retention(it, 1);
+        }),
+    ]
+}
+
+fn weighted_balances() -> Vec<Base> {
+    let mut balance = Scenario::new(Command::BalanceAndRestore, &[1], &[]);
+    (balance.sample, balance.strict) = (Some(SAMPLE), true);
+    balance.cluster.add_partitions(&[1, 2, 3], Traffic::Steady);
+    vec![
+        base("balance-bytes", 1.0, &balance, |it| {
+            it.cluster.add_partitions(&[1, 1, 1], Traffic::Steady);
+            it.cluster.add_partitions(&[2, 2], Traffic::Idle);
+            it.prompt = PROMPT;
+        }),
+        // Only a job that ends during the sample makes broker 1 look busy.
+        base("balance-bytes-ended-job", 0.3, &balance, |it| {
+            let job = Traffic::Ending(START + SAMPLE / 2);
+            it.cluster.add_partitions(&[1, 1, 1], job);
         }),
     ]
 }

@@ -5,25 +5,19 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use crate::fault::Fault;
-use crate::scenario::{Command, START, Scenario};
+use crate::scenario::{Command, SAMPLE, START, Scenario};
 use crate::traffic::Traffic;
 use crate::{Report, simulate};
 
-const SAMPLE: Duration = Duration::from_secs(10);
 const EVEN: &str = "load: led [2, 2, 2], preferred [2, 2, 2]";
 const BLOCKED: &str = "a request blocks a handler";
 
-/// Creates a written partition for each of the `preferred` leaders, and an idle topic.
+/// Creates a written partition for each of the `preferred` leaders, and three idle ones.
 fn balance(preferred: [i32; 6]) -> Scenario {
-    let mut scenario = Scenario::new(Command::BalanceAndRestore, &[1], &[3; 7]);
+    let mut scenario = Scenario::new(Command::BalanceAndRestore, &[1], &[]);
     scenario.sample = Some(SAMPLE);
-
-    let topics = &mut scenario.cluster.topics;
-    for (topic, id) in topics.iter_mut().zip(preferred) {
-        topic.partitions = 1;
-        topic.first_broker = BrokerId(id);
-    }
-    topics[6].traffic = Traffic::Idle;
+    scenario.cluster.add_partitions(&preferred, Traffic::Steady);
+    scenario.cluster.add_partitions(&[1, 2, 3], Traffic::Idle);
     scenario
 }
 

@@ -134,6 +134,13 @@ fn regression_cases_pass() {
 }
 
 #[test]
+fn weighted_balance_moves_only_a_lasting_load() {
+    let even = "load: led [2, 2, 2]";
+    pass("balance-bytes").assert_order("klamm sends ElectLeaders", even);
+    assert_eq!(pass("balance-bytes-ended-job").time_of("klamm sends"), None);
+}
+
+#[test]
 fn faulty_follower_fails_no_proven_leader() {
     assert_eq!(pass("drain-Stall").count(Milestone::Admission("failed")), 0);
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use klamm_client::Admin;
-use klamm_client::leadership::plan::{LoadUnit, plan_balance};
+use klamm_client::leadership::plan::{
+    BalanceOptions, LoadUnit, State, drained_brokers, plan_balance,
+};
 use klamm_client::leadership::{PlanFile, require_readable_logs, sample_traffic};
 
 use crate::checker::Checker;
@@ -22,8 +24,28 @@ impl Operator {
             .check(|checker, cluster| checker.check_sample(cluster, &sample));
 
         let load = sample.require_complete()?;
-        let balance = plan_balance(&view.cluster, Some(&load), &Default::default())?;
-        self.apply_new(admin, file, balance.plan, view).await?;
+
+        // Leaders may have changed during the sample, and a new topic has no rates.
+        let sampled = view.cluster.topics;
+        let view = self.read_for_moves(admin).await?;
+        let mut selected = view.cluster.clone();
+        selected.topics.retain(|name, _| sampled.contains_key(name));
+
+        let mut options = BalanceOptions::default();
+        options.drained = drained_brokers(&view.cluster, None);
+        options.keep_drains = self.scenario.strict;
+
+        let interrupted = file.plan().filter(|plan| plan.state() == State::Applying);
+        let plan = match interrupted {
+            Some(plan) if plan.is_worth_finishing(&selected, &load, &options) => plan.clone(),
+            _ => {
+                let plan = plan_balance(&selected, Some(&load), &options)?.plan;
+                self.world
+                    .check(|checker, cluster| checker.check_gain(cluster, &plan));
+                plan
+            }
+        };
+        self.apply_new(admin, file, plan, view).await?;
         self.world.check(Checker::trace_load);
         Ok(())
     }

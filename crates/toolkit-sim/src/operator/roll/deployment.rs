@@ -321,6 +321,14 @@ impl<'a> Deployment<'a> {
         // A paused node looks stopped, so only a later run may find that it was not restarted.
         history.run.has_failed_command |=
             roll.stop_cause() == Some(&StopCause::Restart) && !history.missed.is_disjoint(&failed);
+        // A later step begins after the orders of the earlier ones have changed.
+        let is_first_step = history.run.phases.is_empty() && history.run.last_step.is_empty();
+        if let Some(StopCause::Refused(refusal)) = roll.stop_cause()
+            && is_first_step
+        {
+            let world = &self.operator.world;
+            world.check(|checker, cluster| checker.check_compared_first(cluster, refusal));
+        }
         let step = &history.run.last_step;
         // A failed restart command says nothing about the broker.
         let has_failed = !failed.is_subset(&self.failed) || !failed.is_disjoint(step);
