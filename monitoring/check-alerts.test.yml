@@ -171,3 +171,12 @@ tests:
           - exp_labels: { severity: critical, bootstrap: "k1:9092" }
             exp_annotations:
               summary: "Leaders of k1:9092 are unreachable. Run klamm check to see which."
+  - interval: 1m
+    # A cluster with two racks has this risk for good.
+    input_series:
+      - series: klamm_check_risks{bootstrap="k1:9092",kind="rack_outage"}
+        values: 1x1500
+    promql_expr_test:
+      - expr: ALERTS{bootstrap="k1:9092"}
+        eval_time: 1500m
+        exp_samples: []

@@ -145,6 +145,9 @@ pub enum FindingKind {
     RecordLoss,
     /// `__transaction_state` does not exist, and needs more replicas than the cluster has brokers.
     TransactionTopicUncreatable,
+    /// The loss of one rack would block writes with `acks=all`, although that of one broker would
+    /// not.
+    RackOutage,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -342,6 +345,7 @@ impl FindingKind {
         Self::CertificateExpiring,
         Self::OffsetsTopicUncreatable,
         Self::TransactionTopicUncreatable,
+        Self::RackOutage,
     ];
 
     /// Returns a stable identifier for use in reports, such as `under_min_isr`.
@@ -389,6 +393,7 @@ impl FindingKind {
             Self::CertificateExpiring => "certificate_expiring",
             Self::OffsetsTopicUncreatable => "offsets_topic_uncreatable",
             Self::TransactionTopicUncreatable => "transaction_topic_uncreatable",
+            Self::RackOutage => "rack_outage",
         }
     }
 

@@ -1,10 +1,13 @@
 //! Risks: conditions that take no partition down now, but delay writes, lead to an outage, or make
 //! the next failure worse.
 
+mod racks;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
+pub(crate) use self::racks::RackOutages;
 use crate::certificate::expiring_certificate;
 use crate::cluster::id_list;
 use crate::{BrokerState, Finding, FindingKind, LogDir, Partition, Topic, View};
@@ -47,11 +50,12 @@ const ON_DEMAND_TOPICS: [OnDemandTopic; 2] = [
 ];
 
 impl View {
-    /// Lists the standing risks by kind, with at most one of each kind for a topic. They do not
-    /// affect any verdict.
+    /// Lists the standing risks by kind, with at most one of each kind for a topic, a broker's
+    /// log directory or a rack. They do not affect any verdict.
     pub fn risks(&self) -> Vec<Finding> {
         let mut risks = self.topic_risks();
         risks.extend(self.broker_risks());
+        risks.extend(RackOutages::find(self).risks());
         for topic in &ON_DEMAND_TOPICS {
             risks.extend(self.uncreatable(topic));
         }

@@ -87,6 +87,36 @@ async fn advice_keeps_a_drained_broker_drained() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rack_outage_ends_with_the_advised_rebalance() {
+    let builder = EmbeddedCluster::builder()
+        .brokers(4)
+        .racks(["a", "b", "c", "c"])
+        .skip_fsync()
+        .property("min.insync.replicas", "2");
+    let assignment: &[&[i32]] = &[&[1, 2, 3], &[2, 3, 4], &[3, 4, 1], &[4, 1, 2]];
+    let f = Fixture::on(builder.start().await.unwrap(), assignment).await;
+    let outages = async |flags: &str| {
+        let metrics = f.run(&format!("check --output prometheus {flags}")).await;
+        sample(&metrics, "rack_outage")
+    };
+
+    f.expect("check --strict", 0, "the loss of rack c").await;
+    assert_eq!(outages("").await, Some(1));
+    assert_eq!(outages("--no-topic-configs").await, None);
+
+    let commands = advised(&f, "").await;
+    let generate = f.line("klamm reassignments --generate --rebalance");
+    assert_eq!(commands, [format!("{generate} > rebalance.json")]);
+
+    let file = klamm(generate.strip_prefix("klamm ").unwrap()).await;
+    assert_eq!(file.code, Some(0), "{file}");
+    fs::write(f.expand("@file"), file.stdout).unwrap();
+    f.run("reassignments --execute @file --journal @journal --yes")
+        .await;
+    assert_eq!(outages("").await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lowered_min_isr_is_a_risk_only_for_checked_topics() {
     let f = Fixture::new(EVEN).await;
     let change = ConfigChange {

@@ -6,6 +6,7 @@ use std::mem::discriminant;
 use klamm_protocol::BrokerId;
 
 use super::{Action, Condition, Procedure, Shutdown, Situation, Step, UnfinishedWork};
+use crate::risks::RackOutages;
 use crate::{Correction, Finding, FindingKind, MaintenanceRisk, View, fill_brokers};
 
 /// The number of risks of one kind that a report shows, and has commands for.
@@ -51,6 +52,8 @@ pub enum Mitigation {
     FillBrokers,
     /// Give all partitions of a topic the same number of replicas.
     LevelFactors,
+    /// Spread the replicas of each partition over the racks.
+    SpreadRacks,
     /// Restore the plan of a drain.
     RestoreDrain,
     /// Leave brokers drained, because the nodes differ as they do when a roll has rejected one.
@@ -162,8 +165,8 @@ fn elects_any(correction: &Correction, brokers: &BTreeSet<BrokerId>, view: &View
     }
 }
 
-/// Only a plan file records why a broker was drained. A balance also erases the trace by which a new
-/// roll recognizes a rejected broker, so it is the last resort.
+/// Only a plan file records why a broker was drained. A balance also erases the trace by which a
+/// new roll recognizes a rejected broker, so it is the last resort.
 fn end_drain(drained: &BTreeSet<BrokerId>, nodes_differ: bool) -> Vec<Step> {
     let step = |mitigation| Step::new(Action::Mitigate(mitigation), drained.clone());
     if nodes_differ {
@@ -226,6 +229,9 @@ fn placement(
     }
     if unfiltered.reassignments.is_empty() && view.uneven_topics().next().is_some() {
         procedures.push(vec![general(Mitigation::LevelFactors), resume(None)]);
+    }
+    if unfiltered.reassignments.is_empty() && RackOutages::find(view).has_avoidable() {
+        procedures.push(vec![general(Mitigation::SpreadRacks)]);
     }
     procedures
 }

@@ -18,6 +18,7 @@ mod maintenance;
 mod merge;
 mod placement;
 mod policy;
+mod rack_outages;
 mod reassignment;
 mod reassignment_goal;
 mod reassignment_journal;

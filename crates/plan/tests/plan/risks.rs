@@ -12,7 +12,7 @@ fn risks(view: &View) -> Vec<String> {
 
 #[test]
 fn risk_report_flags_unsafe_replica_placement_and_min_isr() {
-    let mut view = View::new(cluster(4, &[&[1, 2, 3], &[4, 1, 2]]));
+    let mut view = View::new(cluster(4, &[&[1, 2, 3, 4], &[4, 1, 2, 3]]));
     view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(risks(&view), [""; 0]);
 

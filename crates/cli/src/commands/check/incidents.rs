@@ -46,6 +46,24 @@ const INCIDENTS: &[Incident] = &[
             site.view.fenced_racks.insert(BrokerId(id), "c".into());
         }
     }),
+    (
+        "a partition has two replicas in one of three racks",
+        |site| {
+            site.set_racks(|id| ["a", "b", "c"][id as usize % 3]);
+            site.view
+                .cluster
+                .brokers
+                .insert(BrokerId(99), Some("c".into()));
+            site.view
+                .brokers
+                .insert(BrokerId(99), BrokerState::new(BrokerStatus::Responding, ""));
+            let replicas = [99, 1, 2].map(BrokerId).into();
+            *site.partitions().next().unwrap() = Partition::new(0, replicas);
+        },
+    ),
+    ("the cluster has only two racks", |site| {
+        site.set_racks(|id| ["a", "b"][id as usize % 2]);
+    }),
     ("two brokers are down", |site| {
         site.fence(2);
         site.fence(3);
@@ -521,6 +539,12 @@ impl Site {
         self.add_topic("events", &[1, 2, 3]);
         self.broker(1).default_min_isr = Some(2);
         self.broker(1).has_throttle_rate = true;
+    }
+
+    fn set_racks(&mut self, rack_of: fn(i32) -> &'static str) {
+        for (id, rack) in &mut self.view.cluster.brokers {
+            *rack = Some(rack_of(id.0).into());
+        }
     }
 
     fn set_voters(&mut self, voters: RangeInclusive<i32>, caught_up: RangeInclusive<i32>) {

@@ -10,8 +10,11 @@ use super::report::Report;
 use crate::ui::escape::printable;
 
 /// The risks that only a topic's own configuration can show.
-const RISKS_OF_TOPIC_CONFIGS: [FindingKind; 2] =
-    [FindingKind::MinIsrBelowDefault, FindingKind::LowRedundancy];
+const RISKS_OF_TOPIC_CONFIGS: [FindingKind; 3] = [
+    FindingKind::MinIsrBelowDefault,
+    FindingKind::LowRedundancy,
+    FindingKind::RackOutage,
+];
 
 /// Renders the metrics. Without a `report`, the counts are omitted, because zero would mean healthy.
 pub(super) fn render(report: Option<&Report>, bootstrap: &str) -> String {

@@ -18,6 +18,7 @@ pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<Broker
         Mitigation::PrepareRoll => return prepare_roll(view, nodes),
         Mitigation::FillBrokers => return fill(nodes),
         Mitigation::LevelFactors => return level(view),
+        Mitigation::SpreadRacks => return rebalance(),
         Mitigation::RestoreDrain if !nodes.is_empty() => return unfinished::restore(nodes).into(),
         Mitigation::KeepDrained => return unfinished::keep_drained(nodes).into(),
         Mitigation::ContinueElsewhere => return unfinished::continue_elsewhere(nodes).into(),
@@ -88,6 +89,18 @@ fn level(view: &View) -> Remedy {
     Remedy {
         advice: "generate a file with the topic's replication factor, and execute it".into(),
         commands: levelling.map(|remedy| remedy.commands).unwrap_or_default(),
+    }
+}
+
+fn rebalance() -> Remedy {
+    let generate = command::klamm(&format!("{GENERATE} --rebalance"));
+
+    Remedy {
+        advice: "once no broker is drained or being retired, generate a file that spreads each \
+                 partition over the racks, and execute it. It also evens out the brokers' \
+                 replicas, so add --exclude-topic for a topic whose placement is deliberate"
+            .into(),
+        commands: vec![format!("{generate} > rebalance.json")],
     }
 }
 
@@ -169,7 +182,8 @@ fn resume(instead_of: Option<&Correction>) -> &'static str {
         Some(Correction::Reorder) => "repeat its command, and do not balance",
         Some(Correction::RemoveThrottle(_)) => {
             "finish it first. An interrupted reassignment leaves such a throttle, and its tool, \
-             which may have run on another host, also clears the topics' lists of throttled replicas"
+             which may have run on another host, also clears the topics' lists of throttled \
+             replicas"
         }
         Some(Correction::RaiseMinIsr(..)) => {
             "finish it first. A repeated reassignments --execute restores the original min ISR"
