@@ -27,6 +27,7 @@ mod logs;
 mod method;
 mod namespace;
 pub(crate) mod reassign;
+pub(crate) mod rebalance;
 mod roll;
 mod secured;
 mod setup;

@@ -57,6 +57,8 @@ enum Benchmark {
     Outage(outage::Options),
     /// The time and the client impact of retiring a broker with `klamm reassignments --execute`
     Reassign(elect::reassign::Options),
+    /// `klamm reassignments --generate --rebalance` on an untidy cluster, against Kafka's tool
+    Rebalance(elect::rebalance::Options),
     /// The toolkit's downloads, CPU time and memory on a mock of a large cluster
     Scale(scale::Options),
     /// `klamm check` on a healthy cluster, and `klamm recover` on offline partitions
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         Benchmark::Fixture(options) => fixture::run(&options, &mut report),
         Benchmark::Outage(options) => outage::run(&options, &mut report),
         Benchmark::Reassign(options) => elect::reassign::run(&options, &mut report),
+        Benchmark::Rebalance(options) => elect::rebalance::run(&options, &mut report),
         Benchmark::Scale(options) => scale::run(&options, &mut report),
         Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
         Benchmark::Traffic => traffic::run(&mut report),

@@ -10,6 +10,7 @@ mod command;
 mod figures;
 mod load;
 mod mock;
+mod placement;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -34,7 +35,8 @@ const LEAD_IN: Duration = Duration::from_secs(5);
 pub(crate) struct Options {
     /// The scenarios to run [default: all]
     scenarios: Vec<Scenario>,
-    /// Also measure this binary as the peer, except in `ready`, `million`, `traffic` and `balance`
+    /// Also measure this binary as the peer, except in `rebalance`, `ready`, `million`, `traffic`
+    /// and `balance`
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Replace the scenario's number of brokers
@@ -66,6 +68,8 @@ enum Scenario {
     Roll,
     /// `reassignments --generate --add-broker` for a 31st broker, at 10,000 and 100,000 partitions
     Generate,
+    /// `reassignments --generate --rebalance` at the same sizes, for 33 untidy brokers
+    Rebalance,
     /// `check --ready` with `check` as its peer, at 30 brokers, with 10,000 and 100,000 partitions
     Ready,
     /// `leaders --traffic` at 30 brokers, with 10,000 and 100,000 growing logs
@@ -129,12 +133,12 @@ impl Runner<'_> {
 
     fn compare(&mut self, scenario: Scenario, spec: Spec) -> Comparison {
         let command = scenario.command(self.options);
-        // Release 0.4.0 holds the full metadata of every broker in memory, and cannot sample.
-        let baseline = self
-            .options
-            .baseline
-            .as_ref()
-            .filter(|_| scenario != Scenario::Million && !spec.has_growing_logs);
+        // Release 0.4.0 holds the full metadata of every broker in memory, and can neither sample
+        // nor rebalance.
+        let baseline =
+            self.options.baseline.as_ref().filter(|_| {
+                scenario != Scenario::Million && !spec.has_growing_logs && !spec.is_untidy
+            });
         Comparison {
             name: format!("`{}`, {spec}", command.name()),
             klamm: self.measure(klamm_harness::binary(), command, spec),
@@ -182,12 +186,18 @@ impl Scenario {
             // These elections run one at a time, with a pause after each.
             Self::ElectShort => (30, 30_000),
             Self::Generate => (31, 100_000),
+            Self::Rebalance => (33, 100_000),
             Self::Ready | Self::Traffic | Self::Balance => (30, 100_000),
             _ => (30, 90_000),
         };
         Spec {
             brokers: options.brokers.unwrap_or(brokers),
-            empty_brokers: (self == Self::Generate).into(),
+            empty_brokers: match self {
+                Self::Generate => 1,
+                Self::Rebalance => 3,
+                _ => 0,
+            },
+            is_untidy: self == Self::Rebalance,
             partitions: options.partitions.unwrap_or(partitions),
             has_growing_logs: matches!(self, Self::Traffic | Self::Balance),
             backoff_ms: match self {
@@ -205,6 +215,7 @@ impl Scenario {
             Self::Traffic => Command::Traffic,
             Self::Balance => Command::Balance,
             Self::Generate => Command::Generate,
+            Self::Rebalance => Command::Rebalance,
             Self::Elect | Self::ElectShort => Command::Elect,
             Self::Roll => Command::Roll(Wait {
                 lead_in: Duration::ZERO,
@@ -237,6 +248,12 @@ impl Scenario {
             Self::Traffic | Self::Balance => Limits {
                 memory: Target::most(300.0),
                 growth: Target::most(15.0),
+                ..Limits::default()
+            },
+            Self::Rebalance => Limits {
+                cpu: Target::most(30_000.0),
+                memory: Target::most(300.0),
+                growth: Target::most(20.0),
                 ..Limits::default()
             },
             Self::Million => Limits {

@@ -37,7 +37,7 @@ const MAX_RECORD_BYTES: usize = 20_000;
 const SMALL_PARTITION_BYTES: usize = 1_000;
 /// `--no-pace` must fit a whole topic into one throttle list.
 const SMALL_TOPIC_PARTITIONS: usize = 100;
-const APACHE_TOOL: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
+pub(super) const APACHE_TOOL: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
 const POLL: Poll = Poll::within(Duration::from_secs(1_800)).every(Duration::from_millis(500));
 
 #[derive(clap::Args)]
@@ -201,7 +201,9 @@ impl Testbed {
                 self.originals.push((id, replicas.collect()));
             }
         }
-        self.runtime.block_on(self.store(bytes))?;
+        let ids: Vec<_> = self.originals.iter().map(|(id, _)| id.clone()).collect();
+        self.runtime
+            .block_on(store(self.config.clone(), &ids, bytes))?;
         let output = Command::new(binary())
             .args([
                 "reassignments",
@@ -215,24 +217,6 @@ impl Testbed {
             return Err(String::from_utf8_lossy(&output.stderr).into());
         }
         Ok(std::fs::write(self.path("retire.json"), output.stdout)?)
-    }
-
-    async fn store(&self, bytes: usize) -> Result<()> {
-        let producer = Producer::connect(self.config.clone(), Default::default()).await?;
-        let records = bytes.div_ceil(MAX_RECORD_BYTES);
-        // The clients' consumer expects each value to begin with an id and a time.
-        let value = format!("0 0 {}", "x".repeat(bytes / records));
-        for _ in 0..records {
-            let mut deliveries = Vec::new();
-            for (id, _) in &self.originals {
-                let record = ProducerRecord::new(id.topic.clone()).partition(id.partition);
-                deliveries.push(producer.send(record.value(value.clone())).await?);
-            }
-            for delivery in deliveries {
-                delivery.await?;
-            }
-        }
-        Ok(())
     }
 
     /// Retires the broker without a throttle, so that the first tool does not meet cold JVMs.
@@ -316,6 +300,29 @@ impl Testbed {
     fn wait_for(&self, what: &str, holds: impl Fn(&MetadataResponse) -> bool) -> Result<()> {
         (self.runtime).block_on(wait_for_metadata(&self.cluster.nodes, POLL, what, holds))
     }
+}
+
+/// Appends `bytes` to each of the `partitions`.
+pub(super) async fn store(
+    config: ClientConfig,
+    partitions: &[TopicPartition],
+    bytes: usize,
+) -> Result<()> {
+    let producer = Producer::connect(config, Default::default()).await?;
+    let records = bytes.div_ceil(MAX_RECORD_BYTES);
+    // The clients' consumer expects each value to begin with an id and a time.
+    let value = format!("0 0 {}", "x".repeat(bytes / records));
+    for _ in 0..records {
+        let mut deliveries = Vec::new();
+        for id in partitions {
+            let record = ProducerRecord::new(id.topic.clone()).partition(id.partition);
+            deliveries.push(producer.send(record.value(value.clone())).await?);
+        }
+        for delivery in deliveries {
+            delivery.await?;
+        }
+    }
+    Ok(())
 }
 
 fn partitions(metadata: &MetadataResponse) -> impl Iterator<Item = &Partition> {

@@ -15,7 +15,7 @@ pub(super) const HOST: &str = "127.0.0.1";
 /// Kafka's default `replica.fetch.backoff.ms`.
 pub(super) const DEFAULT_BACKOFF_MS: u32 = 1_000;
 
-/// Each partition has one replica in each rack.
+/// Each partition has this many replicas: one in each rack, unless the cluster is untidy.
 pub(super) const RACKS: usize = 3;
 const PARTITIONS_PER_TOPIC: u32 = 20;
 /// Kafka's default `metadata.max.idle.interval.ms`.
@@ -38,6 +38,8 @@ pub(super) struct Spec {
     pub(super) brokers: i32,
     /// How many of the last brokers host no replica.
     pub(super) empty_brokers: i32,
+    /// Whether every second topic ignores the racks, and the sizes of the topics differ.
+    pub(super) is_untidy: bool,
     pub(super) partitions: u32,
     /// Whether the log sizes grow. The offsets never do.
     pub(super) has_growing_logs: bool,
@@ -129,6 +131,10 @@ impl Cluster {
             let position = topics.len();
             let partitions = (0..count).map(|index| {
                 let mut replicas = racks.each_ref().map(|ids| ids[rng.usize(..ids.len())]);
+                if spec.is_untidy && position.is_multiple_of(2) {
+                    let ids = rng.choose_multiple(hosts.clone(), RACKS);
+                    replicas.copy_from_slice(&ids);
+                }
                 rng.shuffle(&mut replicas);
                 for id in replicas {
                     brokers[id as usize - 1].hosted.push((position, index));
@@ -212,6 +218,15 @@ impl Cluster {
         match self.broker(id).status {
             Status::CatchingUp => FIRST_RETAINED + self.elapsed_ms(),
             _ => LOG_END,
+        }
+    }
+
+    /// The size of a topic's replicas, as a multiple of the usual one.
+    pub(super) fn size_factor(&self, topic: usize) -> i64 {
+        if self.spec.is_untidy {
+            1 + topic as i64 % 3
+        } else {
+            1
         }
     }
 
@@ -373,6 +388,6 @@ fn typical_rate(topic: usize) -> i64 {
     1_000 * (1 + topic as i64 % 10)
 }
 
-fn rack(broker: i32) -> usize {
+pub(super) fn rack(broker: i32) -> usize {
     broker as usize % RACKS
 }

@@ -8,7 +8,7 @@ use std::{fs, thread};
 use super::cluster::{Cluster, RACKS, Spec, Status};
 use super::mock::Mock;
 use super::traffic::Traffic;
-use super::{apis, load};
+use super::{apis, load, placement};
 use crate::process::{self, Sample};
 use crate::{Result, usage};
 
@@ -29,6 +29,7 @@ pub(super) enum Command {
     Drain,
     Elect,
     Generate,
+    Rebalance,
     Traffic,
     Balance,
     Roll(Wait),
@@ -66,7 +67,7 @@ impl Command {
             Self::Check | Self::Ready => "check",
             Self::Drain => "drain",
             Self::Elect => "elect",
-            Self::Generate => "reassignments",
+            Self::Generate | Self::Rebalance => "reassignments",
             Self::Traffic => "leaders",
             Self::Balance => "balance",
             Self::Roll(_) => "roll",
@@ -123,7 +124,8 @@ impl Command {
             );
         }
         match self {
-            Self::Generate => require_share(&words, spec)?,
+            Self::Generate => placement::require_share(&words, spec)?,
+            Self::Rebalance => placement::require_rebalance(&words, mock.cluster())?,
             Self::Traffic => load::require_accuracy(&words, mock.cluster())?,
             _ => {}
         }
@@ -145,6 +147,7 @@ impl Command {
                 "--pace",
             ],
             Self::Generate => &["--generate", "--add-broker", &spec.brokers.to_string()],
+            Self::Rebalance => &["--generate", "--rebalance"],
             Self::Traffic => &["--traffic"],
             Self::Balance => &["--weight", "bytes", "--sample=10s", "--plan", plan],
             Self::Roll(_) => &[broker, "--plan", plan, "--restart", restart, "--settle=1s"],
@@ -155,7 +158,9 @@ impl Command {
     /// Checks the final state of a cluster in which [`BROKER`] first led `led` partitions.
     pub(super) fn verify(self, cluster: &Cluster, led: usize) -> Result<()> {
         let (leaders, elections) = match self {
-            Self::Check | Self::Ready | Self::Generate | Self::Traffic => (led, 0),
+            Self::Check | Self::Ready | Self::Generate | Self::Rebalance | Self::Traffic => {
+                (led, 0)
+            }
             Self::Balance => return load::require_even(cluster),
             Self::Drain => (0, led),
             Self::Elect | Self::Roll(_) => (led, led),
@@ -194,7 +199,7 @@ impl Command {
     /// A check must send none, and a paced or strict move needs them to compare the logs.
     pub(super) fn verify_lookups(self, lookups: usize, extra: &[String]) -> Result<()> {
         let compares_logs = match self {
-            Self::Check | Self::Ready | Self::Generate | Self::Traffic => false,
+            Self::Check | Self::Ready | Self::Generate | Self::Rebalance | Self::Traffic => false,
             Self::Drain | Self::Balance => extra
                 .iter()
                 .any(|flag| flag == "--pace" || flag == "--strict"),
@@ -209,21 +214,6 @@ impl Command {
             _ => Ok(()),
         }
     }
-}
-
-/// Generates the file once more, and checks that it gives the new broker most of its share. The
-/// broker's rack may hold less than the average.
-fn require_share(words: &[String], spec: Spec) -> Result<()> {
-    let output = std::process::Command::new(&words[0])
-        .args(&words[1..])
-        .output()?;
-    let file: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-    let moved = file["partitions"].as_array().map_or(0, Vec::len);
-    let share = spec.partitions as usize * RACKS / spec.brokers as usize;
-    if moved < share / 2 {
-        return Err(format!("found {moved} moves, but expected about {share}").into());
-    }
-    Ok(())
 }
 
 /// Takes the broker through a restart, once the restart command has created the file `request`.

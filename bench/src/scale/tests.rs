@@ -19,6 +19,7 @@ use super::command::{Command, Wait};
 const SPEC: Spec = Spec {
     brokers: 3,
     empty_brokers: 0,
+    is_untidy: false,
     partitions: 2_010,
     has_growing_logs: false,
     backoff_ms: DEFAULT_BACKOFF_MS,

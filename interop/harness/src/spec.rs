@@ -18,6 +18,8 @@ pub struct Spec {
     pub(crate) spares: Vec<u32>,
     /// Each property with the role that it applies to; `None` means all nodes.
     properties: Vec<(Option<Role>, String, String)>,
+    /// The `broker.rack` of the brokers that have one.
+    racks: BTreeMap<u32, String>,
     format_args: Vec<String>,
     pub(crate) cluster_id: Option<String>,
     controllers: Program,
@@ -140,6 +142,7 @@ impl Spec {
             nodes,
             spares: Vec::new(),
             properties: Vec::new(),
+            racks: BTreeMap::new(),
             format_args: Vec::new(),
             cluster_id: None,
             controllers: Program::Apache,
@@ -181,6 +184,13 @@ impl Spec {
     fn property_of(mut self, role: Option<Role>, key: &str, value: &str) -> Self {
         self.properties
             .push((role, key.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Sets a broker's `broker.rack`.
+    #[must_use]
+    pub fn rack(mut self, id: u32, rack: &str) -> Self {
+        self.racks.insert(id, rack.to_owned());
         self
     }
 
@@ -424,6 +434,9 @@ impl Spec {
         line("log.dirs", &self.log_dirs(node.id, dir));
         if self.separate_metadata_dir && node.role == Role::Broker {
             line("metadata.log.dir", &dir.join("metadata").to_string_lossy());
+        }
+        if let Some(rack) = self.racks.get(&node.id) {
+            line("broker.rack", rack);
         }
         for (key, value) in DEFAULTS {
             let is_of_brokers = key.starts_with("inter.broker");

@@ -141,9 +141,10 @@ impl Handler for DescribeLogDirsRequest {
         let by_topic = named.as_ref().unwrap_or(hosted).chunk_by(|a, b| a.0 == b.0);
         let topics = by_topic.map(|replicas| {
             let topic = &cluster.topics[replicas[0].0];
+            let factor = cluster.size_factor(replicas[0].0);
             let size = |index: i32| match topic.partitions[index as usize].late_replica {
-                Some(late) if late == broker => LATE_REPLICA_BYTES,
-                _ => REPLICA_BYTES,
+                Some(late) if late == broker => factor * LATE_REPLICA_BYTES,
+                _ => factor * REPLICA_BYTES,
             };
             let partitions = replicas.iter().map(|&(_, index)| DescribeLogDirsPartition {
                 partition_index: index,

@@ -1,0 +1,88 @@
+//! Verifies the files of `reassignments --generate`, by generating each once more.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
+use super::cluster::{Cluster, RACKS, SharedCluster, Spec, rack};
+use crate::Result;
+
+/// The most that a rebalance may leave on the fullest broker, as a multiple of the mean.
+const MAX_FULLEST: f64 = 1.1;
+
+#[derive(Deserialize)]
+struct File {
+    partitions: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    topic: String,
+    partition: usize,
+    replicas: [i32; RACKS],
+}
+
+/// Checks that the file gives the new broker most of its share. The broker's rack may hold less
+/// than the average.
+pub(super) fn require_share(command: &[String], spec: Spec) -> Result<()> {
+    let moved = generate(command)?.len();
+    let share = spec.partitions as usize * RACKS / spec.brokers as usize;
+    if moved < share / 2 {
+        return Err(format!("found {moved} moves, but expected about {share}").into());
+    }
+    Ok(())
+}
+
+/// Checks that the file puts every partition into all racks, and evens out the bytes.
+pub(super) fn require_rebalance(command: &[String], shared: &SharedCluster) -> Result<()> {
+    let entries = generate(command)?;
+    let cluster = shared.read();
+    let lists = lists_after(&cluster, entries)?;
+
+    let mut stored = vec![0; cluster.brokers.len()];
+    for (topic, lists) in lists.iter().enumerate() {
+        for replicas in lists {
+            if BTreeSet::from(replicas.map(rack)).len() < RACKS {
+                return Err(format!("the replicas {replicas:?} still share a rack").into());
+            }
+            for &id in replicas {
+                stored[id as usize - 1] += cluster.size_factor(topic);
+            }
+        }
+    }
+
+    let mean = stored.iter().sum::<i64>() as f64 / stored.len() as f64;
+    let fullest = stored.into_iter().max().unwrap_or_default() as f64 / mean;
+    if fullest > MAX_FULLEST {
+        return Err(format!("the fullest broker keeps {fullest:.2} times the mean").into());
+    }
+    Ok(())
+}
+
+/// Returns the replica lists of each topic.
+fn lists_after(cluster: &Cluster, entries: Vec<Entry>) -> Result<Vec<Vec<[i32; RACKS]>>> {
+    let mut lists = Vec::new();
+    for topic in &cluster.topics {
+        let partitions = topic.partitions.iter();
+        lists.push(
+            partitions
+                .map(|partition| partition.replicas)
+                .collect::<Vec<_>>(),
+        );
+    }
+
+    for entry in entries {
+        let list = cluster
+            .position(&entry.topic.as_str().into())
+            .and_then(|topic| lists[topic].get_mut(entry.partition));
+        *list.ok_or("the file has an unknown partition")? = entry.replicas;
+    }
+    Ok(lists)
+}
+
+fn generate(command: &[String]) -> Result<Vec<Entry>> {
+    let output = std::process::Command::new(&command[0])
+        .args(&command[1..])
+        .output()?;
+    Ok(serde_json::from_slice::<File>(&output.stdout)?.partitions)
+}
