@@ -75,7 +75,7 @@ fn promote(context: &Context<'_>, cluster: &mut Cluster, id: BrokerId) -> bool {
         *leaderships.entry(list[0]).or_default() += 1;
     }
 
-    let mut candidates = 0;
+    let mut candidates = 0_usize;
     for (name, topic) in &mut cluster.topics {
         for partition in &mut topic.partitions {
             let is_follower = partition.replicas.iter().skip(1).any(|&other| other == id);
@@ -89,7 +89,7 @@ fn promote(context: &Context<'_>, cluster: &mut Cluster, id: BrokerId) -> bool {
             if *remaining < 2 {
                 continue;
             }
-            if candidates % PROMOTION_STEP == 0 {
+            if candidates.is_multiple_of(PROMOTION_STEP) {
                 *remaining -= 1;
                 partition.replicas.sort_by_key(|&other| other != id);
             }

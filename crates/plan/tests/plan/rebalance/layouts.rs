@@ -150,7 +150,7 @@ pub(super) fn striped(rng: &mut Rng, racks: &str, count: usize, factor: usize) -
 
     let mut lists = Vec::new();
     for index in 0..count {
-        if index % brokers == 0 {
+        if index.is_multiple_of(brokers) {
             rng.shuffle(&mut racks);
             racks.iter_mut().for_each(|rack| rng.shuffle(rack));
         }
