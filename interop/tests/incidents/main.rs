@@ -11,6 +11,7 @@ mod coordinators;
 mod crashes;
 mod maintenance;
 mod operator;
+mod post_mortem;
 mod redundancy;
 mod replication;
 mod site;
@@ -67,5 +68,18 @@ fn main() -> ExitCode {
             maintenance::empty_disk,
             maintenance::slow_coordinator_load;
     ];
+    let post_mortems: [Test<Option<Site>>; 2] = [
+        Test("post_mortem::one_screen_has_each_event_in_order", |site| {
+            *site = None;
+            post_mortem::one_screen_has_each_event_in_order();
+        }),
+        Test(
+            "post_mortem::live_read_works_after_a_controller_restart",
+            |_| {
+                post_mortem::live_read_works_after_a_controller_restart();
+            },
+        ),
+    ];
+    let tests = Vec::from_iter(tests.into_iter().chain(post_mortems));
     klamm_harness::run("incidents", &tests, || None)
 }
