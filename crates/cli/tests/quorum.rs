@@ -462,6 +462,20 @@ async fn controller_that_cannot_vote_is_not_added() {
 }
 
 #[tokio::test]
+async fn replacement_at_the_address_of_a_dead_voter_is_added_after_its_removal() {
+    let f = Fixture::new(&[1, 2, 3], &[4], &[3]).await;
+    let addresses = [controller().await, controller().await, f.advertised.clone()];
+    *f.endpoints.lock().unwrap() = (1..).zip(addresses).collect();
+
+    let add = f.add(4, directory(4));
+    f.expect(&add, 1, "klamm quorum remove 3 --bootstrap-server")
+        .await;
+    f.expect("remove 3", 0, "3 was removed").await;
+    f.expect(&add, 0, "4 was added").await;
+    assert_eq!(f.voters(), [1, 2, 4]);
+}
+
+#[tokio::test]
 async fn voters_change_in_a_quorum_on_a_single_host() {
     let f = Fixture::with_addresses(&[controller().await, controller().await]).await;
 

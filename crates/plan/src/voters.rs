@@ -31,6 +31,8 @@ pub struct VoterFault {
     pub kind: VoterFaultKind,
     /// A description for operators.
     pub reason: String,
+    /// The lagging voter whose address a controller to be added has, and which it may replace.
+    pub predecessor: Option<BrokerId>,
 }
 
 /// The kinds of [`VoterFault`], most severe first.
@@ -39,7 +41,7 @@ pub struct VoterFault {
 pub enum VoterFaultKind {
     /// The advertised address leads the other voters to another node.
     WrongAddress,
-    /// The listener refuses connections, or its certificate has expired.
+    /// The listener refuses connections, is not a controller's, or has an expired certificate.
     BrokenListener,
     /// The probe failed in another way, such as a timeout, although another voter responds.
     NoResponse,
@@ -65,31 +67,44 @@ impl VoterProbes<'_> {
     }
 
     fn fault(self, id: BrokerId) -> Option<VoterFault> {
-        // The other voters fetch from the leader, so its address works for them.
-        let is_address_proven = id == self.leader && self.quorum.caught_up.len() > 1;
+        let rival = self.voter_with_addresses_of(id);
+        let predecessor = rival.filter(|rival| !self.quorum.caught_up.contains(rival));
 
         let mut faults = Vec::new();
         for (name, listener) in &self.listeners[&id] {
             let mut add = |kind, problem: String| {
                 let reason = format!("its listener {name} at {} {problem}", listener.address);
-                faults.push(VoterFault { kind, reason });
+                faults.push(VoterFault {
+                    kind,
+                    reason,
+                    predecessor,
+                });
             };
 
-            if !is_address_proven && let Some(problem) = self.address_problem(id, name) {
+            if let Some(problem) = self.address_problem(id, name, rival) {
                 add(VoterFaultKind::WrongAddress, problem);
             }
-            if let Some((kind, problem)) = self.connection_problem(name, listener) {
+            if let Some((kind, problem)) = self.connection_problem(id, name) {
                 add(kind, problem);
             }
         }
         faults.into_iter().min_by_key(|fault| fault.kind)
     }
 
-    fn address_problem(self, id: BrokerId, name: &str) -> Option<String> {
-        if let Some(other) = self.voter_with_addresses_of(id) {
-            return Some(format!("has the same address as controller {other}"));
+    fn address_problem(self, id: BrokerId, name: &str, rival: Option<BrokerId>) -> Option<String> {
+        // The other voters fetch from the leader, so they have an address that works.
+        if id == self.leader && self.quorum.caught_up.len() > 1 {
+            return None;
+        }
+        if let Some(rival) = rival {
+            return Some(format!("has the same address as controller {rival}"));
         }
 
+        self.is_only_loopback(id, name)
+            .then(|| "has a loopback address, unlike the other controllers".to_owned())
+    }
+
+    fn is_only_loopback(self, id: BrokerId, name: &str) -> bool {
         let others: Vec<_> = self
             .listeners
             .iter()
@@ -98,8 +113,7 @@ impl VoterProbes<'_> {
             .collect();
         let are_others_remote = !others.is_empty() && !others.into_iter().any(is_loopback);
 
-        (are_others_remote && is_loopback(&self.listeners[&id][name]))
-            .then(|| "has a loopback address, unlike the other controllers".to_owned())
+        are_others_remote && is_loopback(&self.listeners[&id][name])
     }
 
     /// Returns a present voter that has all the addresses of `id`. One common address is harmless
@@ -124,11 +138,9 @@ impl VoterProbes<'_> {
             .find(|&other| own.values().all(|listener| has_address(other, listener)))
     }
 
-    fn connection_problem(
-        self,
-        name: &str,
-        listener: &Listener,
-    ) -> Option<(VoterFaultKind, String)> {
+    fn connection_problem(self, id: BrokerId, name: &str) -> Option<(VoterFaultKind, String)> {
+        let listener = &self.listeners[&id][name];
+
         // Unlike trust and host names, an expiry does not depend on the other voters' settings.
         if let Some(cause) = listener.faults.get(&ListenerFault::Expired) {
             return Some((
@@ -138,9 +150,12 @@ impl VoterProbes<'_> {
         }
 
         let cause = listener.faults.get(&ListenerFault::Unreachable)?;
+
+        // A static quorum's leader may list itself under a loopback address, at which the probe
+        // reaches klamm's own host.
         let kind = if !self.reaches_voter_on(name) {
             VoterFaultKind::Firewalled
-        } else if listener.is_refusing {
+        } else if listener.has_no_controller && !self.is_only_loopback(id, name) {
             VoterFaultKind::BrokenListener
         } else {
             VoterFaultKind::NoResponse
@@ -162,12 +177,14 @@ impl VoterProbes<'_> {
     }
 }
 
-/// Names are not resolved, because many hosts resolve their own name to a loopback address.
+/// Names are not resolved, because many hosts resolve their own name to a loopback address. A
+/// connection to the wildcard address also stays on its host.
 fn is_loopback(listener: &Listener) -> bool {
     let Some((host, _port)) = listener.address.rsplit_once(':') else {
         return false;
     };
 
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
+    host.eq_ignore_ascii_case("localhost")
+        || ip.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
 }

@@ -34,9 +34,9 @@ pub struct Listener {
     pub issuer: Option<String>,
     /// The faults, each with a description.
     pub faults: BTreeMap<ListenerFault, String>,
-    /// Whether a controller's listener is unreachable because it refuses connections.
+    /// Whether a controller's address refuses connections, or leads to another kind of server.
     #[serde(skip)]
-    pub is_refusing: bool,
+    pub has_no_controller: bool,
 }
 
 /// A reason why a client may fail to use a [`Listener`].

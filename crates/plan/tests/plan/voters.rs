@@ -29,7 +29,7 @@ fn faults(nodes: &[&str]) -> Vec<(i32, VoterFaultKind)> {
             };
             let listener = listeners.values_mut().next_back().unwrap();
             listener.faults.insert(fault, word.to_owned());
-            listener.is_refusing = word == "refuses";
+            listener.has_no_controller = word == "refuses";
         }
         all.insert(id, listeners);
 
@@ -55,6 +55,8 @@ fn voter_with_a_wrong_address_or_a_broken_listener_does_not_count() {
     for (nodes, expected) in [
         (&["a:1", "b:1 refuses"][..], &[(2, BrokenListener)][..]),
         (&["a:1", "b:1 refuses new"], &[(2, BrokenListener)]),
+        (&["a:1 refuses", "b:1"], &[(1, BrokenListener)]),
+        (&["[::1]:1 refuses", "[::1]:2"], &[(1, BrokenListener)]),
         (&["a:1 expired", "b:1"], &[(1, BrokenListener)]),
         (&["a:1", "b:1", "A:1"], &[(3, WrongAddress)]),
         (&["a:1", "a:1 new"], &[(2, WrongAddress)]),
@@ -67,6 +69,7 @@ fn voter_with_a_wrong_address_or_a_broken_listener_does_not_count() {
         (&["a:1", "b:1", "localhost:1"], &[(3, WrongAddress)]),
         (&["a:1", "127.0.0.2:1 refuses"], &[(2, WrongAddress)]),
         (&["a:1", "[::1]:1 new"], &[(2, WrongAddress)]),
+        (&["a:1", "0.0.0.0:1"], &[(2, WrongAddress)]),
         (&["localhost:1", "b:1 new"], &[(1, WrongAddress)]),
         (
             &["a:1 silent", "localhost:1 new"],
@@ -85,6 +88,9 @@ fn timeouts_and_firewalls_prove_no_fault() {
             &["a:1 refuses", "b:1 silent"],
             &[(1, Firewalled), (2, Firewalled)],
         ),
+        // The probe of a static quorum's leader has reached klamm's own host.
+        (&["localhost:1 refuses", "b:1"], &[(1, NoResponse)]),
+        (&["0.0.0.0:1 refuses", "b:1"], &[(1, NoResponse)]),
         (&["a:1 refuses", "b:1 new"], &[(1, Firewalled)]),
         (&["a:1 refuses", "b:1 lagging"], &[(1, Firewalled)]),
         (

@@ -67,7 +67,12 @@ impl Refusal {
     pub(super) fn into_problem(self) -> Problem {
         let mut problem =
             Problem::failure("refused to change the voters").because(self.to_string());
-        if let Self::OtherDirectory(id) = self {
+        let replaced = match &self {
+            Self::OtherDirectory(id) => Some(*id),
+            Self::CannotVote(_, fault) => fault.predecessor,
+            _ => None,
+        };
+        if let Some(id) = replaced {
             problem = problem.commands(vec![command::klamm(&format!("quorum remove {id}"))]);
         }
 
@@ -83,6 +88,10 @@ impl Refusal {
             }
             Self::DuplicateId(_) => "give the new controller an unused node.id, and format it again",
             Self::NoMajority(_) => "restart or remove the lagging voters first, or use --wait",
+            Self::CannotVote(..) if replaced.is_some() => {
+                "correct its advertised.listeners, unless it replaces that voter. In that case, \
+                 remove the voter first:"
+            }
             Self::CannotVote(..) | Self::NoElection(_) => REPAIR_VOTER,
         })
     }

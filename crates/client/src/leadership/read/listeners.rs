@@ -182,7 +182,10 @@ pub(super) async fn probe_voter(admin: &Admin, address: &ServerAddress) -> Liste
             }
             Ok(None)
         }
-        Ok(_) => Err("the server there is not a controller".to_owned()),
+        Ok(_) => {
+            listener.has_no_controller = true;
+            Err("the server there is not a controller".to_owned())
+        }
         // A TLS listener sends an alert in response to plaintext, or closes the connection.
         Err(VersionsError::Net(NetError {
             cause: cause @ (Cause::Frame(_) | Cause::Closed { .. }),
@@ -195,7 +198,7 @@ pub(super) async fn probe_voter(admin: &Admin, address: &ServerAddress) -> Liste
                 .map_err(|error| format!("{cause}; with TLS: {error}"))
         }
         Err(error) => {
-            listener.is_refusing = matches!(
+            listener.has_no_controller = matches!(
                 &error,
                 VersionsError::Net(error) if matches!(error.cause, Cause::Refused)
             );

@@ -15,7 +15,8 @@ fn controller(host: &str) -> ServerAddress {
     ServerAddress::new(host, 9093)
 }
 
-/// Voters 7 to 9 advertise these hosts. `closed` refuses connections, and `silent` drops them.
+/// Voters 7 to 9 advertise these hosts. `closed` refuses connections, `silent` drops them, and
+/// `broker` is no controller.
 fn with_voters(hosts: [&str; 3]) -> Cluster {
     let cluster = healthy(&modern(), 1);
     let server = FakeServer::offering(&[(ApiKey::VOTE, VersionRange::new(0, 0))]);
@@ -24,6 +25,9 @@ fn with_voters(hosts: [&str; 3]) -> Cluster {
     for (node_id, host) in (7..).zip(hosts) {
         if host.starts_with("silent") {
             cluster.network.swallow(&controller(host));
+        } else if host.starts_with("broker") {
+            let broker = FakeServer::offering(&[(ApiKey::METADATA, VersionRange::new(0, 0))]);
+            cluster.network.add(&controller(host), &broker);
         } else if !host.starts_with("closed") {
             cluster.network.add(&controller(host), &server);
         }
@@ -50,11 +54,13 @@ async fn stop_names_the_voters_that_it_needs_and_that_may_not_vote() {
         (["a", "b", "c"], 7, &[][..], &[][..]),
         (["a", "b", "closed"], 7, &[9], &[9]),
         (["a", "b", "closed"], 9, &[], &[9]),
+        (["a", "b", "broker"], 7, &[9], &[9]),
         (["a", "b", "silent"], 7, &[9], &[]),
         (["a", "b", "a"], 7, &[9], &[9]),
         (["a", "b", "a"], 9, &[], &[9]),
         (["a", "b", "localhost"], 7, &[9], &[9]),
         (["closed-1", "closed-2", "silent"], 7, &[], &[]),
+        (["closed-1", "closed-2", "broker"], 7, &[], &[]),
     ] {
         let admin = with_voters(hosts).admin().await;
         let unverified = unreachable_voters(&admin, &[BrokerId(stopping)].into(), |_| true).await;
