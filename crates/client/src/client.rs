@@ -1,4 +1,4 @@
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -56,6 +56,8 @@ pub(crate) struct Client {
     /// See [`ClientBuilder::reorder_timeout`](crate::ClientBuilder::reorder_timeout).
     pub(crate) reorder_timeout: Duration,
     pub(crate) pending_changes: PendingChanges,
+    /// The brokers that forward a request of this clone only if no other working one can.
+    pub(crate) suspect_forwarders: Arc<BTreeSet<BrokerId>>,
     /// See [`Admin::simulating_scale`](crate::Admin::simulating_scale).
     #[cfg(feature = "leadership")]
     pub(crate) scale: usize,
@@ -99,6 +101,7 @@ impl Client {
             sends_changes_once: false,
             reorder_timeout: PendingChange::LIFETIME,
             pending_changes: PendingChanges::default(),
+            suspect_forwarders: Arc::default(),
             #[cfg(feature = "leadership")]
             scale: 1,
         };
@@ -332,9 +335,12 @@ impl Client {
     fn forwarders(&self) -> Vec<ServerAddress> {
         let mut candidates = self.candidates();
         let known = self.known();
+        let address = |id| known.cluster.as_ref()?.nodes.get(id);
+        let suspects: Vec<_> = self.suspect_forwarders.iter().filter_map(address).collect();
         candidates.sort_by_key(|server| {
             let has_failed = known.failed_forwarders.contains(server);
-            (!known.preferred.contains(server), has_failed)
+            let is_suspect = suspects.contains(&server);
+            (!known.preferred.contains(server), has_failed, is_suspect)
         });
         candidates
     }

@@ -63,6 +63,15 @@ impl PendingChanges {
         self.lock().last().copied()
     }
 
+    /// Waits until no broker can repeat a change any more. A command that retries by itself must
+    /// do that before it reads its next view.
+    #[cfg(feature = "leadership")]
+    pub(crate) async fn wait_out(&self) {
+        if let Some(change) = self.latest() {
+            tokio::time::sleep_until(change.sent_at + PendingChange::LIFETIME).await;
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<PendingChange>> {
         // Nothing panics while it holds this lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

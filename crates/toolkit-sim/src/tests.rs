@@ -1,6 +1,7 @@
 mod admissions;
 mod drains;
 mod incidents;
+mod lost_reorders;
 mod pairs;
 mod pauses;
 mod postcondition;

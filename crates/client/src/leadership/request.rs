@@ -1,13 +1,14 @@
 //! ElectLeaders calls whose results survive a cancellation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use klamm_plan::Obstacle;
 use klamm_protocol::ErrorCode;
 
 use crate::{
-    Admin, ClientError, ElectLeadersError, ElectLeadersResult, ElectionScope, ElectionType,
-    MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition,
+    Admin, BrokerId, ClientError, ElectLeadersError, ElectLeadersResult, ElectionScope,
+    ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition,
 };
 
 /// The result of a planned change or an election for one partition.
@@ -75,6 +76,14 @@ pub(crate) fn sending_once(admin: &Admin) -> Admin {
         config.default_api_timeout = config.default_api_timeout.min(config.request_timeout);
     });
     client.sends_changes_once = true;
+    Admin { client }
+}
+
+/// Returns a client that sends its forwarded requests to the `suspects` last. A broker can respond
+/// without reaching the controller, and a change that is [sent once](sending_once) is not retried.
+pub(crate) fn avoiding(admin: &Admin, suspects: BTreeSet<BrokerId>) -> Admin {
+    let mut client = admin.client.clone();
+    client.suspect_forwarders = Arc::new(suspects);
     Admin { client }
 }
 

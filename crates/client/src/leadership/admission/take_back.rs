@@ -13,7 +13,7 @@ use crate::client::Route;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{evidence_timeout, forwarder};
 use crate::leadership::reorder::reorder;
-use crate::leadership::request::{Outcome, elect};
+use crate::leadership::request::{Outcome, avoiding, elect};
 use crate::leadership::{LeadershipError, Poller};
 use crate::{Admin, BrokerId, ElectionType, TopicPartition, TopicSelection};
 
@@ -43,7 +43,7 @@ pub(super) async fn take_back(
     may_reorder: bool,
     reason: DrainReason,
 ) -> TakeBack {
-    let admin = forwarder(admin);
+    let admin = avoiding(&forwarder(admin), [trial.broker()].into());
     let mut successors = trial.successors().await;
     if let TrialResult::PartlyStalled(stalled, _) = result {
         successors.retain(|id| !stalled.contains(id));

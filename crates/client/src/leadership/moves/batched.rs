@@ -7,13 +7,14 @@ use std::time::{Duration, SystemTime};
 
 use klamm_plan::policy::Command;
 use klamm_plan::{Cluster, Obstacle, PartitionId};
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use super::health::{Gate, Stage};
 use crate::Admin;
 use crate::leadership::admission::Policy;
 use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{Event, LeadershipError};
+use crate::retry::Deadline;
 
 /// How changes are divided into waves. The default is a single wave, without a health check.
 #[derive(Clone, Debug)]
@@ -147,6 +148,37 @@ pub(crate) trait Work {
 
     /// Makes one wave of changes, and returns how many of them failed.
     async fn apply(&mut self, wave: &[&Self::Change]) -> Result<usize, LeadershipError>;
+
+    /// Like [`Self::apply`], but abandons the wave at its `expiry`, and then returns `None`.
+    async fn apply_until(
+        &mut self,
+        wave: &[&Self::Change],
+        expiry: Expiry,
+    ) -> Result<Option<usize>, LeadershipError> {
+        expiry.race(self.apply(wave)).await.transpose()
+    }
+}
+
+/// When the view of a wave becomes too old for an election, if it ever does.
+#[derive(Clone, Copy)]
+pub(crate) struct Expiry(pub(super) Option<Deadline>);
+
+impl Expiry {
+    /// Runs `work` until the expiry. After it, `work` does not begin.
+    pub(super) async fn race<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        let Some(deadline) = self.0 else {
+            return Some(work.await);
+        };
+        if deadline.is_over() {
+            return None;
+        }
+
+        tokio::select! {
+            biased;
+            () = sleep_until(deadline.at) => None,
+            result = work => Some(result),
+        }
+    }
 }
 
 /// Makes `changes` in waves, each of which passes `gate`.

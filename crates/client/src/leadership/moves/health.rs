@@ -10,7 +10,7 @@ use klamm_plan::{BrokerStatus, Cluster, FindingKind, Obstacle, PartitionId, View
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
-use super::batched::Work;
+use super::batched::{Expiry, Work};
 use crate::leadership::read::view::{Coverage, Focus, Reading, Scope, partitions_where};
 use crate::leadership::{Event, LeadershipError, Pacing, report_download};
 use crate::retry::Deadline;
@@ -229,11 +229,8 @@ impl Gate {
 
         let timeout = work.admin().client.config().request_timeout;
         let may_abandon = self.wait.is_some() && !self.has_timed_out;
-        let failed = tokio::select! {
-            biased;
-            () = sleep(timeout), if may_abandon => None,
-            failed = work.apply(wave) => Some(failed?),
-        };
+        let expiry = Expiry(may_abandon.then(|| Deadline::after(timeout)));
+        let failed = work.apply_until(wave, expiry).await?;
         self.has_timed_out = failed.is_none();
         Ok(failed)
     }

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::start::Start;
-use super::batched::{Work, run_waves};
+use super::batched::{Expiry, Work, run_waves};
 use super::health::{RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence};
 use super::paced::{PacedWork, Pacer, run_paced};
 use super::screening::{missing_successor, require_admitted, ruled_out};
@@ -29,10 +29,11 @@ use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading, Refresher};
 use crate::leadership::reorder::{Rejections, reorder};
-use crate::leadership::request::{Outcome, elect};
+use crate::leadership::request::{Outcome, avoiding, elect};
 use crate::leadership::{
     Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition,
 };
+use crate::retry::Deadline;
 use crate::{
     Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicPartition, TopicSelection,
@@ -585,7 +586,8 @@ impl<'a> Executor<'a> {
         }
 
         if !orders.is_empty() {
-            reorder(self.admin, &orders, false, &mut self.requested).await?;
+            let admin = avoiding(self.admin, self.drained());
+            reorder(&admin, &orders, false, &mut self.requested).await?;
         }
 
         // After a failed reorder, an election would choose the old preferred replica.
@@ -599,12 +601,16 @@ impl<'a> Executor<'a> {
         Ok(elections)
     }
 
-    async fn execute(&mut self, batch: &[&Move]) -> Result<(), LeadershipError> {
-        let elections = self.reorder(batch).await?;
+    /// Makes the `elections` of a reordered `batch`, and waits until the brokers show its changes.
+    async fn complete(
+        &mut self,
+        batch: &[&Move],
+        elections: &BTreeSet<TopicPartition>,
+    ) -> Result<(), LeadershipError> {
         if !elections.is_empty() {
-            self.elect_unpaced(&elections).await?;
+            self.elect_unpaced(elections).await?;
         }
-        self.confirm(batch, &elections).await?;
+        self.confirm(batch, elections).await?;
 
         // Elections are the last records of a wave, so prefer one as the marker.
         let done = batch
@@ -768,15 +774,30 @@ impl Work for Executor<'_> {
     }
 
     async fn apply(&mut self, wave: &[&Move]) -> Result<usize, LeadershipError> {
+        let failed = self.apply_until(wave, Expiry(None)).await?;
+        Ok(failed.expect("the wave has no expiry"))
+    }
+
+    async fn apply_until(
+        &mut self,
+        wave: &[&Move],
+        expiry: Expiry,
+    ) -> Result<Option<usize>, LeadershipError> {
         // The controller's limit on records per operation applies to reassignments as well.
         for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
-            self.execute(batch).await?;
+            // A reorder is never abandoned, because the next attempt would repeat it.
+            let elections = self.reorder(batch).await?;
+            match expiry.race(self.complete(batch, &elections)).await {
+                Some(result) => result?,
+                None => return Ok(None),
+            }
         }
-        Ok(wave
+
+        let failed = wave
             .iter()
             .filter(|change| self.step(change) != Step::Done)
-            .filter(|change| !self.plan.is_unrelated(change, &self.view.cluster))
-            .count())
+            .filter(|change| !self.plan.is_unrelated(change, &self.view.cluster));
+        Ok(Some(failed.count()))
     }
 }
 
@@ -838,7 +859,10 @@ impl PacedWork for Executor<'_> {
         pacer: &mut Pacer,
         notify: &mut impl FnMut(Event),
     ) -> Result<Vec<&'c Move>, LeadershipError> {
+        let timeout = Deadline::after(self.admin.client.config().request_timeout);
         let elections = self.reorder(wave).await?;
+        let is_view_outdated = timeout.is_over();
+
         // The pacer finds the new preferred leaders in the view.
         self.confirm(wave, &BTreeSet::new()).await?;
 
@@ -849,6 +873,10 @@ impl PacedWork for Executor<'_> {
             // Until its turn, a partition is pending rather than unknown.
             self.requested.remove(id);
         }
+        if is_view_outdated {
+            return Ok(wave);
+        }
+
         let view = &mut self.view;
         let outcomes = &mut self.requested;
         let open = pacer

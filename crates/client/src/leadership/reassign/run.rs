@@ -219,6 +219,7 @@ impl Reassigner<'_> {
                 Err(error) => {
                     notify(ReassignEvent::Retrying(error));
                     sleep(LONG_PAUSE.min(deadline.left())).await;
+                    self.admin.client.pending_changes.wait_out().await;
                     false
                 }
             };

@@ -335,10 +335,12 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         self.report(wait.clone());
 
         poller.postpone(self.pause());
-        if poller.tick().await {
-            return Ok(());
+        if !poller.tick().await {
+            return Err(self.expire(wait));
         }
-        Err(self.expire(wait))
+
+        self.roll.admin.client.pending_changes.wait_out().await;
+        Ok(())
     }
 
     pub(super) fn report(&mut self, wait: RollWait) {

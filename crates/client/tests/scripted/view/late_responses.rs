@@ -1,7 +1,7 @@
 //! A broker can repeat a forwarded request by itself, so a reorder is sent once and awaited.
 
 use klamm_client::leadership::plan::{self, Plan};
-use klamm_client::leadership::{Executor, Outcome};
+use klamm_client::leadership::{ExecuteOptions, Executor, Outcome};
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -11,7 +11,7 @@ use super::*;
 
 type Response = AlterPartitionReassignmentsResponse;
 
-fn accepted() -> Response {
+pub(super) fn accepted() -> Response {
     Response {
         responses: vec![ReassignableTopicResponse {
             name: "t".into(),
@@ -113,4 +113,42 @@ async fn cancelled_reorder_stays_pending() {
     let pending = admin.pending_change().unwrap();
     assert_eq!(pending.api, ApiKey::ALTER_PARTITION_REASSIGNMENTS);
     assert_eq!(executor.finish().outcomes, [Outcome::Unknown]);
+}
+
+/// The default options, and those with which a run checks its new leaders on a recent view.
+fn all_options() -> [ExecuteOptions; 3] {
+    let mut options = [ExecuteOptions::default(); 3];
+    options[1].leader_wait = Some(SECOND);
+    options[2].pace = true;
+    options
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_kind_of_run_abandons_a_reorder() {
+    for options in all_options() {
+        let (cluster, requests) = scripted(Reply::Silence);
+        let admin = cluster.admin().await;
+        let mut executor = executor(&admin).await;
+
+        let result = executor.run(options, |_| {}).await;
+
+        assert_eq!(*requests.lock().unwrap(), 1, "{options:?}");
+        assert!(result.is_err(), "{options:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn drained_broker_forwards_no_reorder() {
+    // The client chooses at random among equal brokers.
+    for _ in 0..30 {
+        let (cluster, _) = scripted(Reply::After(Duration::ZERO, accepted()));
+        let drained = cluster.broker(2);
+        drained.on(|_, _: AlterPartitionReassignmentsRequest| Reply::Silence);
+        let admin = cluster.admin().await;
+        let mut executor = executor(&admin).await;
+
+        executor.run(Default::default(), |_| {}).await.unwrap();
+
+        assert_eq!(executor.finish().outcomes, [Outcome::Changed]);
+    }
 }

@@ -1,5 +1,6 @@
 //! Paced elections that move the partitions of `t` from broker 3 to brokers 1 and 2 in turn.
 
+mod late_reorders;
 mod leaders;
 mod quiet;
 mod rounds;
