@@ -15,7 +15,8 @@ const DEFAULT_SAMPLE: Duration = Duration::from_secs(10);
 ///
 /// For each broker, shows the current and preferred leader counts, their difference, its replicas,
 /// and how many of those are out of sync. A broker that appears drained is marked. Offline brokers
-/// are included if they have assigned replicas. --traffic and --size add its traffic and its stored bytes.
+/// are included if they have assigned replicas. --traffic and --size add its traffic and its
+/// stored bytes.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
 More examples:
