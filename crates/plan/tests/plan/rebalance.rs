@@ -247,6 +247,21 @@ fn empty_broker_gets_its_share_of_the_preferred_leaders() {
     }
 }
 
+/// Once such a broker appears to be drained, the other one in its lists does too.
+#[test]
+fn third_broker_that_shares_all_its_lists_with_one_other_looks_like_no_drain() {
+    for (lists, unreplicated) in (20..40).flat_map(|lists| [(lists, 0), (lists, 24)]) {
+        let mut layout = Layout::empty("aba");
+        layout.add("t", &ring(&[1, 2], lists, 2), || 100);
+        layout.add("u", &ring(&[1, 2], unreplicated, 1), || 100);
+
+        let after = rebalance(&layout, &goal()).after;
+        let drained = drained_brokers(&after.cluster, None);
+        assert_eq!(drained, [].into(), "{lists} and {unreplicated} partitions");
+        assert!(count(&after, 3, 1) >= lists / 4, "{lists} partitions");
+    }
+}
+
 #[test]
 fn repair_that_fills_a_small_rack_is_reported_and_looks_like_no_drain() {
     let mut layout = Layout::empty("aaaaaaaab");

@@ -23,6 +23,14 @@ pub(super) struct Roles {
     empty: BTreeSet<BrokerId>,
 }
 
+/// The replicated partitions of one broker.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    lists: usize,
+    /// The lists in which it is first.
+    first: usize,
+}
+
 impl Roles {
     pub(super) fn new(cluster: &Cluster) -> Self {
         let mut empty: BTreeSet<_> = cluster.brokers.keys().copied().collect();
@@ -42,19 +50,10 @@ pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
     let newly_drained =
         |cluster: &Cluster| &drained_brokers(cluster, None) - &context.roles.drained;
 
-    let mut receivers = &newly_drained(cluster) | &context.roles.empty;
-    receivers.retain(|&id| context.view.accepts_replicas(id));
-    if receivers.is_empty() {
-        return;
-    }
-    let reorders = share_leaderships(
-        context.view,
-        cluster,
-        &receivers,
-        context.pinned,
-        context.is_selected,
-    );
-    apply(cluster, reorders);
+    // While an empty broker leads nothing, the others in its lists can appear to be drained too.
+    // They must still give it its share.
+    share(context, cluster, context.roles.empty.clone());
+    share(context, cluster, newly_drained(cluster));
 
     // The share is too small for a broker with far more replicas than others, as in a small rack.
     for _ in 0..MAX_ROUNDS {
@@ -68,12 +67,32 @@ pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
     }
 }
 
+fn share(context: &Context<'_>, cluster: &mut Cluster, mut receivers: BTreeSet<BrokerId>) {
+    receivers.retain(|&id| context.view.accepts_replicas(id));
+    if receivers.is_empty() {
+        return;
+    }
+
+    let reorders = share_leaderships(
+        context.view,
+        cluster,
+        &receivers,
+        context.pinned,
+        context.is_selected,
+    );
+    apply(cluster, reorders);
+}
+
 /// Puts a broker first in some of its lists, and returns whether there was any.
 fn promote(context: &Context<'_>, cluster: &mut Cluster, id: BrokerId) -> bool {
-    let mut leaderships: BTreeMap<_, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<_, Counts> = BTreeMap::new();
     for list in replicated_lists(cluster) {
-        *leaderships.entry(list[0]).or_default() += 1;
+        counts.entry(list[0]).or_default().first += 1;
+        for &replica in list {
+            counts.entry(replica).or_default().lists += 1;
+        }
     }
+    let own = counts.get(&id).copied().unwrap_or_default();
 
     let mut candidates = 0_usize;
     for (name, topic) in &mut cluster.topics {
@@ -84,13 +103,14 @@ fn promote(context: &Context<'_>, cluster: &mut Cluster, id: BrokerId) -> bool {
                 continue;
             }
 
-            // The present leader must not appear to be drained instead.
-            let remaining = leaderships.entry(partition.replicas[0]).or_default();
-            if *remaining < 2 {
+            // The present leader must not appear to be drained instead, or take the place back.
+            let leader = counts.entry(partition.replicas[0]).or_default();
+            let is_first_more_often = leader.first * own.lists > own.first * leader.lists;
+            if leader.first < 2 || !is_first_more_often {
                 continue;
             }
             if candidates.is_multiple_of(PROMOTION_STEP) {
-                *remaining -= 1;
+                leader.first -= 1;
                 partition.replicas.sort_by_key(|&other| other != id);
             }
             candidates += 1;
