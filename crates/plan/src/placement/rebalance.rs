@@ -47,6 +47,8 @@ pub struct Rebalance {
     pub drained_brokers: BTreeSet<BrokerId>,
     /// The topics with a partition of unknown size. If there is any, only the racks are repaired.
     pub unmeasured_topics: BTreeSet<SmallString>,
+    /// The selected topics that the user may not describe. They only count towards the usage.
+    pub hidden_topics: BTreeSet<SmallString>,
     /// The topics with a selected partition that could still be spread better over the racks.
     pub unrepaired_topics: BTreeSet<SmallString>,
     /// The topics whose replica counts stay uneven, although their racks permit a move.
@@ -99,6 +101,7 @@ pub(crate) fn rebalance_around(
     let mut report = Rebalance {
         before: model.usage(),
         drained_brokers: context.roles.drained.clone(),
+        hidden_topics: context.hidden_topics(),
         ..Rebalance::default()
     };
 
@@ -159,6 +162,14 @@ impl Context<'_> {
             }
         }
         obstacles
+    }
+
+    fn hidden_topics(&self) -> BTreeSet<SmallString> {
+        let hidden = self.view.brokers.values().flat_map(|broker| &broker.hidden);
+        hidden
+            .filter(|(name, index)| (self.is_selected)(name, *index))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     fn is_movable(&self, name: &SmallString, partition: &Partition) -> bool {

@@ -330,7 +330,7 @@ fn unselected_partitions_stay_but_count_as_bytes() {
 }
 
 #[test]
-fn hidden_partitions_count_as_bytes() {
+fn hidden_partitions_count_as_bytes_and_are_named_if_selected() {
     let mut layout = Layout::empty("--");
     layout.add("secret", &[vec![2]], || 1_000);
     for topic in 0..10 {
@@ -340,6 +340,13 @@ fn hidden_partitions_count_as_bytes() {
     view.cluster.topics.remove("secret");
     view.brokers.get_mut(&BrokerId(2)).unwrap().hidden = [("secret".into(), 0)].into();
     assert_eq!(place(&view, &goal()).assignments, []);
+
+    let hidden = |goal| place(&view, goal).rebalance.unwrap().hidden_topics;
+    let mut selective = goal();
+    selective.topics = vec!["t*".into()];
+    let all = goal();
+    assert_eq!(hidden(&all), ["secret".into()].into());
+    assert_eq!(hidden(&selective), [].into());
 }
 
 #[test]

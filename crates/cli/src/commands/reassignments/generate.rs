@@ -128,16 +128,14 @@ async fn generate(
         .await
         .map_err(read_problem)?;
     let filling = place(args, &goal, &view, out)?;
-    let assignments = filling.assignments;
+    let assignments = &filling.assignments;
     let effect = filling.rebalance.as_ref();
-    let overrides = min_isr::overrides(&admin, &mut view, &assignments).await?;
+    let overrides = min_isr::overrides(&admin, &mut view, assignments).await?;
     view.unverified
-        .extend(effect.and_then(rebalance::unverified));
+        .extend(effect.into_iter().flat_map(rebalance::unverified));
     args.strict.enforce(&view.unverified, out)?;
-    let file = File::new(&view.cluster, &assignments, overrides).with_goal(goal);
-    if let Some(effect) = effect {
-        rebalance::warn(effect, &assignments, out);
-    }
+    let file = File::new(&view.cluster, assignments, overrides).with_goal(goal);
+    rebalance::warn(&filling, out);
     if assignments.is_empty() {
         let cause = if let Some(effect) = effect {
             rebalance::why_empty(effect)
@@ -149,13 +147,13 @@ async fn generate(
         };
         return Ok((file, format!("nothing to execute: {cause}")));
     }
-    let volume = Volume::new(&view, &assignments);
+    let volume = Volume::new(&view, assignments);
     volume.require_space(NO_FILE)?;
     for warning in volume.warnings() {
         out.warn(&warning);
     }
     if let Some(factor) = args.placement.replication_factor {
-        warn_if_too_low(&view, &assignments, factor, out);
+        warn_if_too_low(&view, assignments, factor, out);
     }
     if assignments.len() > MAX_CHANGES {
         out.warn(&format!(

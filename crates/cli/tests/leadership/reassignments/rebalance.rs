@@ -39,6 +39,21 @@ async fn rebalance_repairs_the_racks_and_then_has_nothing_to_do() {
     assert!(file.contains(r#""partitions":[]"#), "{file}");
 }
 
+/// A broker that leads nothing may only be new, so no printed command excludes it in silence.
+#[tokio::test(flavor = "multi_thread")]
+async fn rebalance_leaves_an_apparent_drain_to_the_strict_balance() {
+    let mut lists = [&[1, 2] as &[i32], &[2, 1]].repeat(3);
+    lists.push(&[1, 3]);
+    let f = Fixture::new(&lists).await;
+
+    let rebalance = format!("{GENERATE} --rebalance");
+    let file = f.expect(&rebalance, 0, "no preferred leaders: 3.").await;
+    fs::write(f.expand("@file"), file).unwrap();
+
+    let balance = "klamm balance --weight bytes --plan balance.json --pace --strict";
+    f.expect(EXECUTE, 0, balance).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn filling_all_brokers_fails_unless_they_are_even() {
     let f = Fixture::new(&[&[1, 2] as &[i32], &[2, 1]].repeat(3)).await;

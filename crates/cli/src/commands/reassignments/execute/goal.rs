@@ -89,7 +89,7 @@ pub(super) fn show_last_steps(
 
     if goal.rebalance && !report.partitions.is_empty() {
         out.talk("The rebalance has not considered the traffic. To even out the leaders by bytes:");
-        out.commands(&[balance_by_bytes(goal, view)]);
+        out.commands(&[balance_by_bytes(goal)]);
     }
 
     let mut everywhere = ReassignmentGoal::default();
@@ -135,12 +135,10 @@ fn generate_again(goal: &ReassignmentGoal, args: &ReassignmentsArgs) -> String {
     format!("{generate} > {NEXT_FILE}")
 }
 
-/// Builds a balance that leaves the goal's excluded topics alone, and undoes no drain.
-fn balance_by_bytes(goal: &ReassignmentGoal, view: &View) -> String {
+/// Builds a balance that leaves the goal's excluded topics alone. It is strict, so it keeps a
+/// drain, and says how to end it.
+fn balance_by_bytes(goal: &ReassignmentGoal) -> String {
     let mut words = vec!["balance --weight bytes --plan balance.json".to_owned()];
-    for id in view.cluster.unrestored_brokers() {
-        words.push(format!("--exclude-broker {id}"));
-    }
     for pattern in &goal.excluded_topics {
         words.push(command::flag("exclude-topic", pattern));
     }

@@ -1,9 +1,7 @@
 //! Says what `--rebalance` achieves, and what it leaves.
 
-use std::collections::BTreeSet;
-
 use klamm_plan::{
-    Assignment, BrokerUsage, ReassignmentGoal, ReassignmentJournal, Rebalance, Unverified, View,
+    BrokerUsage, Filling, ReassignmentGoal, ReassignmentJournal, Rebalance, Unverified, View,
 };
 
 use super::NO_FILE;
@@ -38,8 +36,8 @@ pub(super) fn require_donor(
     rebalance.add_brokers.clear();
     rebalance.rebalance = true;
     let is_even = rebalance.place(view, journal).is_ok_and(|filling| {
-        let unknown = filling.rebalance.as_ref().and_then(unverified);
-        filling.assignments.is_empty() && unknown.is_none()
+        let mut unknown = filling.rebalance.iter().flat_map(unverified);
+        filling.assignments.is_empty() && unknown.next().is_none()
     });
     if is_even {
         return Ok(());
@@ -55,17 +53,34 @@ pub(super) fn require_donor(
         .commands(vec![format!("{generate} > rebalance.json")]))
 }
 
-pub(super) fn unverified(rebalance: &Rebalance) -> Option<Unverified> {
-    let topics = &rebalance.unmeasured_topics;
-    let reason = format!(
-        "no broker reported the size of some partitions, so only the racks are repaired: {}",
-        abridged(topics, MAX_NAMED)
-    );
-    (!topics.is_empty()).then(|| Unverified::new(None, "that the brokers are even", reason))
+pub(super) fn unverified(rebalance: &Rebalance) -> Vec<Unverified> {
+    let gaps = [
+        (
+            "that the brokers are even",
+            "no broker reported the size of some partitions, so only the racks are repaired",
+            &rebalance.unmeasured_topics,
+        ),
+        (
+            "that all topics are spread over the racks and brokers",
+            "this user lacks DESCRIBE on topics that --exclude-topic does not name",
+            &rebalance.hidden_topics,
+        ),
+    ];
+    gaps.into_iter()
+        .filter(|(.., topics)| !topics.is_empty())
+        .map(|(subject, cause, topics)| {
+            let reason = format!("{cause}: {}", abridged(topics, MAX_NAMED));
+            Unverified::new(None, subject, reason)
+        })
+        .collect()
 }
 
-/// Names the side effects of the `assignments`, and whatever stays uneven.
-pub(super) fn warn(rebalance: &Rebalance, assignments: &[Assignment], out: &Output) {
+/// Names the side effects of a rebalance, and whatever stays uneven.
+pub(super) fn warn(filling: &Filling, out: &Output) {
+    let Some(rebalance) = &filling.rebalance else {
+        return;
+    };
+
     if let Some(id) = rebalance.overfilled_broker {
         out.warn(&format!(
             "repairing the racks makes broker {id} fuller than the fullest broker is now ({}); if \
@@ -80,12 +95,18 @@ pub(super) fn warn(rebalance: &Rebalance, assignments: &[Assignment], out: &Outp
         ));
     }
 
-    let receivers = assignments.iter().flat_map(|moved| &moved.adding);
-    let drained = &receivers.copied().collect::<BTreeSet<_>>() & &rebalance.drained_brokers;
-    if !drained.is_empty() {
+    let has_moves = !filling.assignments.is_empty();
+    if has_moves && !filling.short_of_space.is_empty() {
+        out.note(
+            "a broker frees the space of its old replicas only after the copies, so repeat this \
+             command once the file is executed",
+        );
+    }
+    if has_moves && !rebalance.drained_brokers.is_empty() {
         out.note(&format!(
-            "brokers that appear to be drained get replicas, but no preferred leaders: {}",
-            abridged(drained, MAX_NAMED)
+            "these brokers appear to be drained, so they get no preferred leaders: {}. Restore any \
+             drain before you rebalance, because a restore skips the reassigned partitions",
+            abridged(&rebalance.drained_brokers, MAX_NAMED)
         ));
     }
     if !rebalance.uneven_topics.is_empty() {
@@ -111,6 +132,8 @@ pub(super) fn why_empty(rebalance: &Rebalance) -> &'static str {
         && rebalance.uneven_brokers.is_empty();
     if !rebalance.unmeasured_topics.is_empty() {
         "no rack can be repaired, and the sizes are unknown"
+    } else if !rebalance.hidden_topics.is_empty() {
+        "no move improves the topics that this user may describe"
     } else if is_even {
         "the racks need no repair, and the brokers are even within the tolerance of 10%"
     } else {
@@ -145,4 +168,24 @@ pub(super) fn table(rebalance: &Rebalance, volume: &Volume, view: &View, look: L
 
 fn stored(usage: BrokerUsage) -> String {
     usage.bytes.map_or("unknown".to_owned(), size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unread_topics_are_not_verified_and_not_called_even() {
+        let even = Rebalance::default();
+        assert!(unverified(&even).is_empty() && why_empty(&even).contains("are even"));
+
+        let mut hidden = even.clone();
+        hidden.hidden_topics.insert("t".into());
+        let mut unmeasured = even.clone();
+        unmeasured.unmeasured_topics.insert("t".into());
+        for rebalance in [hidden, unmeasured] {
+            assert!(unverified(&rebalance)[0].reason.ends_with(": t"));
+            assert!(!why_empty(&rebalance).contains("are even"));
+        }
+    }
 }
