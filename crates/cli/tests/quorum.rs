@@ -1,5 +1,7 @@
 //! `klamm quorum` against a scripted quorum leader.
 
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
