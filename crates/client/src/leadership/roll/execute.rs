@@ -202,6 +202,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             notes.push(Unverified::new(Some(id), subject, reason));
         }
 
+        let mut unrestored = Vec::new();
         for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
             match outcome {
                 // The check of the stop covers these partitions.
@@ -213,12 +214,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     | Obstacle::Reassigning,
                 ) if is_drain => {}
                 // Another tool's later change takes precedence.
-                Outcome::Skipped(obstacle @ (Obstacle::Reassigned | Obstacle::Reordered))
+                Outcome::Skipped(Obstacle::Reassigned | Obstacle::Reordered)
                     if execution.plan.is_restore() =>
                 {
-                    let subject = "that all partitions have their original replica order";
-                    let reason = format!("{}-{}: {obstacle}", change.topic, change.partition);
-                    notes.push(Unverified::new(None, subject, reason));
+                    unrestored.push(change);
                 }
                 Outcome::Skipped(Obstacle::UnknownPartition) => {}
                 _ if execution.is_settled(change, outcome) => {}
@@ -232,6 +231,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     return Err(Setback::Retry(cause));
                 }
             }
+        }
+
+        if let Some(first) = unrestored.first() {
+            let subject = "that all partitions have their original replica order";
+            let reason = format!(
+                "another command has reordered or reassigned {} of them, such as {}-{}, and the \
+                 roll keeps that change",
+                unrestored.len(),
+                first.topic,
+                first.partition
+            );
+            notes.push(Unverified::new(None, subject, reason));
         }
 
         for item in execution.view.unverified {
