@@ -59,11 +59,13 @@ fn late_failure_drains_the_untested_broker_of_the_next_step() {
 }
 
 #[test]
-fn late_failure_leaves_the_last_broker_as_the_successor() {
-    let roll = roll(RollSpec::GOOD, 2, 2);
-    let in_sync_at = roll.pass(0).time_of("Entered(BrokerId(2), InSync)");
+fn late_failure_leaves_a_partition_its_only_successor() {
+    for brokers in [2, 4] {
+        let roll = roll(RollSpec::GOOD, brokers, 2);
+        let in_sync_at = roll.pass(0).time_of("Entered(BrokerId(2), InSync)");
 
-    assert_drains(&crash(roll, 1, in_sync_at.unwrap()), &[1]);
+        assert_drains(&crash(roll, 1, in_sync_at.unwrap()), &[1]);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{BrokerStatus, DrainReason, Partition, RollNode, RollPhase, RollState};
+use klamm_plan::{BrokerStatus, Cluster, DrainReason, Partition, RollNode, RollPhase, RollState};
 use klamm_protocol::BrokerId;
 
 use super::leaders::is_drained;
@@ -169,9 +169,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         // A drain needs a successor, and an untested one is better than a failed leader.
         let suspects = &brokers | &self.untested_brokers();
-        let live = &self.roll.latest_view().cluster.brokers;
-        let leaves_successor = live.keys().any(|id| !suspects.contains(id));
-        if !failed_steps.is_empty() && leaves_successor {
+        let cluster = &self.roll.latest_view().cluster;
+        if !failed_steps.is_empty() && leaves_successors(cluster, &brokers, &suspects) {
             brokers = suspects;
         }
 
@@ -256,4 +255,22 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         Ok(Some(summary))
     }
+}
+
+/// Whether a drain of all `suspects` can move every partition that a drain of only the `failed` ones
+/// can move.
+fn leaves_successors(
+    cluster: &Cluster,
+    failed: &BTreeSet<BrokerId>,
+    suspects: &BTreeSet<BrokerId>,
+) -> bool {
+    let loses_successor = |replicas: &[BrokerId]| {
+        replicas.iter().any(|id| failed.contains(id))
+            && replicas.iter().any(|id| !failed.contains(id))
+            && replicas.iter().all(|id| suspects.contains(id))
+    };
+
+    let has_other_broker = cluster.brokers.keys().any(|id| !suspects.contains(id));
+    let mut partitions = cluster.partitions();
+    has_other_broker && !partitions.any(|(.., partition)| loses_successor(&partition.replicas))
 }
