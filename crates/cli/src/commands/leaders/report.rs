@@ -15,6 +15,9 @@ use super::snapshot::{BrokerRow, Snapshot, Totals, is_under_replicated};
 /// replicas.
 const WIDTH_WITH_ALL_COLUMNS: usize = 110;
 
+/// The same limit for the traffic and the sizes together, which also replace the bars.
+const WIDTH_WITH_BOTH_FIGURES: usize = 140;
+
 /// Renders the broker view, or the partition view if `partitions` is set.
 pub(crate) fn render(snapshot: &Snapshot, partitions: bool, format: Format, look: Look) -> String {
     match (format, partitions) {
@@ -38,11 +41,13 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
     }
     columns.extend([("LEADS", Align::Right), ("PREFERRED", Align::Right)]);
 
-    let is_narrow = look
-        .width
-        .is_some_and(|width| width < WIDTH_WITH_ALL_COLUMNS);
-    let has_figures = snapshot.traffic.is_some() || snapshot.sizes.is_some();
-    let shows_replicas = !has_figures || !is_narrow;
+    let fits = |needed| look.width.is_none_or(|width| width >= needed);
+    let (shows_replicas, shows_bars) = match (&snapshot.traffic, &snapshot.sizes) {
+        (None, None) => (true, false),
+        (None, Some(_)) => (fits(WIDTH_WITH_ALL_COLUMNS), false),
+        (Some(_), None) => (fits(WIDTH_WITH_ALL_COLUMNS), true),
+        (Some(_), Some(_)) => (fits(WIDTH_WITH_BOTH_FIGURES), fits(WIDTH_WITH_BOTH_FIGURES)),
+    };
     if shows_replicas {
         columns.extend([
             ("DIFF", Align::Right),
@@ -55,6 +60,8 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
     }
     if snapshot.traffic.is_some() {
         columns.extend(load::COLUMNS);
+    }
+    if shows_bars {
         columns.push(("", Align::Left));
     }
 
@@ -69,7 +76,7 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
         cells.extend(row.size.into_iter().flat_map(BrokerSize::cells));
         if let Some(load) = row.load {
             cells.extend(load.cells());
-            cells.push(load.bar(highest).into());
+            cells.extend(shows_bars.then(|| load.bar(highest).into()));
         }
         table.row(cells);
     }

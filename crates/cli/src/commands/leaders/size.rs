@@ -130,6 +130,11 @@ fn used_fraction(dirs: &[LogDir]) -> Option<f64> {
     (total > 0.0).then(|| (used / total * 1e4).round() / 1e4)
 }
 
+/// Rounds down, as `klamm check` does, so that both show the same figure for a disk.
+fn percent(fraction: f64) -> String {
+    format!("{}%", ((fraction * 1e4).round() / 100.0).floor())
+}
+
 impl Stored {
     fn sum(replicas: impl IntoIterator<Item = Option<u64>>) -> Self {
         let mut read_bytes = 0_u64;
@@ -183,7 +188,7 @@ impl Stored {
 impl BrokerSize {
     pub(super) fn cells(self) -> [Cell; 2] {
         let used = match self.disk_used {
-            Some(used) => format!("{:.0}%", 100.0 * used).into(),
+            Some(used) => percent(used).into(),
             None => Cell::new("-", Style::Dim),
         };
         [self.stored.cell(), used]
@@ -193,5 +198,16 @@ impl BrokerSize {
         let used = self.disk_used.map(|used| used.to_string());
         let used = used.as_deref().unwrap_or("-");
         format!("{} disk_used={used}", self.stored.plain_fields())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_usage_is_rounded_down() {
+        let shown = [0.0, 0.29, 0.8999, 0.9193, 1.0].map(percent);
+        assert_eq!(shown, ["0%", "29%", "89%", "91%", "100%"]);
     }
 }
