@@ -81,12 +81,8 @@ pub(super) fn warn(filling: &Filling, out: &Output) {
         return;
     };
 
-    if let Some(id) = rebalance.overfilled_broker {
-        out.warn(&format!(
-            "repairing the racks makes broker {id} fuller than the fullest broker is now ({}); if \
-             its rack has fewer brokers than the others, add one there first",
-            stored(rebalance.after[&id])
-        ));
+    if let Some(warning) = overfill_warning(rebalance) {
+        out.warn(&warning);
     }
     if !rebalance.unrepaired_topics.is_empty() {
         out.warn(&format!(
@@ -123,6 +119,16 @@ pub(super) fn warn(filling: &Filling, out: &Output) {
             named_brokers(&rebalance.uneven_brokers)
         ));
     }
+}
+
+fn overfill_warning(rebalance: &Rebalance) -> Option<String> {
+    let id = rebalance.overfilled_broker?;
+    Some(format!(
+        "repairing the racks takes broker {id} from {} to {}, which is fuller than the fullest \
+         broker is now; if its rack has fewer brokers than the others, add one there first",
+        stored(rebalance.before[&id]),
+        stored(rebalance.after[&id])
+    ))
 }
 
 /// Explains an empty file.
@@ -187,5 +193,21 @@ mod tests {
             assert!(unverified(&rebalance)[0].reason.ends_with(": t"));
             assert!(!why_empty(&rebalance).contains("are even"));
         }
+    }
+
+    #[test]
+    fn overfill_warning_attributes_the_sizes_to_the_growing_broker() {
+        let id = klamm_client::BrokerId(4);
+        let mut rebalance = Rebalance::default();
+        rebalance.before.entry(id).or_default().bytes = Some(1 << 20);
+        rebalance.after.entry(id).or_default().bytes = Some(4 << 20);
+        assert_eq!(overfill_warning(&rebalance), None);
+
+        rebalance.overfilled_broker = Some(id);
+        let warning = overfill_warning(&rebalance).unwrap();
+        assert!(
+            warning.contains("broker 4 from 1.0 MiB to 4.0 MiB"),
+            "{warning}"
+        );
     }
 }
