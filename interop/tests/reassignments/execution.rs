@@ -31,8 +31,9 @@ pub(crate) struct Execution {
 }
 
 impl Execution {
-    /// Generates a file for the new broker, and executes it with the printed command.
-    pub(crate) fn generated(site: &Site, goal: &str, ending: Ending, flags: &[&str]) -> Self {
+    /// Generates a file for the new broker, and executes it with the printed command, less the
+    /// `omitted` flags.
+    pub(crate) fn generated(site: &Site, goal: &str, ending: Ending, omitted: &[&str]) -> Self {
         let path = site.cluster.dir().join("reassignment.json");
         let mut command = klamm(site);
         command.args(["reassignments", "--generate", goal, &NEW.to_string()]);
@@ -51,7 +52,8 @@ impl Execution {
             expected.insert(serde_json::from_value(id.into()).unwrap(), replicas);
         }
         let mut args = printed_command(str::from_utf8(&output.stderr).unwrap());
-        args.extend(flags.iter().map(|&it| it.to_owned()));
+        assert!(args.iter().any(|arg| arg == "--strict"), "{args:?}");
+        args.retain(|arg| !omitted.contains(&arg.as_str()));
         Self::run(site, &args, ending, &expected)
     }
 

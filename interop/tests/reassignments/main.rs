@@ -44,7 +44,7 @@ fn start(spec: Spec) -> Cluster {
 fn filling_and_retiring(cluster: &mut Cluster) {
     let site = Site::new(cluster, "plain");
     let filling = fill(&site, Ending::Normal);
-    let retiring = retire(&site, Ending::Normal, &["--strict"]);
+    let retiring = retire(&site, Ending::Normal, &[]);
     retiring.undo(&site);
     filling.undo(&site);
     site.finish();
@@ -60,7 +60,7 @@ fn killed_filling(cluster: &mut Cluster) {
 fn killed_retiring(cluster: &mut Cluster) {
     let site = Site::new(cluster, "killed-retiring");
     fill(&site, Ending::Normal);
-    retire(&site, Ending::Killed, &["--strict"]).undo(&site);
+    retire(&site, Ending::Killed, &[]).undo(&site);
     site.finish();
 }
 
@@ -78,7 +78,7 @@ fn cordoned_broker(cluster: &mut Cluster) {
     let site = Site::new(cluster, "cordoned");
     fill(&site, Ending::Normal);
     set_cordoned(cluster, "*");
-    let retiring = retire(&site, Ending::Normal, &[]);
+    let retiring = retire(&site, Ending::Normal, &["--strict"]);
     assert_ne!(
         retiring.report["unverified"],
         json!([]),
@@ -115,8 +115,8 @@ fn fill(site: &Site, ending: Ending) -> Execution {
     execution
 }
 
-fn retire(site: &Site, ending: Ending, flags: &[&str]) -> Execution {
-    let execution = Execution::generated(site, "--remove-broker", ending, flags);
+fn retire(site: &Site, ending: Ending, omitted: &[&str]) -> Execution {
+    let execution = Execution::generated(site, "--remove-broker", ending, omitted);
     let partitions = site.partitions();
     assert!(
         partitions.iter().all(|it| !it.replicas.contains(&NEW)),

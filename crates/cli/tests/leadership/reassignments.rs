@@ -222,7 +222,8 @@ async fn impossible_or_invalid_request_prints_no_file() {
     let command = "reassignments --cancel --all --yes --exclude-topic t";
     f.expect(command, 2, "cannot be used").await;
     let command = "reassignments --generate --remove-broker 3 --exclude-topic lost";
-    let file = f.expect(command, 0, "--execute reassignment.json").await;
+    let without_strict = "--execute reassignment.json --throttle 50000000 --bootstrap-server";
+    let file = f.expect(command, 0, without_strict).await;
     assert!(
         file.contains(r#"[{"topic":"t","partition":0,"replicas":[1,2]}]"#),
         "{file}"
