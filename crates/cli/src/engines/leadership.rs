@@ -25,7 +25,7 @@ pub(crate) use admission::{
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
 pub(crate) use journal::{Journal, open_problem, overwrite_problem, save_problem};
 pub(crate) use load::Weights;
-pub(crate) use maintenance::{warn_about_drains, warn_about_kept_drains};
+pub(crate) use maintenance::{warn_about_drains, warn_about_kept_drains, warn_about_reassignment};
 pub(crate) use obstacle::obstacle_advice;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,

@@ -38,4 +38,11 @@ impl ReassignmentTraces {
         let has_both = !topics.is_empty() && !throttled.is_empty();
         has_both.then_some(Self { topics, throttled })
     }
+
+    /// Whether the view has surplus replicas, but lacks the brokers' settings and so the throttles.
+    pub fn are_unknown(view: &View) -> bool {
+        let mut brokers = view.brokers.values();
+        let has_settings = brokers.any(|broker| broker.default_min_isr.is_some());
+        !has_settings && view.uneven_topics().next().is_some()
+    }
 }

@@ -148,3 +148,16 @@ fn drained_broker_stays_drained_while_the_nodes_differ() {
         assert_eq!(last.nodes, ids(&[3]));
     }
 }
+
+#[test]
+fn unread_throttles_matter_only_beside_surplus_replicas() {
+    let mut uneven = View::new(cluster(3, &[&[1, 2, 3], &[1, 2]]));
+    assert_eq!(ReassignmentTraces::find(&uneven), None);
+    assert!(ReassignmentTraces::are_unknown(&uneven));
+
+    for broker in uneven.brokers.values_mut() {
+        broker.default_min_isr = Some(1);
+    }
+    assert!(!ReassignmentTraces::are_unknown(&uneven));
+    assert!(!ReassignmentTraces::are_unknown(&drained()));
+}

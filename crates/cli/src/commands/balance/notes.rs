@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use klamm_plan::{Balance, Cluster, Plan, SkewedTopic, Withheld};
+use klamm_plan::{Balance, Cluster, Plan, SkewedTopic, View, Withheld};
 
 use super::{BalanceArgs, Weight};
-use crate::engines::leadership::overwrite_problem;
+use crate::engines::leadership::{overwrite_problem, warn_about_reassignment};
 use crate::ui::command;
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
@@ -30,6 +30,12 @@ pub(super) fn review_plan_file(
         ));
     }
     Ok(())
+}
+
+pub(super) fn review_reassignment(view: &View, out: &Output) {
+    let effect = "This balance keeps the leaders of those topics. In other topics, it can give \
+                  leadership to a broker that is being retired, unless --exclude-broker names it";
+    warn_about_reassignment(view, effect, out);
 }
 
 pub(super) fn explain(balance: &Balance, args: &BalanceArgs, out: &Output) {

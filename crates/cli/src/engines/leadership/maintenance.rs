@@ -1,13 +1,15 @@
 //! Leads the operator from a drain to its restore, checks that the restore has ended the drain, and
-//! says what a balance does to a drain.
+//! says what a balance does to a drain or an unfinished reassignment.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use klamm_client::leadership::Execution;
-use klamm_plan::{BrokerId, Cluster, Operation, Plan};
+use klamm_plan::advice::ReassignmentTraces;
+use klamm_plan::{BrokerId, Cluster, Operation, Plan, View};
 
 use crate::connect::add_fallback_server;
+use crate::engines::remedy::unfinished;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
@@ -117,6 +119,24 @@ pub(super) fn warn_about_refills(
                 plural(count, "partition")
             ));
         }
+    }
+}
+
+/// Warns before a balance if a reassignment may be unfinished. `effect` is a sentence about what
+/// the balance does to the topics with surplus replicas.
+pub(crate) fn warn_about_reassignment(view: &View, effect: &str, out: &Output) {
+    if let Some(traces) = ReassignmentTraces::find(view) {
+        out.warn(&format!(
+            "{}. {effect}; {}",
+            unfinished::describe(&traces),
+            unfinished::continue_elsewhere(&BTreeSet::new())
+        ));
+    } else if ReassignmentTraces::are_unknown(view) {
+        out.warn(
+            "some partitions have surplus replicas, and the throttles that would show an \
+             unfinished reassignment could not be read, which needs DESCRIBE_CONFIGS on the \
+             cluster. If a broker is being retired, balance with --exclude-broker",
+        );
     }
 }
 

@@ -14,7 +14,8 @@ use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, dr
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::maintenance::{
-    advise_on_lost_plan, show_next_commands, verify_restore, warn_about_refills,
+    advise_on_lost_plan, show_next_commands, verify_restore, warn_about_reassignment,
+    warn_about_refills,
 };
 use super::render::Report;
 use super::{
@@ -134,7 +135,18 @@ impl<'a> Session<'a> {
                 _ => problem.next("pass a file that was saved with --plan"),
             });
         };
-        self.run(async |_, _, _| Ok(plan))
+
+        let applies_balance =
+            self.source == Source::Stored && *plan.operation() == Operation::Balance;
+        let out = self.out;
+        self.run(async |_, view, _| {
+            if applies_balance {
+                let effect = "This saved balance can give leadership to a broker that is being \
+                              retired";
+                warn_about_reassignment(view, effect, out);
+            }
+            Ok(plan)
+        })
     }
 
     /// Connects to the cluster, calls `planner` to plan the leadership changes, and executes them.

@@ -52,3 +52,37 @@ async fn interrupted_retirement_is_visible_without_its_journal() {
         assert!(!finished.to_string().contains(UNFINISHED), "{finished}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn balance_keeps_the_leaders_of_a_topic_whose_reassignment_may_be_unfinished() {
+    // A retirement of broker 2 has copied t-0, and has not started the other partitions.
+    let f = Fixture::new(&[&[1, 2] as &[i32]; 4]).await;
+    f.reassign(0, &[1, 2, 3]).await;
+    f.wait(|cluster| {
+        let partition = cluster.partition("t", 0).unwrap();
+        partition.isr.len() == 3 && !partition.reassigning
+    })
+    .await;
+
+    let unthrottled = klamm(&f.line("balance --plan @saved --dry-run")).await;
+    assert!(!unthrottled.stderr.contains("unfinished"), "{unthrottled}");
+
+    let rate = "leader.replication.throttled.rate";
+    f.set_config(ConfigResource::broker(BrokerId(1)), rate, "1000000")
+        .await;
+    f.create("other", &[&[1, 3], &[1, 3]]).await;
+    let before = f.partitions().await;
+
+    for weight in ["count", "size", "bytes --sample 10ms --pace --strict"] {
+        let balance = klamm(&f.line(&format!("balance --weight {weight}"))).await;
+        assert_eq!(balance.code, Some(0), "{balance}");
+        assert_eq!(balance.stderr.matches(UNFINISHED).count(), 1, "{balance}");
+        let before_sample = balance.stderr.split("sampling").next().unwrap();
+        assert!(before_sample.contains(UNFINISHED), "{balance}");
+        assert_eq!(f.partitions().await, before);
+    }
+    f.wait(|cluster| cluster.leader_counts()[&BrokerId(3)] == 2)
+        .await;
+
+    f.expect("apply @saved --dry-run", 0, UNFINISHED).await;
+}
