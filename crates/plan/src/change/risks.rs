@@ -87,7 +87,7 @@ impl View {
         for key in SHARED_KEYS {
             risks.extend(differing_setting(self, &brokers, key));
         }
-        risks.extend(overridden_settings(&brokers));
+        risks.extend(overridden_settings(self, &brokers));
         risks
     }
 
@@ -192,22 +192,25 @@ fn shorter_retention(brokers: &Profiles<'_>, key: &str) -> Option<BrokerId> {
         groups.entry(profile.value(key)?).or_default().push(id);
     }
 
-    let deletes_sooner = |own: &str| {
-        groups
-            .keys()
-            .filter_map(|other| Change::between(ChangeKind::Setting, key, other, own))
-            .any(|change| change.hazard() == Some(Hazard::ShorterRetention))
-    };
-
     // Of two cleanup policies, each can delete what the other keeps. The rarer is the likelier
     // mistake.
-    let shorter = groups.iter().filter(|(value, _)| deletes_sooner(value));
+    let shorter = groups
+        .iter()
+        .filter(|(value, _)| deletes_sooner(brokers, key, value));
     shorter
         .min_by_key(|(_, ids)| ids.len())
         .map(|(_, ids)| ids[0])
 }
 
-fn overridden_settings(brokers: &Profiles<'_>) -> Vec<MaintenanceRisk> {
+/// Whether the value `own` of `key` deletes records that one of the `brokers` keeps.
+fn deletes_sooner(brokers: &Profiles<'_>, key: &str, own: &str) -> bool {
+    brokers
+        .values()
+        .filter_map(|other| Change::between(ChangeKind::Setting, key, other.value(key)?, own))
+        .any(|change| change.hazard() == Some(Hazard::ShorterRetention))
+}
+
+fn overridden_settings(view: &View, brokers: &Profiles<'_>) -> Vec<MaintenanceRisk> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (&id, profile) in brokers {
         let keys: BTreeSet<_> = profile.keys().collect();
@@ -220,17 +223,18 @@ fn overridden_settings(brokers: &Profiles<'_>) -> Vec<MaintenanceRisk> {
 
     let mut risks = Vec::new();
     for ((key, in_file, dynamic), ids) in groups {
+        // A value that deletes records sooner must be repaired, and not copied to the file.
+        let needs_repair = SHARED_KEYS.contains(&key) && deletes_sooner(brokers, key, dynamic);
+        let repair = needs_repair.then(|| differing_setting(view, brokers, key)?.correction);
+        let correction = repair.flatten().unwrap_or(Correction::ReviewOverride);
+
         let in_file = shown(key, in_file);
         let dynamic = shown(key, dynamic);
         let detail = format!(
             "{key} is {in_file} in the file of {}, but the dynamic value {dynamic} overrides it",
             named(&ids)
         );
-        risks.push(risk(
-            FindingKind::OverriddenSetting,
-            detail,
-            Correction::ReviewOverride,
-        ));
+        risks.push(risk(FindingKind::OverriddenSetting, detail, correction));
     }
     risks
 }

@@ -161,3 +161,29 @@ fn unread_throttles_matter_only_beside_surplus_replicas() {
     assert!(!ReassignmentTraces::are_unknown(&uneven));
     assert!(!ReassignmentTraces::are_unknown(&drained()));
 }
+
+#[test]
+fn dynamic_retention_that_deletes_sooner_is_not_made_permanent() {
+    for (dynamic, is_reviewed) in [("1000", false), ("900000", true)] {
+        let in_file = (SettingSource::File, "log.retention.ms", Some("600000"));
+        let overriding = (SettingSource::Node, "log.retention.ms", Some(dynamic));
+        let profiles = (1..).map(BrokerId).zip([
+            NodeProfile::new([in_file]),
+            NodeProfile::new([in_file]),
+            NodeProfile::new([overriding, in_file]),
+        ]);
+
+        let view = View::new(cluster(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]));
+        let mut corrections = Vec::new();
+        for step in advice(&view, &profiles.collect()) {
+            if let Action::Mitigate(Mitigation::Correct(group)) = step.action {
+                corrections.extend(group);
+            }
+        }
+
+        let (repair, others) = corrections.split_first().unwrap();
+        assert!(matches!(repair, Correction::AlignRetention { .. }));
+        let review = Vec::from_iter(is_reviewed.then_some(Correction::ReviewOverride));
+        assert_eq!(others, review, "{dynamic}");
+    }
+}

@@ -141,8 +141,9 @@ fn correct(corrections: &[Correction]) -> Remedy {
              docs/guides/upgrading-kafka.md. Finalizing cannot be undone"
         }
         Correction::ReviewOverride => {
-            "update the file to the dynamic value. If the file's value is the intended one, change \
-             the dynamic value with kafka-configs.sh instead"
+            "update the file to the dynamic value, unless another step corrects that setting. If \
+             the file's value is the intended one, change the dynamic value with kafka-configs.sh \
+             instead"
         }
         _ => "see \"Risks\" in docs/reference/klamm-check.md",
     };
