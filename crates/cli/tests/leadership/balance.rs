@@ -142,21 +142,14 @@ async fn sampled_balance_weighs_an_excluded_topic_and_keeps_its_leaders() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unmeasured_topic_only_warns_if_it_is_excluded() {
-    let mut f = Fixture::new(&[&[1, 2], &[2, 1]]).await;
-    f.create("u", &[&[3]]).await;
+    for (flags, status) in [("", 1), ("--exclude-topic u", 0)] {
+        let mut f = Fixture::new(&[&[1, 2], &[2, 1]]).await;
+        f.create("u", &[&[3]]).await;
 
-    let balance = "balance --weight bytes --sample 2s --dry-run";
-    let mut children = Vec::new();
-    for flags in ["", "--exclude-topic u"] {
-        let command = format!("{balance} {flags}");
+        let command = format!("balance --weight bytes --sample 4s --dry-run {flags}");
         let child = f.start_until(&command, "sampling").await;
-        signal(&child, Signal::STOP);
-        children.push(child);
-    }
-    f.kill(3).await;
+        f.kill(3).await;
 
-    for (child, status) in children.into_iter().zip([1, 0]) {
-        signal(&child, Signal::CONT);
         let finished = finish(child).await;
         assert_eq!(finished.code, Some(status), "{finished}");
         assert!(finished.stderr.contains("u-0 on broker 3"), "{finished}");
