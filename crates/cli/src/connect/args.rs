@@ -45,7 +45,8 @@ pub(crate) struct ConnectionArgs {
 
     /// Timeout of each call to the cluster: 500ms, 30s, 2m.
     ///
-    /// Overrides default.api.timeout.ms in --command-config. The default is 30s.
+    /// Overrides default.api.timeout.ms in --command-config. The default is 30s, and 90s for a
+    /// change of replica lists.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     pub(crate) timeout: Option<Duration>,
 
