@@ -86,6 +86,8 @@ fn regression_seeds_pass() {
         9_302_850,
         // A reorder times out on a paused broker, while another tool reassigns the partition.
         9_307_600,
+        // After a roll's drain, a crash returns a partition of an excluded topic to the broker.
+        9_202_220,
     ] {
         let report = crate::run(seed);
         assert!(report.has_passed(), "seed {seed}: {report}");

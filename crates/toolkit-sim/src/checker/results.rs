@@ -133,8 +133,11 @@ impl Checker {
             it.state.leader() == id && has_successor && cluster.is_stable(it)
         });
         let findings = movable.map(|it| {
-            let has_returned = it.state.preferred_leader() != Some(id)
-                && cluster.was_harmed_since(it.leader_since);
+            // In an excluded topic, the drain reorders only the partitions that the broker leads.
+            let is_excluded = self.stop_rules.excluded_topics.contains(&it.topic);
+            let is_demoted = it.state.preferred_leader() != Some(id);
+            let has_returned =
+                (is_demoted || is_excluded) && cluster.was_harmed_since(it.leader_since);
             Finding::new(format!("{it} is not drained")).explained(has_returned)
         });
         let findings = findings.collect();
