@@ -4,8 +4,8 @@
 //! The fault shows only in the next election: it receives no Vote request, and if it wins, no other
 //! node can reach it.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use klamm_protocol::BrokerId;
 

@@ -6,7 +6,6 @@ mod list;
 mod min_isr;
 mod risks;
 mod subject;
-pub(crate) mod unfinished;
 mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,15 +14,12 @@ use klamm_plan::advice::{IdReuse, Replacement, is_internal_topic};
 use klamm_plan::{BrokerId, PlacementOptions, View, place_replicas};
 
 pub(crate) use self::list::StepList;
-pub(crate) use self::subject::name_nodes;
 use crate::ui::command;
 use crate::ui::escape::quoted;
+use crate::ui::names::MAX_TOPICS;
 use crate::ui::table::abridged;
 
 const GENERATE: &str = "reassignments --generate";
-const GUIDE: &str = "docs/guides/incidents.md";
-/// The number of topics that a sentence names.
-const MAX_TOPICS: usize = 20;
 
 /// A next step, and the shell commands that carry it out.
 #[derive(Clone, Debug, PartialEq, Eq)]

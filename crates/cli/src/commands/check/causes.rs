@@ -6,7 +6,8 @@ use klamm_plan::{BrokerId, BrokerStatus, Cause, Controllers, View};
 use serde::Serialize;
 
 use super::steps::Steps;
-use crate::engines::remedy::{StepList, name_nodes};
+use crate::engines::remedy::StepList;
+use crate::ui::names::name_nodes;
 
 /// A cause, as the report presents it.
 #[derive(Serialize)]

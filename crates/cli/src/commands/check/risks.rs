@@ -13,8 +13,9 @@ use super::steps::Steps;
 use crate::connect::add_fallback_server;
 use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::reassignment::UnfinishedRun;
-use crate::engines::remedy::{Remedy, StepList, unfinished};
+use crate::engines::remedy::{Remedy, StepList};
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
+use crate::ui::unfinished;
 
 /// The risks that the traces of a reassignment consist of.
 const TRACES: [FindingKind; 2] = [FindingKind::UnevenReplication, FindingKind::IdleThrottle];

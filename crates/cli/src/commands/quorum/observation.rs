@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::change::Change;
 use crate::connect::client_problem;
-use crate::engines::remedy::name_nodes;
 use crate::ui::errors::Problem;
+use crate::ui::names::name_nodes;
 use crate::ui::output::Output;
 
 /// The next step for a controller that is caught up, but cannot vote.

@@ -8,7 +8,6 @@ use serde::Serialize;
 use super::MAX_NAMED;
 use super::cancel::CancelStatus;
 use super::progress::{NewReplica, Progress};
-use crate::engines::remedy::unfinished;
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::number::size;
@@ -16,6 +15,7 @@ use crate::ui::output::{Format, Output, show};
 use crate::ui::table::{
     Align, Cell, Look, Style, Table, abridged, closing, first_rows, plural, printable, word,
 };
+use crate::ui::unfinished;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {

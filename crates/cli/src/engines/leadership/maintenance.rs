@@ -9,11 +9,11 @@ use klamm_plan::advice::ReassignmentTraces;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, View};
 
 use crate::connect::add_fallback_server;
-use crate::engines::remedy::unfinished;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::table::{id_list, named_brokers, plural};
+use crate::ui::unfinished;
 
 const LOST_PLAN_ADVICE: &str = "restore the plan file of the drain that is in effect. If that file is \
     lost, preview a balance by counts, with --exclude-broker for each broker that must stay \

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use klamm_plan::advice::{Action, Place, Section, Step};
 use klamm_plan::{Cause, View};
 
+use super::Remedy;
 use super::wording::{Context, recovery, word};
-use super::{GUIDE, Remedy};
 use crate::ui::command;
+use crate::ui::names::GUIDE;
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
 /// The width of a step's number.

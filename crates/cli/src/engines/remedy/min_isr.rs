@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use klamm_plan::advice::MinIsrChange;
 
-use super::{MAX_TOPICS, Remedy, topic_flag};
+use super::{Remedy, topic_flag};
 use crate::ui::command;
 use crate::ui::escape::quoted;
+use crate::ui::names::MAX_TOPICS;
 
 pub(super) fn lower(changes: &[MinIsrChange]) -> Remedy {
     let mut advice = "lower the min ISR of the blocked topics".to_owned();

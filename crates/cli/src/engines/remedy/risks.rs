@@ -6,8 +6,10 @@ use klamm_plan::advice::Mitigation;
 use klamm_plan::{BrokerId, Correction, Finding, View};
 
 use super::goals::level_factors;
-use super::{GENERATE, Remedy, add_replicas, min_isr, name_nodes, topic_flag, unfinished};
+use super::{GENERATE, Remedy, add_replicas, min_isr, topic_flag};
 use crate::ui::command;
+use crate::ui::names::name_nodes;
+use crate::ui::unfinished;
 
 const THROTTLE_RATES: &str =
     "leader.replication.throttled.rate,follower.replication.throttled.rate";

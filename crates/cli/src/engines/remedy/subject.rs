@@ -1,14 +1,6 @@
 //! How a sentence refers to nodes.
 
-use std::collections::BTreeSet;
 use std::fmt;
-
-use klamm_plan::BrokerId;
-
-use crate::ui::table::abridged;
-
-/// The number of nodes that a sentence names.
-const MAX_NODES: usize = 12;
 
 /// The nodes of a step, in the clause that has its action.
 pub(super) enum Subject {
@@ -34,16 +26,5 @@ impl fmt::Display for Subject {
             Self::Named(name) => f.write_str(name),
             Self::Pronoun => f.write_str("it"),
         }
-    }
-}
-
-/// Returns "broker 3", or "brokers 1, 2 and 3".
-pub(crate) fn name_nodes(role: &str, nodes: &BTreeSet<BrokerId>) -> String {
-    let ids: Vec<_> = nodes.iter().collect();
-    match &ids[..] {
-        [] => format!("the {role}s"),
-        [id] => format!("{role} {id}"),
-        _ if ids.len() > MAX_NODES => format!("{role}s {}", abridged(ids, MAX_NODES)),
-        [others @ .., last] => format!("{role}s {} and {last}", abridged(others, MAX_NODES)),
     }
 }

@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::advice::{Action, Condition, Link, Loss, Place, Shutdown, Step, Suspect};
 use klamm_plan::{BrokerId, Finding, PartitionId, View};
 
-use super::subject::{Subject, name_nodes};
-use super::{Remedy, add_replicas, min_isr, replace_brokers, risks, topic_flag, unfinished};
+use super::subject::Subject;
+use super::{Remedy, add_replicas, min_isr, replace_brokers, risks, topic_flag};
 use crate::ui::command;
 use crate::ui::escape::quoted;
+use crate::ui::names::name_nodes;
+use crate::ui::unfinished;
 
 /// The number of transfers that one step has. The next check prints the remaining ones.
 const MAX_TRANSFERS: usize = 5;

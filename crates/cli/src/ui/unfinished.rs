@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use klamm_plan::BrokerId;
 use klamm_plan::advice::ReassignmentTraces;
 
-use super::{GUIDE, MAX_TOPICS, name_nodes};
+use crate::ui::names::{GUIDE, MAX_TOPICS, name_nodes};
 use crate::ui::table::abridged;
 
 pub(crate) fn describe(traces: &ReassignmentTraces) -> String {
@@ -30,7 +30,7 @@ pub(crate) fn continue_elsewhere(drained: &BTreeSet<BrokerId>) -> String {
 }
 
 /// Returns a further sentence for the continuation of a reassignment, if a broker is `drained`.
-pub(super) fn drain_caution(drained: &BTreeSet<BrokerId>) -> String {
+pub(crate) fn drain_caution(drained: &BTreeSet<BrokerId>) -> String {
     if drained.is_empty() {
         return String::new();
     }
@@ -39,7 +39,7 @@ pub(super) fn drain_caution(drained: &BTreeSet<BrokerId>) -> String {
     format!(". The run can undo a drain, so first finish any maintenance of {brokers}")
 }
 
-pub(super) fn restore(drained: &BTreeSet<BrokerId>) -> String {
+pub(crate) fn restore(drained: &BTreeSet<BrokerId>) -> String {
     format!(
         "{}, for maintenance or because of a failed check. After the maintenance or the repair, \
          restore the plan file of the drain, which may be on another host, with --pace --strict",
@@ -47,7 +47,7 @@ pub(super) fn restore(drained: &BTreeSet<BrokerId>) -> String {
     )
 }
 
-pub(super) fn keep_drained(drained: &BTreeSet<BrokerId>) -> String {
+pub(crate) fn keep_drained(drained: &BTreeSet<BrokerId>) -> String {
     format!(
         "{}, and the nodes differ, as when a roll has rejected a broker. Do not return leadership \
          until they agree, and then check again. If they must differ for good, see \"A drained \
