@@ -125,5 +125,8 @@ pub(crate) fn throttle_is_left_behind(site: &Site) {
     steps.take("raise leader.replication.throttled.rate");
     site.throttle(ORDERS, 1_000_000_000);
     site.assert_healthy();
+
+    // Beside a later test's uneven topic, an idle throttle would mean an unfinished reassignment.
     site.list_throttled(ORDERS, "");
+    site.set_throttle_rates(None);
 }

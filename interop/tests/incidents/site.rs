@@ -172,6 +172,11 @@ impl Site {
     /// Throttles every replica of `topic` to `rate` bytes per second.
     pub(crate) fn throttle(&self, topic: &str, rate: u64) {
         self.list_throttled(topic, "*");
+        self.set_throttle_rates(Some(rate));
+    }
+
+    /// Sets the throttle rates of all brokers, or removes them.
+    pub(crate) fn set_throttle_rates(&self, rate: Option<u64>) {
         let configs = json!({
             "leader.replication.throttled.rate": rate,
             "follower.replication.throttled.rate": rate,

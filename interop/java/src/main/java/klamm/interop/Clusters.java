@@ -159,7 +159,10 @@ final class Clusters {
         return Peer.NODES.nullNode();
     }
 
-    /** Sets {@code configs} of a {@code topic}, or of a {@code broker} ("" is all of them). */
+    /**
+     * Sets {@code configs} of a {@code topic}, or of a {@code broker} ("" is all of them). A null
+     * value deletes its config.
+     */
     private JsonNode configure(JsonNode args) throws Exception {
         ConfigResource resource = args.has("topic")
             ? new ConfigResource(ConfigResource.Type.TOPIC, args.get("topic").asText())
@@ -168,7 +171,9 @@ final class Clusters {
         Peer.required(args, "configs").properties().forEach(entry -> changes.add(
             new AlterConfigOp(
                 new ConfigEntry(entry.getKey(), entry.getValue().asText()),
-                AlterConfigOp.OpType.SET)));
+                entry.getValue().isNull()
+                    ? AlterConfigOp.OpType.DELETE
+                    : AlterConfigOp.OpType.SET)));
         get(admin(args).incrementalAlterConfigs(Map.of(resource, changes)).all());
         return Peer.NODES.nullNode();
     }
