@@ -103,9 +103,9 @@ impl LogLimits {
         self.compacts
     }
 
-    /// Whether a later log start can be evidence against a broker, which `has_refusal` if a run has
-    /// recorded its shorter retention.
-    pub fn is_comparable(&self, has_refusal: bool) -> bool {
+    /// Whether a later log start can be evidence against a broker, which `is_refused` if a recorded
+    /// refusal or a wide gap already shows its shorter retention.
+    pub fn is_comparable(&self, is_refused: bool) -> bool {
         // The remote log keeps the records, and a lookup by timestamp would download a segment.
         if self.is_tiered {
             return false;
@@ -114,7 +114,7 @@ impl LogLimits {
         // The replica that compacts first can expire a segment sooner, and then lacks only
         // superseded records.
         let may_lack_superseded = self.compacts && self.deletes;
-        has_refusal || !may_lack_superseded
+        is_refused || !may_lack_superseded
     }
 
     /// Returns the earliest timestamp that the time limit covers for ten more minutes.

@@ -15,6 +15,7 @@ mod logs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use klamm_plan::policy::Evidence;
 use klamm_plan::{Cluster, Gap, LogLimits};
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::task::JoinSet;
@@ -31,8 +32,8 @@ pub(crate) type References = BTreeMap<BrokerId, Vec<TopicPartition>>;
 pub(crate) struct LogQuery {
     pub(crate) follower: BrokerId,
     pub(crate) now_ms: i64,
-    /// Whether the follower is known to have had a shorter retention. Nothing is then assumed.
-    pub(crate) has_refusal: bool,
+    /// The evidence, if there is any already, that the follower has had a shorter retention.
+    pub(crate) evidence: Option<Evidence>,
     pub(crate) topic_configs: TopicConfigs,
 }
 
@@ -89,11 +90,16 @@ impl LogQuery {
 
         async move {
             let mut report = self.report(follower.clone(), references.clone()).await;
-            if self.topic_configs == TopicConfigs::OnSuspicion && !self.has_refusal {
+            if self.topic_configs == TopicConfigs::OnSuspicion && !self.has_refusal() {
                 Box::pin(self.confirm(follower, references, &mut report)).await;
             }
             report
         }
+    }
+
+    /// Whether a run has recorded the follower's refusal. No limits are then assumed.
+    fn has_refusal(self) -> bool {
+        self.evidence == Some(Evidence::RecordedRefusal)
     }
 
     async fn report(self, follower: Logs, references: ReferenceLogs) -> LogReport {
@@ -145,7 +151,7 @@ impl LogQuery {
             let mut replicas = BTreeMap::new();
             for (name, missing) in starts {
                 let limits = limits[&name.topic];
-                if limits.is_comparable(self.has_refusal) {
+                if limits.is_comparable(self.evidence.is_some()) {
                     replicas.insert(name, LateReplica { missing, limits });
                 }
             }
@@ -169,12 +175,12 @@ impl LogQuery {
         report: &mut LogReport,
     ) -> Result<BTreeMap<SmallString, LogLimits>, LogError> {
         let mut limits = BTreeMap::new();
-        if self.topic_configs == TopicConfigs::Always || self.has_refusal {
+        if self.topic_configs == TopicConfigs::Always || self.has_refusal() {
             self.require_readable(&topics)?;
             for (topic, result) in logs.topic_limits(&topics).await? {
                 match result {
                     Ok((own, _)) => limits.extend([(topic, own)]),
-                    Err(error) if self.has_refusal => {
+                    Err(error) if self.has_refusal() => {
                         return Err(logs.topic_failure(&topic, &error));
                     }
                     Err(error) if is_unavailable_topic(&error) => {}

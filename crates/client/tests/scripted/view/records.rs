@@ -361,6 +361,23 @@ async fn refusal_lists_all_replicas_but_offers_to_delete_only_its_own_gaps() {
     }
 }
 
+/// An operator copies only the listed replicas, and the next run does not compare such a topic.
+#[tokio::test(start_paused = true)]
+async fn refusal_lists_the_incomplete_replicas_of_compacted_topics() {
+    let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
+    set_described(&cluster, |_, resource| match &*resource.resource_name {
+        "u" => Ok(vec![("cleanup.policy", "compact,delete", 1)]),
+        _ => Ok(Vec::new()),
+    });
+
+    for has_refusal in [false, true] {
+        let refusal = preview(&cluster, has_refusal).await.remove(0);
+        let listed = refusal.missing_records.unwrap().replicas;
+        let expected = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
+        assert_eq!(listed, expected.into(), "recorded: {has_refusal}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn recorded_refusal_warns_about_replicas_that_only_follow() {
     let cluster = two_topics(|id, topic, timestamp| offset(id == 2 && topic == "u", timestamp));

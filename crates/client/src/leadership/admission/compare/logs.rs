@@ -103,7 +103,7 @@ pub(crate) async fn compare_refused(
 ) -> Vec<Finding> {
     let may_be_compacted = refusals.may_be_compacted(broker);
     let query = LogQuery {
-        has_refusal: true,
+        evidence: Some(Evidence::RecordedRefusal),
         ..query(admin, view, broker, policy)
     };
 
@@ -245,7 +245,7 @@ fn forget_ineligible(cluster: &Cluster, broker: BrokerId, report: &mut LogReport
     });
 }
 
-/// Compares all replicas of a broker, except those for which `known` has a gap.
+/// Compares all replicas of a broker with a wide gap, except those for which `known` has a gap.
 async fn read_other_gaps(
     admin: &Admin,
     view: &View,
@@ -268,6 +268,7 @@ async fn read_other_gaps(
     // Assumed limits would hide the narrow gaps. The proof of a wide gap has just read topic
     // configs, so ZooKeeper is not down.
     let query = LogQuery {
+        evidence: Some(Evidence::WideGap),
         topic_configs: TopicConfigs::Always,
         ..query
     };
@@ -317,7 +318,7 @@ fn query(admin: &Admin, view: &View, follower: BrokerId, policy: &Policy) -> Log
     LogQuery {
         follower,
         now_ms: policy.now_ms(),
-        has_refusal: false,
+        evidence: None,
         topic_configs: policy.topic_configs(admin, view),
     }
 }
