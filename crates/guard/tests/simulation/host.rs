@@ -9,7 +9,10 @@ use klamm_guard::{
 use klamm_protocol::Offset;
 
 use crate::controller::{Controller, directory_id};
-use crate::ms;
+use crate::{TIMEOUT, ms};
+
+/// The time between two samples of a silent broker's sockets.
+const SENDS_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A broker and its guard. Each fault is in progress until the time in its field.
 pub(crate) struct Host {
@@ -45,6 +48,8 @@ pub(crate) struct Host {
     pub(crate) heartbeats: usize,
     /// When the current freeze or hang began.
     pub(crate) failed_at: Option<Duration>,
+    /// When the latest fault ended that had outlasted the timeout.
+    pub(crate) recovered_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -88,6 +93,7 @@ impl Host {
             appended_at: now,
             heartbeats: 0,
             failed_at: None,
+            recovered_at: None,
         }
     }
 
@@ -97,6 +103,17 @@ impl Host {
 
     pub(crate) fn responds(&self, now: Duration) -> bool {
         self.is_running(now) && self.epoch.is_some() && now >= self.overloaded_until
+    }
+
+    /// Whether the current freeze or hang has outlasted the timeout.
+    pub(crate) fn has_lasting_fault(&self, now: Duration) -> bool {
+        self.failed_at.is_some_and(|at| now >= at + TIMEOUT)
+    }
+
+    /// Whether such a fault has just ended, but neither a response nor a sample can show that yet.
+    pub(crate) fn has_unseen_recovery(&self, now: Duration) -> bool {
+        let is_recent = |at| now <= at + SENDS_INTERVAL;
+        self.recovered_at.is_some_and(is_recent) && !self.responds(now)
     }
 
     pub(crate) fn is_hung(&self, now: Duration) -> bool {

@@ -523,6 +523,21 @@ fn guard_does_not_fence_a_broker_unresponsive_for_at_most_one_heartbeat_interval
 }
 
 #[test]
+fn guard_does_not_reset_an_overloaded_broker_whose_freeze_ended_before_the_last_sample() {
+    for freeze in (6_000..7_000).step_by(50).map(ms) {
+        let mut world = cluster(|_| {});
+        world.hosts[0].frozen_until = world.now + freeze;
+        world.hosts[0].overloaded_until = NEVER;
+
+        // The guard cannot act until the controller returns.
+        world.controller.fail(world.now, freeze + ms(450));
+        world.run(secs(12));
+        assert_eq!(world.refusals(0), [Refusal::StaleMetadata], "{freeze:?}");
+        assert_eq!(world.actions(0), [], "{freeze:?}");
+    }
+}
+
+#[test]
 fn guard_sends_at_most_two_want_fence_heartbeats_per_broker_failure() {
     let mut world = paused(|_| {});
     for _ in 0..3 {

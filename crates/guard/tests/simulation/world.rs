@@ -160,7 +160,12 @@ impl World {
         match now < host.frozen_until || host.is_hung(now) {
             true => host.failed_at = host.failed_at.or(Some(now)),
             false if host.has_exited => {}
-            false => (host.failed_at, host.heartbeats) = (None, 0),
+            false => {
+                if host.has_lasting_fault(now) {
+                    host.recovered_at = Some(now);
+                }
+                (host.failed_at, host.heartbeats) = (None, 0);
+            }
         }
         if !host.is_running(now) {
             return;
@@ -212,9 +217,8 @@ impl World {
             "the guard must not pause an exited broker or reset its connections"
         );
         if is_acting && !was_acting {
-            let has_lasted = host.failed_at.is_some_and(|at| now >= at + TIMEOUT);
             assert!(
-                has_lasted,
+                host.has_lasting_fault(now) || host.has_unseen_recovery(now),
                 "the guard must not pause or disconnect a broker before the fault timeout elapses"
             );
         }
@@ -226,7 +230,7 @@ impl World {
         );
         if !host.has_exited {
             assert!(
-                !host.is_running(now),
+                !host.is_running(now) || host.has_unseen_recovery(now),
                 "the guard must not fence a running broker"
             );
             assert!(decision.reset && host.seen.process.reset_at.is_some());
