@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use klamm_protocol::Request;
-use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -67,25 +67,18 @@ impl Clients {
 
     /// Returns the committed batches of partition 0, up to a megabyte.
     pub(crate) fn read(&self, topic: &str) -> Vec<u8> {
-        let request = FetchRequest {
-            topics: vec![FetchTopic {
-                topic: topic.to_owned().into(),
-                partitions: vec![FetchPartition {
-                    partition_max_bytes: 1_000_000,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-
         // From version 11, followers respond too.
-        self.broadcast(10, &request)
-            .flat_map(|response| response.responses)
-            .flat_map(|topic| topic.partitions)
+        self.fetch(10, topic, 0)
             .filter_map(|partition| partition.records)
             .flatten()
             .collect()
+    }
+
+    /// Whether the followers of a partition have received its leader's high watermark.
+    pub(crate) fn high_watermarks_agree(&self, topic: &str, partition: i32) -> bool {
+        let responses = self.fetch(11, topic, partition);
+        let offsets: Vec<_> = responses.map(|it| it.high_watermark).collect();
+        matches!(offsets[..], [a, b, c] if a >= 0 && a == b && b == c)
     }
 
     /// Returns the groups that cannot commit an offset.
@@ -151,6 +144,31 @@ impl Clients {
             failed.retain(|&index| index != result.index || result.error_code != 0);
         }
         failed
+    }
+
+    /// Returns each broker's response for the first megabyte of a partition.
+    fn fetch(
+        &self,
+        version: i16,
+        topic: &str,
+        partition: i32,
+    ) -> impl Iterator<Item = PartitionData> {
+        let request = FetchRequest {
+            topics: vec![FetchTopic {
+                topic: topic.to_owned().into(),
+                partitions: vec![FetchPartition {
+                    partition,
+                    partition_max_bytes: 1_000_000,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+
+        let responses: Vec<_> = self.broadcast(version, &request).collect();
+        let topics = responses.into_iter().flat_map(|it| it.responses);
+        topics.flat_map(|topic| topic.partitions)
     }
 
     fn broadcast<R: Request>(

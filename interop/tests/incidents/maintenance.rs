@@ -65,6 +65,12 @@ pub(crate) fn empty_disk(site: &Site) {
 
 /// Broker 1 receives two partitions, so Kafka 3.9 returns NOT_COORDINATOR for the second.
 pub(crate) fn slow_coordinator_load(site: &Site) {
+    // A new leader whose high watermark is below its log end reads the log while it locks the
+    // partition. On the stalled disk, that would hang the whole broker.
+    site.wait("the followers' high watermarks", || {
+        (0..3).all(|partition| site.clients.high_watermarks_agree(OFFSETS, partition))
+    });
+
     site.stall_disk(1);
     site.elect(OFFSETS, &[&[1, 2, 3][..]; 3]);
     let report = quiet_check(site);
