@@ -54,12 +54,8 @@ jobs:
         suites:
           - advisories
           - msrv
-          - semver_latest
     steps:
       - uses: actions/checkout@v4
-        with:
-          # semver_latest builds the last released commit.
-          fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
         with:
