@@ -3,10 +3,11 @@
 use std::ffi::OsString;
 
 use clap::{ArgMatches, Command, FromArgMatches};
+use klamm_plan::Expectation;
 
 use crate::args::{self, Cli};
 use crate::commands::reassignments::translate_kafka_flags;
-use crate::ui::command::{Purpose, TopicFlags};
+use crate::ui::command::{Purpose, TopicFlags, flag};
 use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
 
@@ -17,6 +18,8 @@ pub(crate) struct Invocation {
     /// Whether the result is a JSON object whose `ok` is known only at exit.
     pub(crate) defers_json: bool,
     pub(crate) topics: TopicFlags,
+    /// The flags that printed commands for planned work repeat.
+    pub(crate) policy_flags: Vec<String>,
 }
 
 /// Parses the process's arguments, which start with the program name.
@@ -29,6 +32,7 @@ pub(crate) fn parse(args: Vec<OsString>) -> Result<Invocation, clap::Error> {
     Ok(Invocation {
         defers_json: command.takes_ok_from_exit() && format(&matches) == Some(Format::Json),
         topics: topic_flags(&matches).unwrap_or_default(),
+        policy_flags: policy_flags(&matches).unwrap_or_default(),
         command,
     })
 }
@@ -56,6 +60,35 @@ fn topic_flags(matches: &ArgMatches) -> Option<TopicFlags> {
         selected: patterns("topic"),
         excluded: patterns("exclude_topic"),
     })
+}
+
+fn policy_flags(matches: &ArgMatches) -> Option<Vec<String>> {
+    let (_, flags) = matches.subcommand()?;
+    let is_set = |id| matches!(flags.try_get_one(id), Ok(Some(true)));
+
+    let mut repeated = Vec::new();
+    repeated.extend(is_set("strict").then(|| "--strict".to_owned()));
+    repeated.extend(is_set("no_pace").then(|| "--no-pace".to_owned()));
+
+    // Without --pace, a batch size turns the pacing off.
+    let has_batch_size = flags.try_contains_id("batch_size").unwrap_or(false);
+    repeated.extend((is_set("pace") && has_batch_size).then(|| "--pace".to_owned()));
+
+    // Only a roll takes the other kinds of expectations.
+    let expectations = flags.try_get_many("expect").unwrap_or_default();
+    for expectation in expectations.into_iter().flatten() {
+        if let Expectation::Key(key) = expectation {
+            repeated.push(flag("expect", key));
+        }
+    }
+
+    let listeners = flags
+        .try_get_many::<String>("exclude_listener")
+        .unwrap_or_default();
+    for name in listeners.into_iter().flatten() {
+        repeated.push(flag("exclude-listener", name));
+    }
+    Some(repeated)
 }
 
 /// Rewrites arguments into spellings that clap accepts: `-flag` becomes `--flag`, `--json` becomes

@@ -32,6 +32,7 @@ fn main() -> ExitCode {
     };
     connect::apply_krb5_config();
     ui::command::set_topics(cli.topics);
+    ui::command::set_policy_flags(cli.policy_flags);
     let mut out = Output::detect();
     if cli.defers_json {
         out.defer_json();

@@ -17,6 +17,7 @@ pub(crate) mod logging;
 pub(crate) mod names;
 pub(crate) mod number;
 pub(crate) mod output;
+pub(crate) mod overrides;
 pub(crate) mod partitions;
 pub(crate) mod patterns;
 pub(crate) mod pending;

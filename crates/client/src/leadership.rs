@@ -18,9 +18,7 @@
 //! file.save(&drain)?;
 //!
 //! let mut executor = Executor::with_view(admin, drain, view, read_at);
-//! let mut options = ExecuteOptions::default();
-//! options.pace = true;
-//! options.strict = true;
+//! let options = ExecuteOptions::default();
 //! let result = executor.run(options, |event| println!("{event:?}")).await;
 //! let execution = executor.finish();
 //! file.save(&execution.plan)?;
@@ -77,7 +75,7 @@ pub use file::reassignment::ReassignmentJournalFile;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use klamm_plan as plan;
 pub use moves::batched::{WaveOptions, Waves};
-pub use moves::election::{Election, Selected, Selection, WholeCluster};
+pub use moves::election::{Election, ReplicaComparison, Selected, Selection, WholeCluster};
 pub use moves::execution::Execution;
 pub use moves::plan::{ExecuteOptions, Executor};
 pub use pacing::Pacing;
@@ -147,7 +145,7 @@ pub enum LeadershipError {
     /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
     Unconfirmed(Duration),
-    /// A paced run stopped, because a broker that it was electing did not serve requests.
+    /// A run stopped, because a broker that it was electing did not serve requests.
     #[error("broker {broker} does not serve its new partitions: {cause}")]
     #[non_exhaustive]
     NotServing {
@@ -167,7 +165,7 @@ pub enum LeadershipError {
         /// What failed, or what the roll waited for in vain.
         cause: String,
     },
-    /// A paced run did not elect this broker. The other brokers have received their leaderships.
+    /// A run did not elect this broker. The other brokers have received their leaderships.
     #[error("{0}")]
     NotAdmitted(Admission),
     /// The cluster runs on a platform that klamm would misjudge, or cannot change.

@@ -19,12 +19,12 @@ use crate::{BrokerState, BrokerStatus, Cluster, Obstacle, Partition, StalledLink
 impl View {
     /// Decides whether `broker` may become the leader of a partition of `topic`.
     ///
-    /// The broker must be in the ISR, online and not faulty. To replace a
-    /// [working leader](Self::has_working_leader), it must also be at most a second behind on this
-    /// partition. If the leader responds, or has only let a request time out, the broker must have
-    /// no [bad address](BrokerState::has_bad_address).
+    /// The broker must be in the ISR, online and not faulty. Unless the partition
+    /// [needs a new leader](Self::needs_new_leader), it must also be at most a second behind on
+    /// this partition. If the leader responds, or has only let a request time out, the broker must
+    /// have no [broken address](Self::has_broken_address).
     /// The election must not put an in-sync replica behind a [stalled link](Self::stalled_links).
-    /// An urgent move may [override](Obstacle::is_overridable) these three conditions.
+    /// The operator may [override](Obstacle::is_overridable) these three conditions.
     pub fn may_lead(
         &self,
         topic: &SmallString,
@@ -38,6 +38,19 @@ impl View {
     /// would only prolong its outage.
     pub fn has_working_leader(&self, partition: &Partition) -> bool {
         self.evidence().has_working_leader(partition)
+    }
+
+    /// Whether the leader of a partition is down, hung, silent or stale, or refuses connections
+    /// while most other brokers accept them. Its successor then needs no trial and no pacing, and
+    /// only a harmful setting refuses it.
+    pub fn needs_new_leader(&self, partition: &Partition) -> bool {
+        self.evidence().needs_new_leader(partition)
+    }
+
+    /// Whether the advertised address of `broker` leads to another server, or refuses connections
+    /// while those of most other brokers work. Behind one forwarded port, most of them refuse.
+    pub fn has_broken_address(&self, broker: BrokerId) -> bool {
+        self.evidence().has_broken_address(broker)
     }
 
     pub(crate) fn evidence(&self) -> Evidence<'_> {
@@ -128,7 +141,7 @@ impl<'a> Evidence<'a> {
         let is_leader_reached = partition
             .leader
             .is_some_and(|id| self.is_reached(id) && !partition.offline.contains(&id));
-        if self.has_bad_address(broker) && is_leader_reached {
+        if self.has_broken_address(broker) && is_leader_reached {
             return Err(Obstacle::BadAddress(broker));
         }
 
@@ -144,7 +157,7 @@ impl<'a> Evidence<'a> {
 
         // The election would lose the latest records that were written with `acks=1`.
         let is_lagging = self.lag(topic, partition, broker).is_some();
-        if is_lagging && self.has_working_leader(partition) {
+        if is_lagging && !self.needs_new_leader(partition) {
             return Err(Obstacle::Lagging(broker));
         }
 
@@ -206,6 +219,31 @@ impl<'a> Evidence<'a> {
         self.brokers
             .get(&broker)
             .is_some_and(BrokerState::has_bad_address)
+    }
+
+    fn has_broken_address(self, broker: BrokerId) -> bool {
+        let Some(state) = self.brokers.get(&broker) else {
+            return false;
+        };
+        state.is_misdirected || (state.is_refusing && self.reaches_most_others(broker))
+    }
+
+    fn reaches_most_others(self, broker: BrokerId) -> bool {
+        let others = self.brokers.keys().filter(|&&id| id != broker);
+        let reached = others.clone().filter(|&&id| self.is_reached(id));
+        2 * reached.count() > others.count()
+    }
+
+    pub(crate) fn needs_new_leader(self, partition: &Partition) -> bool {
+        let fails_clients = |leader| {
+            let is_refusing = self
+                .brokers
+                .get(&leader)
+                .is_some_and(|state| state.is_refusing);
+            self.status(leader) == Some(BrokerStatus::Stale)
+                || (is_refusing && self.reaches_most_others(leader))
+        };
+        !self.has_working_leader(partition) || partition.leader.is_some_and(fails_clients)
     }
 
     pub(crate) fn has_working_leader(self, partition: &Partition) -> bool {

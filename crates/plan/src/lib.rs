@@ -45,7 +45,6 @@ mod merge;
 mod placement;
 mod plan;
 mod planners;
-#[doc(hidden)]
 pub mod policy;
 mod reassignment;
 mod recovery;

@@ -113,6 +113,10 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Obstacle {
+    /// An unclean election would not choose this live replica, which has a better log.
+    BetterLog(BrokerId),
+    /// This broker is cut off from the controllers, and may still acknowledge writes as the leader.
+    StillServing(BrokerId),
     /// The topic was deleted or recreated.
     TopicDeleted,
     /// The topic exists, but has no partition with this index.
@@ -417,31 +421,41 @@ impl Plan {
     }
 
     /// Returns the [overridable](Obstacle::is_overridable) obstacle of the election that `change`
-    /// needs. [`Plan::step`] ignores those, but a move that is not urgent should wait for them.
-    /// `cluster` must be a [usable cluster](crate::View::usable_cluster).
-    ///
-    /// A drain does not wait if all followers lag, because their leader may be the cause.
+    /// needs. [`Plan::step`] ignores those, but a run should wait for them. `cluster` must be a
+    /// [usable cluster](crate::View::usable_cluster).
     pub fn reason_to_wait(&self, change: &Move, cluster: &Cluster) -> Option<Obstacle> {
         let Step::Change { elect: true, .. } = self.step(change, cluster) else {
             return None;
         };
-        let partition = change.locate(cluster).ok()?;
+        if self.drains_failed_leader(change, cluster) {
+            return None;
+        }
 
-        let evidence = cluster.evidence();
+        let partition = change.locate(cluster).ok()?;
         let is_drained = |id| !self.is_restore() && self.drains(id);
         let successor = self.goal(change)[0];
-        let Err(obstacle) = evidence.may_succeed(&change.topic, partition, successor, is_drained)
-        else {
-            return None;
-        };
+        let evidence = cluster.evidence();
+        evidence
+            .may_succeed(&change.topic, partition, successor, is_drained)
+            .err()
+    }
 
+    /// Whether `change` drains a leader that [must be replaced](crate::View::needs_new_leader), or
+    /// whose followers all lag, so that it may be the cause. Such a change does not wait.
+    pub fn drains_failed_leader(&self, change: &Move, cluster: &Cluster) -> bool {
+        let Some(partition) = cluster.partition(&change.topic, change.partition) else {
+            return false;
+        };
+        if self.is_restore() || !partition.leader.is_some_and(|id| self.drains(id)) {
+            return false;
+        }
+
+        let evidence = cluster.evidence();
         let mut followers = partition
             .in_sync()
             .filter(|&id| partition.leader != Some(id));
-        let is_excused = matches!(obstacle, Obstacle::Lagging(_))
-            && partition.leader.is_some_and(is_drained)
-            && followers.all(|id| evidence.lag(&change.topic, partition, id).is_some());
-        (!is_excused).then_some(obstacle)
+        evidence.needs_new_leader(partition)
+            || followers.all(|id| evidence.lag(&change.topic, partition, id).is_some())
     }
 
     fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
@@ -517,7 +531,8 @@ impl Plan {
             return Err(Obstacle::NoOtherReplica);
         }
 
-        // Demote the broker even while no other replica can take over. A strict run skips that.
+        // Demote the broker even while no other replica can take over. Only the automatic
+        // drain of a failed broker makes that change, and any other run skips it.
         let is_reordered = partition.replicas == goal;
         Ok(is_reordered || require_electable(preferred).is_ok())
     }
@@ -710,10 +725,13 @@ impl Obstacle {
             Self::BadAddress(_) => "bad_address",
             Self::NotAdmitted(_) => "not_admitted",
             Self::LinkStalled { .. } => "link_stalled",
+            Self::BetterLog(_) => "better_log",
+            Self::StillServing(_) => "still_serving",
         }
     }
 
-    /// Whether an urgent move, which is neither paced nor strict, elects the broker nevertheless.
+    /// Whether a run waits for this obstacle to end, and a [forced](crate::policy::Overrides::brokers)
+    /// broker is elected despite it.
     pub fn is_overridable(self) -> bool {
         matches!(
             self,
@@ -747,6 +765,10 @@ impl fmt::Display for Obstacle {
             Self::LinkStalled { leader, follower } => {
                 let follower = follower.map_or("a follower".into(), |id| format!("broker {id}"));
                 return write!(f, "{follower} does not replicate from broker {leader}");
+            }
+            Self::BetterLog(id) => return write!(f, "broker {id} has a better log"),
+            Self::StillServing(id) => {
+                return write!(f, "broker {id} is fenced, but still serves clients");
             }
             Self::BadAddress(id) => {
                 return write!(f, "broker {id} does not respond at its advertised address");

@@ -1,26 +1,47 @@
 //! Decides whether evidence against a new leader refuses that broker, or only causes a warning.
 //!
-//! "What klamm refuses" in `docs/guides/safety.md` states [`Command::refuses`] as four rules and
-//! their exceptions, and so does its test. This module is only for `klamm-client` and `klamm-cli`.
+//! One table holds for every command that gives a broker leadership or approves a stop. "What klamm
+//! refuses" in `docs/guides/safety.md` states it for operators.
 
-/// A command that gives brokers leadership, with its protective flags.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// A preferred leader election, or the execution of a plan.
-    Move { pace: bool, strict: bool },
-    /// A rolling restart.
-    Roll { expect: bool, strict: bool },
-    /// The execution of a reassignment.
-    Reassignment { strict: bool },
-    /// The check of a stop, after which the controller elects the successors.
-    CheckStop { strict: bool },
+use std::collections::BTreeSet;
+
+use klamm_protocol::BrokerId;
+
+use crate::Expectations;
+
+/// What the operator has accepted for one run. The default accepts nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Overrides {
+    /// The settings in which a new leader may differ from the present one, as with `--expect`.
+    pub keys: Expectations,
+    /// The listeners that may be broken or missing, as with `--exclude-listener`.
+    pub listeners: BTreeSet<String>,
+    /// The brokers that may lead despite a gap, a lag, a stalled link, a failed trial or a failed
+    /// read, as with `--force-broker`. They have no trial, and no run waits for them to recover.
+    pub brokers: BTreeSet<BrokerId>,
 }
 
-/// What a comparison with the present leaders has found out about a broker.
+/// How a run applies the table.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    /// Whether a read that is ruled out refuses the broker too.
+    pub strict: bool,
+    /// What the operator has accepted.
+    pub overrides: Overrides,
+    /// Whether the present leaders [must be replaced](crate::View::needs_new_leader), so that a
+    /// refusal would prolong an outage.
+    pub is_urgent: bool,
+}
+
+/// What a comparison with the present leaders has found out about a broker. A comparison omits the
+/// settings and the listeners that the [`Overrides`] name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
     /// Its defaults would delete or reject records.
     HarmfulSetting,
+    /// A listener that works on the present leaders is broken or missing.
+    BrokenListener,
     /// It has a wide [`Gap`](crate::Gap). That includes one under its defaults if the topic's configs
     /// were not read: on a healthy broker, that ends within minutes, but a deletion is permanent.
     WideGap,
@@ -30,57 +51,27 @@ pub enum Evidence {
     RecordedRefusal,
     /// It has a wide gap after a failed or repeated restart, or any gap after an unobserved one.
     GapAfterRestart,
-    /// A request for settings or logs has failed.
+    /// A request for settings or logs keeps failing on a broker that responds.
     Unreadable,
     /// The user may not read the brokers' settings.
     DeniedSettings,
-    /// The comparison of logs needs a request that the user may not send, or that the brokers lack.
-    DeniedLogs,
-    /// A listener that works on the present leaders is broken or missing.
-    BrokenListener,
+    /// Another permission, the brokers' version or this client's network rules out a read.
+    RuledOut,
 }
 
-impl Command {
-    /// The move that refuses no broker, and thus overrides the refusal of any other command.
-    pub const OVERRIDE: Self = Self::Move {
-        pace: false,
-        strict: false,
-    };
-
-    /// Whether `evidence` refuses the broker. Otherwise, it causes at most a warning.
-    pub fn refuses(self, evidence: Evidence) -> bool {
-        use Evidence::{
-            BrokenListener, DeniedLogs, DeniedSettings, ExcusedGap, GapAfterRestart,
-            HarmfulSetting, RecordedRefusal, Unreadable, WideGap,
-        };
-
-        match self {
-            Self::Move { pace, strict } => match evidence {
-                RecordedRefusal => pace || strict,
-                HarmfulSetting | WideGap | Unreadable => strict,
-                // An unpaced move requires no permission to read, and probes no listener.
-                DeniedSettings | DeniedLogs | BrokenListener => pace && strict,
-                ExcusedGap | GapAfterRestart => false,
-            },
-            Self::Roll { expect, strict } => match evidence {
-                RecordedRefusal | GapAfterRestart => true,
-                HarmfulSetting | WideGap => expect || strict,
-                Unreadable => strict,
-                DeniedSettings | DeniedLogs => expect && strict,
-                // A roll compares a node's listeners with those from before its restart instead.
-                ExcusedGap | BrokenListener => false,
-            },
-            Self::Reassignment { strict } => match evidence {
-                HarmfulSetting | WideGap | RecordedRefusal | BrokenListener => true,
-                Unreadable | DeniedSettings | DeniedLogs => strict,
-                ExcusedGap | GapAfterRestart => false,
-            },
-            Self::CheckStop { strict } => match evidence {
-                HarmfulSetting | WideGap | Unreadable | DeniedLogs => strict,
-                // A check does not require DESCRIBE_CONFIGS on the cluster.
-                DeniedSettings => false,
-                ExcusedGap | RecordedRefusal | GapAfterRestart | BrokenListener => false,
-            },
+impl Rules {
+    /// Whether `evidence` refuses `broker`. Otherwise, it causes a warning.
+    pub fn refuses(&self, evidence: Evidence, broker: BrokerId) -> bool {
+        match evidence {
+            // These are the only refusals that hold during an outage, and for a forced broker.
+            Evidence::HarmfulSetting | Evidence::GapAfterRestart => true,
+            _ if self.is_urgent => false,
+            Evidence::BrokenListener => true,
+            Evidence::WideGap | Evidence::RecordedRefusal | Evidence::Unreadable => {
+                !self.overrides.brokers.contains(&broker)
+            }
+            Evidence::DeniedSettings | Evidence::RuledOut => self.strict,
+            Evidence::ExcusedGap => false,
         }
     }
 }

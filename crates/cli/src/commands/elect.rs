@@ -6,8 +6,6 @@
 
 mod advice;
 mod args;
-mod better_replicas;
-mod deletions;
 mod execute;
 mod failure;
 mod file;

@@ -7,8 +7,8 @@
 //! A command also repeats the run's [topic flags](topics), and gets a [further
 //! address](require_server) if the given ones may be down when it is pasted.
 //!
-//! Planned work is printed only in its safe form, by [`planned`], [`planned_within`] and
-//! [`restore`].
+//! Planned work also keeps the run's [policy flags](set_policy_flags), through [`planned`],
+//! [`planned_within`] and [`restore`].
 //!
 //! [`klamm`] and [`kafka`] build a command for a line of its own. Prose puts a klamm command in
 //! single quotes, and the functions that print prose pass it through [`complete`].
@@ -46,6 +46,7 @@ const FOR_ANY_NODE: [&str; 3] = ["elect", "history", "quorum"];
 /// A process operates on at most one cluster.
 static CONNECTION: Mutex<Option<Connection>> = Mutex::new(None);
 static TOPICS: OnceLock<TopicFlags> = OnceLock::new();
+static POLICY_FLAGS: OnceLock<Vec<String>> = OnceLock::new();
 
 /// How this run reaches its cluster.
 pub(crate) struct Connection {
@@ -68,6 +69,12 @@ pub(crate) fn set_connection(new: Connection) {
 /// Records the topic flags for all later commands.
 pub(crate) fn set_topics(topics: TopicFlags) {
     TOPICS.get_or_init(|| topics);
+}
+
+/// Records this run's `--strict`, `--no-pace`, `--expect` and `--exclude-listener` for all later
+/// planned work. `--force-broker` accepts one loss, so no command repeats it.
+pub(crate) fn set_policy_flags(flags: Vec<String>) {
+    POLICY_FLAGS.get_or_init(|| flags);
 }
 
 /// Adds the first of these broker addresses to all later commands, unless they have any of them.
@@ -100,7 +107,14 @@ pub(crate) fn for_all_topics(args: &str) -> String {
 
 /// Like [`klamm`], for planned work that moves leaders.
 pub(crate) fn planned(args: &str) -> String {
-    klamm(&format!("{args} --pace --strict"))
+    let mut args = args.to_owned();
+    for flag in POLICY_FLAGS.get().into_iter().flatten() {
+        // `args` may repeat this run's flags already.
+        if !format!("{args} ").contains(&format!(" {flag} ")) {
+            args += &format!(" {flag}");
+        }
+    }
+    klamm(&args)
 }
 
 /// Builds the command that undoes the plan at `path`.
@@ -115,13 +129,10 @@ pub(crate) fn planned_within(
     pause: Option<Duration>,
     wait: Option<Duration>,
 ) -> String {
-    args.extend(batch_size.map(|it| format!(" --batch-size {it}")));
-    args.extend(wait.map(|it| format!(" --wait {}", Shown(it))));
-    match pause {
-        // This flag conflicts with --pace.
-        Some(pause) => klamm(&format!("{args} --pause {} --strict", Shown(pause))),
-        None => planned(&args),
-    }
+    args.extend(batch_size.map(|size| format!(" --batch-size {size}")));
+    args.extend(pause.map(|pause| format!(" --pause {}", Shown(pause))));
+    args.extend(wait.map(|wait| format!(" --wait {}", Shown(wait))));
+    planned(&args)
 }
 
 /// Formats a flag for a shell, on one line.

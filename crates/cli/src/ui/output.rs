@@ -83,11 +83,6 @@ impl Output {
         }
     }
 
-    /// Whether standard error is a terminal.
-    pub(crate) fn talks_to_terminal(&self) -> bool {
-        self.stderr_is_terminal
-    }
-
     /// Whether standard error supports redrawing in place.
     pub(crate) fn can_redraw(&self) -> bool {
         let size = terminal_size::terminal_size_of(io::stderr());

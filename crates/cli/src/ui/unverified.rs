@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use clap::{Arg, Args};
+use clap::Args;
 use klamm_plan::Unverified;
 
 use crate::ui::errors::Problem;
@@ -41,22 +41,6 @@ impl StrictArgs {
                 .next("remove the causes above, and repeat this command"),
         )
     }
-}
-
-/// Gives `--strict` the help of a command that moves leaders, which must agree with "What klamm
-/// refuses" in `docs/guides/safety.md`. `remark` is the paragraph that only this command needs.
-pub(crate) fn describe_strict(arg: Arg, remark: Option<&str>) -> Arg {
-    const SUMMARY: &str = "Refuse a harmful new leader, and fail at any \"not verified\" warning";
-    const RULES: &str = "A broker is harmful if its defaults would delete or reject records, or if \
-        it lacks over a segment of old records. A narrower gap normally only causes a warning, \
-        although the election deletes those records. A broker whose partitions are idle is elected \
-        untested, and a note never fails a command. See docs/guides/safety.md.";
-
-    let mut long_help = format!("{SUMMARY}.\n\n{RULES}");
-    if let Some(remark) = remark {
-        long_help += &format!("\n\n{remark}");
-    }
-    arg.help(SUMMARY).long_help(long_help)
 }
 
 /// Prints a "not verified" warning for each item.

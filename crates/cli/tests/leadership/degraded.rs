@@ -85,7 +85,9 @@ async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced()
 
     let mut plan = klamm_plan::transfer(&snapshot, "t", 0, BrokerId(1)).unwrap();
     plan.begin_apply(&snapshot).unwrap();
-    let mut executor = Executor::new(&f.admin, plan, snapshot);
+    let outdated = klamm_plan::View::new(snapshot);
+    let read_at = Instant::now() - std::time::Duration::from_secs(1);
+    let mut executor = Executor::with_view(&f.admin, plan, outdated, read_at);
     executor.run(Default::default(), |_| {}).await.unwrap();
     let obstacle = Obstacle::Faulty(BrokerId(1), BrokerStatus::Silent);
     assert_eq!(executor.finish().outcomes, [Outcome::Skipped(obstacle)]);
@@ -215,7 +217,7 @@ async fn dry_run_predicts_reassignments_that_the_controller_will_reject() {
     cordoned.log_dirs.as_mut().unwrap()[0].is_cordoned = true;
     let plan = klamm_plan::drain(&view.cluster, &[BrokerId(1)].into(), &[].into(), None).unwrap();
     let outcomes = Executor::with_view(&f.admin, plan, view, Instant::now())
-        .forecast()
+        .forecast(&Default::default())
         .outcomes;
     let [Outcome::Changed, Outcome::Failed(error)] = &outcomes[..] else {
         panic!("{outcomes:?}");

@@ -1,8 +1,8 @@
 //! Decides whether a broker may be given leadership. A broker is admitted if both of these hold:
 //!
 //! 1. [`screen()`] has no finding that [the policy](klamm_plan::policy) refuses. This compares the
-//!    settings and the logs of each new leader, in a paced or strict command, a roll or a
-//!    reassignment. Other moves, a recovery and a take-back screen no broker.
+//!    settings and the logs of each new leader, in every move, roll and reassignment.
+//!    A recovery and a take-back screen no broker.
 //! 2. It needs no trial, or [`admit`] admits it. That takes listeners without a refused finding,
 //!    and a trial that it passes. A trial that can have no result, for example because nothing is
 //!    being written, admits it as untested, unless there is a [`Doubt`] about it. `untested` lists
@@ -12,8 +12,8 @@
 //! the run has completed one trial, or for a broker that has failed. A `--settle` below 10 s
 //! disables the test of the producers, and shortens the idle test unless there is a doubt.
 //!
-//! Any other broker needs no trial in an unpaced run, as the successor of a failed leader, or if
-//! the command [vouches for it](Terms::admitted). Neither does a
+//! Any other broker needs no trial if it is [forced](Terms::forced), as the successor of a failed
+//! leader, or if the command [vouches for it](Terms::admitted). Neither does a
 //! [proven leader](View::proven_leaders), unless it has [failed before](Terms::failed) or
 //! [`standing`] doubts it. Having joined the ISRs is no proof: a follower opens the connection, so
 //! that shows only that it can reach the others.
@@ -51,11 +51,10 @@ mod watch;
 
 use std::time::Duration;
 
-use klamm_plan::policy::Evidence;
 use klamm_plan::{Cluster, Partition, View};
 
-pub(super) use self::compare::{Accepted, Finding, Part, Role, compare, is_retention, logs};
 use self::compare::{Comparison, compare_listeners};
+pub(super) use self::compare::{Finding, Part, Role, compare, is_retention, logs};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords, PossibleLoss};
@@ -121,8 +120,6 @@ pub(super) trait Command {
 
 /// What an admission is doing.
 pub(super) enum Progress<'a> {
-    /// This step has found a difference that does not defer the broker.
-    Differs(AdmissionStep),
     /// The trial of this partition has no result yet.
     Watching(&'a TopicPartition),
     /// The partition is being taken back to this state, or may have it because that has failed.
@@ -146,30 +143,17 @@ pub(super) async fn admit<C: Command>(
     if let Some(policy) = &candidate.policy {
         let (comparison, suspicion) =
             probe_listeners(admin, view, &candidate, policy, &search).await;
-        let decision = comparison.decide(candidate.broker, policy.command);
+        let decision = comparison.decide(candidate.broker, &policy.rules);
         if !decision.is_admitted() {
             return Ok(Some(decision));
         }
         warnings = decision.warnings;
 
-        let mut has_tolerated_difference = comparison
-            .findings
-            .iter()
-            .any(|finding| matches!(finding, Finding::Listener { .. }));
         if let Some(suspicion) = suspicion {
             // The inter-broker listener appears broken. The trial must not wait for steady traffic,
             // because the ISRs of any partitions that the broker leads will soon shrink.
             candidate.tests_producers = false;
-
-            if policy.refuses(Evidence::BrokenListener) {
-                candidate.doubt = Some(Doubt::Suspicion(suspicion.to_string()));
-            } else {
-                has_tolerated_difference = true;
-                warnings.push(suspicion.to_string());
-            }
-        }
-        if has_tolerated_difference {
-            command.report(Progress::Differs(AdmissionStep::Listeners));
+            candidate.doubt = Some(Doubt::Suspicion(suspicion.to_string()));
         }
     }
 
@@ -178,6 +162,31 @@ pub(super) async fn admit<C: Command>(
         warnings,
         ..admission
     }))
+}
+
+/// Admits a [forced](Terms::forced) `broker` to its `partitions`, unless a listener is broken.
+pub(super) async fn admit_forced(
+    admin: &Admin,
+    view: &View,
+    broker: BrokerId,
+    partitions: Vec<TopicPartition>,
+    policy: Option<&Policy>,
+) -> Admission {
+    let mut warnings = Vec::new();
+    if let Some(Policy { rules, .. }) = policy {
+        let incoming = [(broker, partitions)].into();
+        let comparison = compare_listeners(admin, view, &incoming, &rules.overrides, None);
+        let decision = Box::pin(comparison).await.decide(broker, rules);
+        if !decision.is_admitted() {
+            return decision;
+        }
+        warnings = decision.warnings;
+    }
+
+    Admission {
+        warnings,
+        ..Admission::new(broker, AdmissionResult::Untested, "it is forced")
+    }
 }
 
 /// Compares the listeners of `candidate` with those of the present leaders. The finding about the
@@ -198,7 +207,7 @@ async fn probe_listeners(
 
     let incoming = [(candidate.broker, candidate.partitions.clone())].into();
     let tested = tested.as_deref();
-    let comparison = compare_listeners(admin, view, &incoming, &policy.accepted, tested);
+    let comparison = compare_listeners(admin, view, &incoming, &policy.rules.overrides, tested);
     let mut comparison = Box::pin(comparison).await;
 
     let is_tested = |finding: &Finding| match finding {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_plan::{FindingKind, Obstacle};
 
-use super::{AdmissionStep, Pacing};
+use super::Pacing;
 use crate::BrokerId;
 
 /// A progress notification.
@@ -71,17 +71,6 @@ pub enum Event {
         /// The broker.
         broker: BrokerId,
     },
-    /// A broker differs from the present leaders, and the run continues because it is not strict.
-    /// [`Admission::warnings`](super::Admission::warnings) will have the details.
-    #[non_exhaustive]
-    Differs {
-        /// The broker.
-        broker: BrokerId,
-        /// The step that has found the difference.
-        step: AdmissionStep,
-        /// The key of a setting that differs.
-        key: Option<&'static str>,
-    },
     /// A broker is [tested](super::Admission) as the leader of one partition. A run that is
     /// cancelled before [`Self::TrialEnded`] can leave that partition with a broken leader.
     #[non_exhaustive]
@@ -98,7 +87,8 @@ pub enum Event {
         /// The broker.
         broker: BrokerId,
     },
-    /// The logs of a new leader cannot be verified yet, and execution waits to compare them again.
+    /// The settings or the logs of a new leader cannot be verified yet, and execution waits to
+    /// compare them again.
     #[non_exhaustive]
     AwaitingLogs {
         /// The broker.

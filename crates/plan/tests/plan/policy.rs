@@ -1,80 +1,59 @@
-//! The policy is the four rules of "What klamm refuses" in the manual, with their exceptions.
+//! The table of "What klamm refuses" in `docs/guides/safety.md`.
 
-use klamm_plan::policy::Command::{self, CheckStop, Move, Reassignment, Roll};
-use klamm_plan::policy::Evidence;
+use klamm_plan::BrokerId;
+use klamm_plan::policy::{Evidence, Rules};
 
-/// Requires that `evidence` refuses a broker in exactly the commands that `rule` selects. `rule`
-/// also receives whether the command is strict.
-fn assert_rule(evidence: Evidence, rule: impl Fn(Command, bool) -> bool) {
-    for (flag, strict) in [(false, false), (false, true), (true, false), (true, true)] {
-        for command in [
-            Move { pace: flag, strict },
-            Roll {
-                expect: flag,
-                strict,
-            },
-            Reassignment { strict },
-            CheckStop { strict },
-        ] {
-            let is_refused = command.refuses(evidence);
-            assert_eq!(
-                is_refused,
-                rule(command, strict),
-                "{command:?}: {evidence:?}"
-            );
-        }
+const BROKER: BrokerId = BrokerId(2);
+
+const EVIDENCE: [Evidence; 9] = [
+    Evidence::HarmfulSetting,
+    Evidence::GapAfterRestart,
+    Evidence::BrokenListener,
+    Evidence::WideGap,
+    Evidence::RecordedRefusal,
+    Evidence::Unreadable,
+    Evidence::DeniedSettings,
+    Evidence::RuledOut,
+    Evidence::ExcusedGap,
+];
+
+fn refused(rules: &Rules) -> Vec<Evidence> {
+    let is_refused = |&evidence: &Evidence| rules.refuses(evidence, BROKER);
+    EVIDENCE.into_iter().filter(is_refused).collect()
+}
+
+#[test]
+fn default_refuses_harm_and_failed_reads() {
+    assert_eq!(refused(&Rules::default()), EVIDENCE[..6]);
+}
+
+#[test]
+fn strict_also_refuses_a_read_that_is_ruled_out() {
+    let rules = Rules {
+        strict: true,
+        ..Default::default()
+    };
+    assert_eq!(refused(&rules), EVIDENCE[..8]);
+}
+
+#[test]
+fn forcing_covers_one_broker_but_neither_its_settings_nor_its_listeners() {
+    let mut rules = Rules::default();
+    rules.overrides.brokers.insert(BrokerId(3));
+    assert_eq!(refused(&rules), EVIDENCE[..6]);
+
+    rules.overrides.brokers.insert(BROKER);
+    assert_eq!(refused(&rules), EVIDENCE[..3]);
+}
+
+#[test]
+fn replacement_of_a_failed_leader_is_refused_only_for_proven_harm() {
+    for strict in [false, true] {
+        let rules = Rules {
+            strict,
+            is_urgent: true,
+            ..Default::default()
+        };
+        assert_eq!(refused(&rules), EVIDENCE[..2]);
     }
-}
-
-#[test]
-fn narrow_gap_only_warns() {
-    assert_rule(Evidence::ExcusedGap, |_, _| false);
-}
-
-#[test]
-fn only_strict_refuses_a_failed_comparison() {
-    assert_rule(Evidence::Unreadable, |_, strict| strict);
-}
-
-#[test]
-fn reassignment_and_declared_roll_refuse_harm_without_strict() {
-    for harm in [Evidence::HarmfulSetting, Evidence::WideGap] {
-        assert_rule(harm, |command, strict| {
-            strict || matches!(command, Reassignment { .. } | Roll { expect: true, .. })
-        });
-    }
-}
-
-#[test]
-fn only_the_override_ignores_a_recorded_refusal() {
-    // A check has no file.
-    assert_rule(Evidence::RecordedRefusal, |command, _| {
-        command != Command::OVERRIDE && !matches!(command, CheckStop { .. })
-    });
-}
-
-#[test]
-fn missing_permission_takes_a_second_flag() {
-    for denial in [Evidence::DeniedSettings, Evidence::DeniedLogs] {
-        assert_rule(denial, |command, strict| match command {
-            Move { pace: flag, .. } | Roll { expect: flag, .. } => flag && strict,
-            Reassignment { .. } => strict,
-            CheckStop { .. } => strict && denial == Evidence::DeniedLogs,
-        });
-    }
-}
-
-#[test]
-fn broken_listener_refuses_in_a_reassignment_and_a_paced_strict_move() {
-    assert_rule(Evidence::BrokenListener, |command, strict| match command {
-        Move { pace, .. } => pace && strict,
-        _ => matches!(command, Reassignment { .. }),
-    });
-}
-
-#[test]
-fn gap_after_a_restart_stops_every_roll() {
-    assert_rule(Evidence::GapAfterRestart, |command, _| {
-        matches!(command, Roll { .. })
-    });
 }

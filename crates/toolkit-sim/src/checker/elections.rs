@@ -172,7 +172,6 @@ impl ElectionRules {
             }
         }
         if self.is_paced
-            && self.is_strict
             && let Some(defect) = node.memory.defect
             && cluster.defective_broker() == Some(id)
             && defect.shows_in_comparison()

@@ -47,32 +47,28 @@ impl Operator {
         }
         let mut exit = self.elect_once(spec).await;
         if exit.is_err() && matches!(self.scenario.cluster.defect, Some((_, BadChange::Compacts))) {
-            exit = self.override_refusal().await;
+            exit = self.override_refusal(spec).await;
         }
         self.require("elect", exit);
         self.world.check(Checker::check_replica_order);
     }
 
-    /// No offset shows that a compacted log has been copied again, so only a plain run elects it.
-    async fn override_refusal(&self) -> Exit {
+    /// No offset shows that a compacted log has been copied again, so the operator forces the broker.
+    async fn override_refusal(&self, spec: ElectSpec) -> Exit {
+        let mut options = self.wave_options();
+        let forced = self.scenario.cluster.defect.map(|(broker, _)| broker);
+        options.overrides.brokers.extend(forced);
+
         self.world.checker().election_rules = Default::default();
-        let elect = async |admin: &Admin| {
-            let mut election = Election::new(admin, ElectionType::Preferred);
-            election
-                .elect(&WholeCluster, WaveOptions::default(), drop)
-                .await?;
-            self.world
-                .check(|checker, cluster| checker.check_elected(cluster, |_, _| true));
-            Ok(())
-        };
-        self.execute("elect (unpaced)", elect).await
+        let elect = async |admin: &Admin| self.elect_preferred(admin, spec, options.clone()).await;
+        self.execute("elect (forced)", elect).await
     }
 
     pub(super) async fn elect_once(&self, spec: ElectSpec) -> Exit {
-        self.set_election_rules(self.scenario.pace || self.scenario.strict, BTreeSet::new());
+        self.set_election_rules(BTreeSet::new());
         self.world.checker().election_rules.takes_back &= spec.has_plan;
         self.execute("elect", async |admin| {
-            self.elect_preferred(admin, spec).await
+            self.elect_preferred(admin, spec, self.wave_options()).await
         })
         .await
     }
@@ -93,19 +89,23 @@ impl Operator {
         });
     }
 
-    async fn elect_preferred(&self, admin: &Admin, spec: ElectSpec) -> Exit {
+    fn wave_options(&self) -> WaveOptions {
         let mut options = WaveOptions::default();
         options.pace = self.scenario.pace;
         options.strict = self.scenario.strict;
         options.batch_size = self.scenario.batch_size;
         options.clock = wall_clock;
+        options
+    }
+
+    async fn elect_preferred(&self, admin: &Admin, spec: ElectSpec, options: WaveOptions) -> Exit {
         let mut election = Election::new(admin, ElectionType::Preferred);
         if spec.has_plan {
             election = election.with_plan_file(PlanFile::open(&self.plan_file)?);
         }
         let result = election.elect(&WholeCluster, options, drop).await;
         self.drained.replace(election.drained());
-        self.note_unverified(election.unverified());
+        self.note_unverified(&election.unverified());
         self.note_admissions(election.admissions());
         self.world.check(Checker::check_taken_back);
         self.check_drain_reasons(&election);

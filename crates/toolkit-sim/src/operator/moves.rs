@@ -23,7 +23,7 @@ impl Operator {
     /// The way back from an unfinished restore is to drain again.
     pub(super) async fn drain_and_restore(&self) {
         loop {
-            self.set_election_rules(true, self.scenario.nodes.clone());
+            self.set_election_rules(self.scenario.nodes.clone());
             if self
                 .complete("drain", async |admin| self.drain(admin).await)
                 .await
@@ -32,7 +32,7 @@ impl Operator {
             } else if !self.plan_file.exists() {
                 return self.world.check(Checker::check_replica_order);
             }
-            self.set_election_rules(true, BTreeSet::new());
+            self.set_election_rules(BTreeSet::new());
             if self.restore(&self.scenario.nodes).await {
                 return;
             }
@@ -40,13 +40,13 @@ impl Operator {
     }
 
     pub(super) async fn drain_once(&self) -> Exit {
-        self.set_election_rules(true, self.scenario.nodes.clone());
+        self.set_election_rules(self.scenario.nodes.clone());
         self.execute("drain", async |admin| self.drain(admin).await)
             .await
     }
 
     pub(super) async fn restore_once(&self) -> Exit {
-        self.set_election_rules(true, BTreeSet::new());
+        self.set_election_rules(BTreeSet::new());
         let restore = async |admin: &Admin| self.restore_plan(admin, &BTreeSet::new()).await;
         self.execute("restore", restore).await
     }
@@ -64,7 +64,7 @@ impl Operator {
             if !self.complete("balance", balance).await && !self.plan_file.exists() {
                 return self.world.check(Checker::check_replica_order);
             }
-            self.set_election_rules(true, BTreeSet::new());
+            self.set_election_rules(BTreeSet::new());
             if self.restore(&BTreeSet::new()).await {
                 return;
             }
@@ -80,12 +80,12 @@ impl Operator {
         .await
     }
 
-    pub(super) fn set_election_rules(&self, reads_view: bool, drained: BTreeSet<BrokerId>) {
+    pub(super) fn set_election_rules(&self, drained: BTreeSet<BrokerId>) {
         self.world.checker().election_rules = ElectionRules {
-            reads_view,
-            is_careful: self.scenario.pace || self.scenario.strict,
-            is_paced: self.scenario.pace,
-            takes_back: self.scenario.pace,
+            reads_view: true,
+            is_careful: true,
+            is_paced: true,
+            takes_back: true,
             is_strict: self.scenario.strict,
             drained,
             ..Default::default()
@@ -93,9 +93,9 @@ impl Operator {
     }
 
     fn set_balance_rules(&self) {
-        self.set_election_rules(true, BTreeSet::new());
+        self.set_election_rules(BTreeSet::new());
         let is_weighted = self.scenario.sample.is_some();
-        self.world.checker().election_rules.keeps_drains = self.scenario.strict && is_weighted;
+        self.world.checker().election_rules.keeps_drains = is_weighted;
     }
 
     async fn drain(&self, admin: &Admin) -> Exit {

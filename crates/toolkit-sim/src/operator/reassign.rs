@@ -35,7 +35,7 @@ impl Operator {
     /// cancel it first, or else to execute the rollback file at once.
     pub(super) async fn reassign(&self, placement: Placement) {
         let targets = self.targets(placement);
-        self.set_election_rules(true, [].into());
+        self.set_election_rules([].into());
         {
             let mut checker = self.world.checker();
             // A reassignment lowers the min ISR of a topic that cannot spare a replica.

@@ -2,7 +2,7 @@ use std::path::Path;
 
 use klamm_client::leadership::{Admission, LeadershipError, Outcome};
 use klamm_client::{ClientError, ElectLeadersError};
-use klamm_plan::{BrokerId, Cluster, Partition, Plan};
+use klamm_plan::{BrokerId, Cluster, Obstacle, Partition, Plan};
 
 use super::args::ElectionType;
 use super::failure::Failure;
@@ -189,6 +189,16 @@ fn advice_for_code(code: i16) -> &'static str {
 /// requests that got no response, and requests that were never sent.
 pub(crate) fn advice(outcome: &Outcome) -> String {
     let advice = match outcome {
+        Outcome::Skipped(Obstacle::BetterLog(_)) => {
+            "Kafka would elect the first live replica, and the better log would be truncated to \
+             match it. Run 'klamm recover', which elects the best one. To accept the loss instead, \
+             repeat this command with --force-broker and the first live replica."
+        }
+        Outcome::Skipped(Obstacle::StillServing(_)) => {
+            "The election would discard the writes that this broker still acknowledges. Reconnect \
+             it to the controllers, or stop it and run 'klamm recover'. To accept the loss instead, \
+             repeat this command with --force-broker and the first live replica."
+        }
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),
         Outcome::Failed(error) => advice_for_code(error.code.0),
         Outcome::Unknown => {
@@ -256,8 +266,6 @@ fn ids(ids: &[BrokerId]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use klamm_plan::Obstacle;
-
     use super::*;
     use crate::connect::testing::cluster;
 

@@ -1,28 +1,26 @@
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args, ValueEnum};
+use clap::{Args, ValueEnum};
 
 use crate::connect::ConnectionArgs;
 use crate::engines::leadership::{ExecutionArgs, PaceArgs};
+use crate::ui::overrides::OverrideArgs;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
-use crate::ui::unverified::describe_strict;
-
-const STRICT_REMARK: &str =
-    "The command also stops if the cluster gets worse, as with --stop-if-degraded.";
 
 /// Elect partition leaders.
 ///
 /// Accepts the flags and files of Apache Kafka's kafka-leader-election.sh. Select partitions with
 /// exactly one of --topic, --all-topic-partitions and --path-to-json-file.
+///
+/// A preferred election refuses a broker that would delete or reject records, tests a restarted one
+/// with one partition, and moves leaders gradually. An unclean election skips a partition for which
+/// 'klamm recover' would keep more records.
 #[derive(Clone, Debug, Args)]
-#[command(group = ArgGroup::new("gradual").args(["batch_size", "pace"]).multiple(true))]
-#[command(mut_arg("strict", |arg| describe_strict(arg, Some(STRICT_REMARK))))]
 #[command(after_long_help = "\
 More examples:
   All partitions of some topics (quote patterns, or the shell expands them):
-    klamm elect --bootstrap-server kafka-1:9092 --pace --strict \\
-        --plan elect.json --topic 'orders.*' --topic payments
+    klamm elect --bootstrap-server kafka-1:9092 --topic 'orders.*' --topic payments
 
   One leaderless partition, accepting that records may be lost:
     klamm elect --bootstrap-server kafka-1:9092 --election-type unclean \\
@@ -79,9 +77,9 @@ pub(crate) struct ElectArgs {
     ///
     /// With --dry-run, this saves the election for 'klamm apply' instead.
     ///
-    /// With --pace, a broker that fails its test as a leader is drained, and the file then has that
-    /// drain. The command exits with 1 until 'klamm restore' has undone it. The file also records
-    /// a broker that --strict refuses for its retention, so that later runs accept no gap in its logs.
+    /// A broker that fails its trial is then drained, and the file has that drain. The command exits
+    /// with 1 until 'klamm restore' has undone it. The file also records a broker that is refused
+    /// for its retention, so that later runs accept no gap in its logs.
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
 
@@ -94,21 +92,19 @@ pub(crate) struct ElectArgs {
     /// Verify the cluster around each wave, and stop if it gets worse.
     ///
     /// Stops if a broker fails, a partition goes offline or an ISR shrinks, and before a wave that
-    /// would elect a dead, stale or hung broker. Requires --pace or --batch-size.
-    #[arg(long, requires = "gradual", help_heading = "Execution")]
+    /// would elect a dead, stale or hung broker.
+    #[arg(long, help_heading = "Execution")]
     pub(crate) stop_if_degraded: bool,
 
+    /// Fail at any "not verified" warning, and stop if the cluster gets worse.
+    ///
+    /// By default, evidence that a permission, a firewall or a broker's version rules out only
+    /// causes that warning. A strict election leaves out the topics that the user may not describe.
     #[arg(long, help_heading = "Execution")]
     pub(crate) strict: bool,
 
-    /// Do not compare this listener of a new leader with the present leaders'. May be repeated.
-    #[arg(
-        long,
-        value_name = "NAME",
-        requires = "pace",
-        help_heading = "Execution"
-    )]
-    pub(crate) exclude_listener: Vec<String>,
+    #[command(flatten)]
+    pub(crate) overrides: OverrideArgs,
 
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,

@@ -6,13 +6,15 @@ use klamm_client::leadership::{Event, LeadershipError, ViewOptions, read_view};
 use klamm_plan::Cluster;
 
 use super::advice::{CHECK_ZOOKEEPER, election_problem, recorded_problem};
+use super::args::ElectionType;
 use super::report::{Report, report};
+use super::request::Scope;
 use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
-    Trials, caveats, note_backoff, note_untested, proven_leaders, refusal_problem,
-    warn_about_drains, warn_about_lag,
+    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_drains,
+    warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -31,10 +33,11 @@ impl PlannedElection<'_> {
         } = self;
         let trials = Trials::new(out);
         let result = trials.race(admin, interrupt, self.elect(&trials)).await;
+        self.warn_about_run();
 
         let mut problems = Vec::new();
         match &result {
-            Ok(Ok(()) | Err(LeadershipError::NotAdmitted(_))) => {}
+            Ok(Ok(_) | Err(LeadershipError::NotAdmitted(_))) => {}
             Ok(Err(error)) => match self.describe_partial_result(error) {
                 Some(what) => problems.push(election_problem(error, what)),
                 None => return Err(election_problem(error, "no leader was elected")),
@@ -56,14 +59,23 @@ impl PlannedElection<'_> {
             problems.extend(self.explain_refusals(latest));
         }
 
+        let mut visible_only = false;
+        if let Some(before) = &self.before
+            && self.request.scope == Scope::All
+        {
+            visible_only = match &result {
+                Ok(Ok(Some(covers_all))) => !covers_all,
+                Ok(_) => interrupt
+                    .race(self.election.may_hide_topics(before))
+                    .await
+                    .unwrap_or(true),
+                Err(_) => true,
+            };
+        }
+
         let drained = std::mem::take(&mut self.drained);
         let mut report = self.into_report(after.as_ref(), is_interrupted);
-        if report.visible_only
-            && let Some(after) = &after
-        {
-            let may_hide = interrupt.race(observe::may_hide_topics(admin, after)).await;
-            report.visible_only = may_hide.unwrap_or(true);
-        }
+        report.visible_only = visible_only;
 
         let shown = render::show(&report, args.execution.output, out);
         warn_about_drains(&drained, out);
@@ -79,11 +91,9 @@ impl PlannedElection<'_> {
         })
     }
 
-    async fn elect(&mut self, trials: &Trials<'_>) -> Result<(), LeadershipError> {
-        if self.request.uses_null_list() {
-            return self.election.run_all(&self.partitions).await;
-        }
-
+    /// Returns whether the election has covered the whole cluster, if it has looked for hidden
+    /// topics.
+    async fn elect(&mut self, trials: &Trials<'_>) -> Result<Option<bool>, LeadershipError> {
         let mut options = self.request.wave_options();
         if self.request.stop_if_degraded {
             options.baseline = self.before.clone();
@@ -102,12 +112,29 @@ impl PlannedElection<'_> {
             }
             trials.show(event, &mut progress);
         };
-        let result = self.election.run(&self.partitions, options, notify).await;
 
-        unverified::warn(self.election.unverified(), out);
-        warn_about_lag(self.election.lagging_leaders(), out);
-        note_untested(self.election.admissions(), out);
-        result
+        let Some(before) = &self.before else {
+            if self.request.scope == Scope::All {
+                self.election.run_all().await?;
+            } else {
+                self.election
+                    .run_unchecked(&self.partitions, options, notify)
+                    .await?;
+            }
+            return Ok(None);
+        };
+
+        self.election.run(&self.partitions, options, notify).await?;
+        if !self.request.includes_hidden_topics() {
+            return Ok(None);
+        }
+        self.election.elect_hidden(before).await.map(Some)
+    }
+
+    fn warn_about_run(&self) {
+        unverified::warn(&self.election.unverified(), self.out);
+        warn_about_lag(self.election.lagging_leaders(), self.out);
+        note_untested(self.election.admissions(), self.out);
     }
 
     /// Says how far the election got before `error`. Returns `None` if it has nothing to report.
@@ -131,8 +158,7 @@ impl PlannedElection<'_> {
     /// Explains a signal that arrived before any partition had a result.
     fn explain_early_signal(&self, by: Interrupted) -> Problem {
         // A read of the cluster precedes the first request.
-        let reads_first = self.request.stop_if_degraded || self.request.checks_leaders();
-        if reads_first && !self.partitions.is_empty() {
+        if self.before.is_some() && !self.partitions.is_empty() {
             return Problem::interrupted(by, UNCHANGED);
         }
 
@@ -193,11 +219,9 @@ impl PlannedElection<'_> {
 
         let mut report = report(self.request, outcomes, before, after, is_interrupted);
         report.admissions = admissions.iter().map(Into::into).collect();
-        if self.request.pace {
+        if self.request.election == ElectionType::Preferred {
             proven.extend(before.into_iter().flat_map(proven_leaders));
             report.add_caveats(&proven, &admissions);
-        } else {
-            report.caveats = caveats(&admissions, &[].into());
         }
         report
     }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::{Election, observe, observe_with_elr};
-use klamm_client::{Admin, ConfigResource, DescribeConfigsOptions, TopicSelection};
+use klamm_client::{Admin, TopicSelection};
 use klamm_plan::{BrokerId, Cluster};
 use tokio::time::timeout;
 
+use super::args::ElectionType;
 use super::request::Request;
 use crate::connect::{Target, client_problem};
 use crate::ui::errors::Problem;
@@ -18,10 +19,6 @@ use crate::ui::unverified;
 
 /// The timeout for fetching the resulting leaders after a signal has interrupted the election.
 const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The authorizer decides only about a caveat, so a hung broker must not hold up the report.
-const AUTHORIZER_TIMEOUT: Duration = Duration::from_secs(2);
-const AUTHORIZER: &str = "authorizer.class.name";
 
 /// Returns the selected topics, and the brokers that appear drained. With `--wait`, this polls
 /// until the preferred replicas are in sync.
@@ -38,8 +35,11 @@ pub(super) async fn before(
     let selected = election.select(request, &options, move |event| progress.update(event));
     let selected = selected.await.map_err(problem)?;
 
-    // A strict run tests these brokers again, and reports them itself.
-    if !request.strict || request.dry_run {
+    // A run that reads a view tests these brokers again, and reports them itself.
+    let has_elections =
+        request.election == ElectionType::Preferred && !selected.partitions.is_empty();
+    let reads_view = has_elections || (request.strict && !request.dry_run);
+    if !reads_view {
         unverified::warn(&selected.unverified, out);
     }
 
@@ -86,23 +86,4 @@ pub(super) async fn after(
 pub(super) async fn after_signal(target: &Target, topics: &TopicSelection) -> Option<Cluster> {
     let observed = async { observe(&target.connect().await.ok()?, topics).await.ok() };
     timeout(FINAL_METADATA_TIMEOUT, observed).await.ok()?
-}
-
-/// Whether the metadata may omit topics. That is ruled out if a broker reports no authorizer.
-pub(super) async fn may_hide_topics(admin: &Admin, cluster: &Cluster) -> bool {
-    let class = read_authorizer(admin, cluster).await;
-    class.is_none_or(|class| !class.is_empty())
-}
-
-async fn read_authorizer(admin: &Admin, cluster: &Cluster) -> Option<String> {
-    let resources = [ConfigResource::broker(*cluster.brokers.keys().next()?)];
-    let options = DescribeConfigsOptions {
-        timeout: Some(AUTHORIZER_TIMEOUT),
-        keys: Some(vec![AUTHORIZER.into()]),
-        ..Default::default()
-    };
-
-    let described = admin.describe_configs(&resources, &options).await.ok()?;
-    let configs = described.into_values().next()?.ok()?;
-    configs.get(AUTHORIZER)?.value.as_deref().map(str::to_owned)
 }

@@ -13,7 +13,7 @@ use crate::ui::errors::{Problem, plan_problem};
 /// Saves the election as a plan file for `klamm apply`. The election's progress is not recorded in
 /// the file: an election does not reorder replicas, so `klamm restore` has nothing to undo.
 ///
-/// A paced election keeps a drain in the file instead, and elects the other brokers.
+/// A run keeps a drain in the file instead, and elects the other brokers.
 pub(super) async fn save(
     admin: &Admin,
     request: &Request,
@@ -25,8 +25,7 @@ pub(super) async fn save(
     let cluster = view.map_err(read_problem)?.for_moves().cluster;
 
     let drain = journal.stored().filter(|plan| !plan.drained().is_empty());
-    if request.pace
-        && !request.dry_run
+    if !request.dry_run
         && let Some(drain) = drain
     {
         drain.verify_cluster(&cluster).map_err(plan_problem)?;

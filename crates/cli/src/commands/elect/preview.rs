@@ -1,12 +1,13 @@
 //! Forecasts an election, in a dry run or before a prompt.
 
+use klamm_client::TopicPartition;
 use klamm_client::leadership::{Admission, Pacing};
-use klamm_plan::{Cluster, View};
+use klamm_plan::{Cluster, Obstacle, View, forecast_preferred};
 
 use super::args::ElectionType;
-use super::report::dry_run;
+use super::report::{Report, dry_run};
 use super::run::PlannedElection;
-use super::{UNCHANGED, better_replicas, deletions, observe, render};
+use super::{UNCHANGED, render};
 use crate::connect::read_problem;
 use crate::engines::leadership::{
     note_backoff, show_paced_time, warn_about_drains, warn_about_preview,
@@ -17,91 +18,23 @@ use crate::ui::unverified;
 
 impl PlannedElection<'_> {
     pub(super) async fn show_dry_run(&self) -> Result<(), Problem> {
-        let Self {
-            admin,
-            request,
-            out,
-            ..
-        } = *self;
         let before = self.before.as_ref().expect("a dry run connects to brokers");
-        if request.election == ElectionType::Unclean {
-            better_replicas::warn(admin, before, &self.partitions, out).await;
-        }
-
-        let view = if request.checks_leaders() && !self.partitions.is_empty() {
-            Some(self.election.read_view().await.map_err(read_problem)?)
+        if self.request.election == ElectionType::Unclean {
+            let forecast = self.forecast_unclean(before).await;
+            self.show_forecast(forecast, before).await?;
+        } else if self.partitions.is_empty() {
+            let forecast = dry_run(self.request, &[], before, |_| None);
+            self.show_forecast(forecast, before).await?;
         } else {
-            None
-        };
-        let admissions = self.compare_leaders(before, view.as_ref()).await;
-        let mut forecast = dry_run(
-            request,
-            &self.partitions,
-            before,
-            view.as_ref(),
-            &admissions,
-        );
-        if forecast.visible_only {
-            forecast.visible_only = observe::may_hide_topics(admin, before).await;
+            self.show_preferred(before).await?;
         }
 
-        render::show(&forecast, self.args.execution.output, out)?;
-        warn_about_drains(&self.drained, out);
-        warn_about_preview(&admissions, out);
-        self.args.pace.suggest(forecast.replaced_leaders(), out);
-
-        if let Some(view) = &view {
-            unverified::warn(&view.unverified, out);
-            if request.pace && forecast.replaced_leaders() > 0 {
-                note_backoff(Pacing::of(view), out);
-                show_paced_time(admin, view, before, &forecast.apply_to(before), out).await;
-            }
-        }
         self.show_wave_count();
         Ok(())
     }
 
-    /// Prompts before an election that may lose records.
-    pub(super) async fn confirm(&self, interrupt: &mut Interrupt) -> Result<(), Problem> {
-        match self.request.election {
-            ElectionType::Unclean => self.confirm_unclean(interrupt).await,
-            // A strict run refuses a broker that would delete records.
-            ElectionType::Preferred if self.request.strict => Ok(()),
-            ElectionType::Preferred => {
-                let confirmed = deletions::confirm(
-                    &self.election,
-                    self.request,
-                    &self.partitions,
-                    self.before.as_ref(),
-                    self.out,
-                );
-                interrupt.run(UNCHANGED, confirmed).await
-            }
-        }
-    }
-
-    async fn compare_leaders(&self, before: &Cluster, view: Option<&View>) -> Vec<Admission> {
-        if self.request.election == ElectionType::Unclean {
-            return Vec::new();
-        }
-
-        // An unchecked election knows no more than the metadata.
-        let view = view.cloned().unwrap_or_else(|| View::new(before.clone()));
-        self.election
-            .compare_leaders(&view, &self.partitions, &self.request.wave_options())
-            .await
-    }
-
-    fn show_wave_count(&self) {
-        if !self.request.pace
-            && let Some(size) = self.request.batch_size
-            && let waves @ 2.. = self.partitions.len().div_ceil(size.get())
-        {
-            self.out.talk(&format!("It would take {waves} waves."));
-        }
-    }
-
-    async fn confirm_unclean(&self, interrupt: &mut Interrupt) -> Result<(), Problem> {
+    /// Prompts before an unclean election.
+    pub(super) async fn confirm_unclean(&self, interrupt: &mut Interrupt) -> Result<(), Problem> {
         let prompt = async {
             self.show_unclean_forecast().await;
             self.out.confirm("Run the unclean election?").await
@@ -118,20 +51,99 @@ impl PlannedElection<'_> {
         }
     }
 
+    async fn show_preferred(&self, before: &Cluster) -> Result<(), Problem> {
+        let view = self.election.read_view().await.map_err(read_problem)?;
+        let admissions = self
+            .election
+            .compare_leaders(&view, &self.partitions, &self.request.wave_options())
+            .await;
+
+        let find_obstacle = |name: &TopicPartition| self.find_obstacle(&view, &admissions, name);
+        let mut forecast = dry_run(self.request, &self.partitions, before, find_obstacle);
+        forecast.admissions = admissions.iter().map(Into::into).collect();
+        let is_paced = self.request.is_paced && forecast.replaced_leaders() > 0;
+        let after = is_paced.then(|| forecast.apply_to(before));
+
+        self.show_forecast(forecast, before).await?;
+        warn_about_preview(&admissions, self.out);
+        unverified::warn(&view.unverified, self.out);
+        if let Some(after) = after {
+            note_backoff(Pacing::of(&view), self.out);
+            show_paced_time(self.admin, &view, before, &after, self.out).await;
+        }
+        Ok(())
+    }
+
+    /// Returns why a preferred election would skip the partition `name`.
+    fn find_obstacle(
+        &self,
+        view: &View,
+        admissions: &[Admission],
+        name: &TopicPartition,
+    ) -> Option<Obstacle> {
+        let partition = view.cluster.partition(&name.topic, name.partition.0)?;
+        let winner = forecast_preferred(&view.cluster, partition).ok()?;
+        if !partition.isr.contains(&winner) {
+            return None;
+        }
+
+        let is_forced = self.request.overrides.brokers.contains(&winner);
+        if let Err(obstacle) = view.may_lead(&name.topic, partition, winner)
+            && !(is_forced && obstacle.is_overridable())
+        {
+            return Some(obstacle);
+        }
+
+        let is_refused = admissions
+            .iter()
+            .any(|admission| admission.broker == winner && admission.rules_out(view, partition));
+        is_refused.then_some(Obstacle::NotAdmitted(winner))
+    }
+
+    async fn forecast_unclean(&self, before: &Cluster) -> Report {
+        let forced = &self.request.overrides.brokers;
+        let comparison = self
+            .election
+            .compare_replicas(&self.partitions, forced)
+            .await;
+        unverified::warn(&comparison.unverified, self.out);
+
+        let find_obstacle = |name: &TopicPartition| comparison.skipped.get(name).copied();
+        dry_run(self.request, &self.partitions, before, find_obstacle)
+    }
+
+    async fn show_forecast(&self, mut forecast: Report, before: &Cluster) -> Result<(), Problem> {
+        if forecast.visible_only {
+            forecast.visible_only = self.election.may_hide_topics(before).await;
+        }
+
+        render::show(&forecast, self.args.execution.output, self.out)?;
+        warn_about_drains(&self.drained, self.out);
+        Ok(())
+    }
+
+    fn show_wave_count(&self) {
+        if !self.request.is_paced
+            && let Some(size) = self.request.batch_size
+            && let waves @ 2.. = self.partitions.len().div_ceil(size.get())
+        {
+            self.out.talk(&format!("It would take {waves} waves."));
+        }
+    }
+
     async fn show_unclean_forecast(&self) {
         let out = self.out;
         if let Some(before) = &self.before {
-            better_replicas::warn(self.admin, before, &self.partitions, out).await;
-            let forecast = dry_run(self.request, &self.partitions, before, None, &[]);
+            let forecast = self.forecast_unclean(before).await;
             out.talk(&render::preview(forecast, out.talk_look()));
         } else {
             out.talk("No forecast is available: controllers do not serve topic metadata.");
         }
 
-        if self.request.uses_null_list() {
+        if self.request.includes_hidden_topics() {
             out.talk(
-                "The election covers every partition that is leaderless when it runs, including \
-                 those of topics that this user cannot describe.",
+                "Unless it skips a partition, the election also covers the leaderless partitions \
+                 of topics that this user cannot describe.",
             );
         }
     }

@@ -36,12 +36,8 @@ pub(super) fn show(report: &Report, format: Format, out: &Output) -> Result<(), 
 
 /// Says what the report does not cover.
 fn show_limits(report: &Report, format: Format, out: &Output) {
-    if report.visible_only && report.checks_leaders {
-        out.talk("A paced or strict election covers only the topics that this user may describe.");
-    } else if report.visible_only && report.has_exclusions {
-        out.talk("With --exclude-topic, only the topics that this user may describe are covered.");
-    } else if report.visible_only {
-        out.talk("Waves and dry runs cover only the topics that this user may describe.");
+    if report.visible_only {
+        out.talk("This covers only the topics that this user may describe.");
     }
 
     if report.brokers.is_none() && format == Format::Table {

@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::leadership::{Admission, Outcome};
 use klamm_client::{BrokerId, ErrorCode, PartitionError, TopicPartition};
-use klamm_plan::{Cluster, Obstacle, Partition, View, forecast_preferred, forecast_unclean};
+use klamm_plan::{Cluster, Obstacle, forecast_preferred, forecast_unclean};
 use serde::Serialize;
 
 use super::advice::detail;
@@ -25,8 +25,6 @@ pub(crate) struct Report {
     pub(crate) visible_only: bool,
     /// Whether `--exclude-topic` was given.
     pub(crate) has_exclusions: bool,
-    /// Whether the election was paced or strict.
-    pub(crate) checks_leaders: bool,
     pub(crate) rows: Vec<Row>,
     pub(crate) admissions: Vec<AdmissionRow>,
     /// The end of the last line.
@@ -109,7 +107,7 @@ impl Row {
 }
 
 impl Report {
-    /// Adds the caveats of a paced run to the last line.
+    /// Adds the caveats of a preferred election to the last line.
     pub(crate) fn add_caveats(&mut self, proven: &BTreeSet<BrokerId>, admissions: &[Admission]) {
         let elected = self
             .rows
@@ -187,9 +185,8 @@ pub(crate) fn report(
         dry_run: false,
         interrupted,
         is_all: request.scope == Scope::All,
-        visible_only: request.scope == Scope::All && !request.uses_null_list(),
+        visible_only: false,
         has_exclusions: !request.excluded.is_empty(),
-        checks_leaders: request.checks_leaders(),
         rows: results.into_iter().map(row).collect(),
         admissions: Vec::new(),
         caveats: String::new(),
@@ -204,13 +201,13 @@ fn is_unavailable(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Failed(it) if it.code == ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE)
 }
 
-/// The report of what an election would do. A `view` rules out the brokers that may not lead.
+/// The report of what an election would do, if it skips the partitions for which `find_obstacle`
+/// returns one.
 pub(crate) fn dry_run(
     request: &Request,
     partitions: &[TopicPartition],
     before: &Cluster,
-    view: Option<&View>,
-    admissions: &[Admission],
+    find_obstacle: impl Fn(&TopicPartition) -> Option<Obstacle>,
 ) -> Report {
     let forecast = match request.election {
         ElectionType::Preferred => forecast_preferred,
@@ -218,24 +215,8 @@ pub(crate) fn dry_run(
     };
     let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let mut after = before.clone();
-    let require_admitted = |view: &View, partition: &Partition, id| {
-        let is_refused = admissions
-            .iter()
-            .any(|it| it.broker == id && !it.is_admitted());
-        match is_refused && view.has_working_leader(partition) {
-            true => Err(Obstacle::NotAdmitted(id)),
-            false => Ok(()),
-        }
-    };
     let outcomes = partitions.iter().map(|tp| {
-        if let Some(view) = view
-            && let Some(partition) = before.partition(&tp.topic, tp.partition.0)
-            && let Ok(winner) = forecast(before, partition)
-            && partition.isr.contains(&winner)
-            && let Err(obstacle) = view
-                .may_lead(&tp.topic, partition, winner)
-                .and(require_admitted(view, partition, winner))
-        {
+        if let Some(obstacle) = find_obstacle(tp) {
             return (tp.clone(), Outcome::Skipped(obstacle));
         }
         let result = match after.partition_mut(&tp.topic, tp.partition.0) {
@@ -256,7 +237,6 @@ pub(crate) fn dry_run(
     let outcomes = outcomes.collect();
     Report {
         dry_run: true,
-        admissions: admissions.iter().map(Into::into).collect(),
         visible_only: request.scope == Scope::All,
         ..report(request, outcomes, Some(before), Some(&after), false)
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_client::leadership::WaveOptions;
 use klamm_client::{TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
+use klamm_plan::policy::Overrides;
 
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -23,12 +24,14 @@ pub(crate) struct Request {
     pub(crate) election: ElectionType,
     pub(crate) scope: Scope,
     pub(crate) excluded: Vec<TopicArg>,
-    pub(crate) excluded_listeners: Vec<String>,
+    pub(crate) overrides: Overrides,
     pub(crate) skip_unavailable: bool,
     pub(crate) dry_run: bool,
     pub(crate) batch_size: Option<NonZeroUsize>,
     pub(crate) pause: Duration,
-    pub(crate) pace: bool,
+    pub(crate) is_paced: bool,
+    /// Whether `--pace` was given, although it is the default.
+    pub(crate) requires_pace: bool,
     pub(crate) stop_if_degraded: bool,
     pub(crate) strict: bool,
     pub(crate) wait: Option<Duration>,
@@ -64,12 +67,13 @@ impl Request {
             election: args.election_type,
             scope,
             excluded: args.exclude_topic.clone(),
-            excluded_listeners: args.exclude_listener.clone(),
+            overrides: args.overrides.overrides(),
             skip_unavailable: args.skip_unavailable,
             dry_run: args.execution.dry_run,
             batch_size: args.execution.batch_size,
             pause: args.execution.pause.unwrap_or_default(),
-            pace: args.pace.pace,
+            is_paced: args.pace.is_paced(&args.execution),
+            requires_pace: args.pace.pace,
             stop_if_degraded: args.stop_if_degraded,
             strict: args.strict,
             wait: args.execution.wait,
@@ -87,7 +91,7 @@ impl Request {
                 "--skip-unavailable requires --election-type preferred",
             ));
         }
-        if request.election == ElectionType::Unclean && request.pace {
+        if request.election == ElectionType::Unclean && request.requires_pace {
             return Err(
                 Problem::misuse("--pace cannot be used with an unclean election")
                     .because(
@@ -99,17 +103,13 @@ impl Request {
         Ok(request)
     }
 
-    /// Whether to send ElectLeaders with a null partition list, which means the whole cluster.
-    pub(crate) fn uses_null_list(&self) -> bool {
+    /// Whether the election extends to the topics that the user may not describe. Their request
+    /// has no list of partitions, so it can have no exclusions, waves or comparison.
+    pub(crate) fn includes_hidden_topics(&self) -> bool {
         self.scope == Scope::All
             && self.excluded.is_empty()
             && self.batch_size.is_none()
-            && !self.checks_leaders()
-    }
-
-    /// Whether only the brokers that may lead are elected.
-    pub(crate) fn checks_leaders(&self) -> bool {
-        self.pace || self.strict
+            && !self.strict
     }
 
     /// Whether to name the brokers that appear drained, which needs the metadata of all topics.
@@ -124,14 +124,12 @@ impl Request {
         options.batch_size = self.batch_size.unwrap_or(options.batch_size);
         options.pause = self.pause;
         options.strict = self.strict;
-        options.pace = self.pace;
+        options.pace = self.is_paced;
         options.checks_only_selected = !matches!(self.scope, Scope::All);
-        options.excluded_listeners = self.excluded_listeners.iter().cloned().collect();
+        options.overrides = self.overrides.clone();
+        options.leader_wait = self.wait;
         if !self.dry_run {
             options.wait = self.wait.unwrap_or_default();
-        }
-        if self.checks_leaders() {
-            options.leader_wait = self.wait;
         }
         options
     }
@@ -141,7 +139,7 @@ impl Request {
         let broker = "use --bootstrap-server with a broker";
         let (what, next) = match &self.scope {
             _ if self.dry_run => ("--dry-run", broker.to_owned()),
-            _ if self.pace => ("--pace", broker.to_owned()),
+            _ if self.requires_pace => ("--pace", broker.to_owned()),
             _ if self.wait.is_some() => ("--wait", broker.to_owned()),
             _ if self.stop_if_degraded => ("--stop-if-degraded", broker.to_owned()),
             _ if self.strict => ("--strict", broker.to_owned()),
@@ -237,13 +235,13 @@ fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
     topics(args)
 }
 
-/// Shows the recommended command, unless the other arguments rule out a paced election.
+/// Shows the recommended command, unless the other arguments rule out a checked election.
 fn missing_selection(args: &ElectArgs) -> Problem {
     let problem = Problem::misuse("no partitions are selected");
     if args.election_type == ElectionType::Unclean || command::is_for_controllers() {
         return problem.next(SELECT_ONE);
     }
-    let mut recommended = "elect --all-topic-partitions --plan elect.json".to_owned();
+    let mut recommended = "elect --all-topic-partitions".to_owned();
     if args.execution.dry_run {
         recommended += " --dry-run";
     }

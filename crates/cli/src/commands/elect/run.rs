@@ -61,6 +61,13 @@ async fn elect(
         );
     }
 
+    if target.is_controllers() {
+        out.warn(
+            "not verified: the new leaders: nothing is compared, because controllers serve no topic \
+             metadata; use --bootstrap-server with a broker",
+        );
+    }
+
     let mut interrupt = Interrupt::new();
     let admin = interrupt.run(UNCHANGED, target.connect()).await?;
     let planned = plan(args, request, target, &admin, out);
@@ -70,8 +77,8 @@ async fn elect(
         interrupt.run(UNCHANGED, planned.show_dry_run()).await?;
         return Ok(Exit::Done);
     }
-    if may_prompt(args, out) {
-        planned.confirm(&mut interrupt).await?;
+    if request.election == ElectionType::Unclean && may_prompt(args, out) {
+        planned.confirm_unclean(&mut interrupt).await?;
     }
 
     planned.execute(target, &mut interrupt).await

@@ -19,10 +19,7 @@ use crate::ui::number::{between, node_id};
 use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
 use crate::ui::table::id_list;
-use crate::ui::unverified::{StrictArgs, describe_strict};
-
-const STRICT_REMARK: &str = "Use it with --expect. A roll accepts what its own restarts change, so \
-    only --expect stops a restart that shortens the retention.";
+use crate::ui::unverified::StrictArgs;
 
 /// The arguments that select and restart the nodes of a whole roll.
 const WHOLE_ROLL: [&str; 8] = [
@@ -45,7 +42,6 @@ const WHOLE_ROLL: [&str; 8] = [
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
-    mut_arg("strict", |arg| describe_strict(arg, Some(STRICT_REMARK))),
     after_long_help = "\
 More examples:
   klamm roll --expect none --strict --dry-run --bootstrap-server kafka-1:9092

@@ -68,22 +68,6 @@ impl<'a> Trials<'a> {
             Event::Trial { .. } | Event::TrialEnded => {
                 self.set_running(event != Event::TrialEnded);
             }
-            Event::Differs {
-                broker, key, step, ..
-            } => {
-                *progress = Progress::new(self.out);
-                let harm = match key {
-                    Some(key) => format!("would delete or reject records because of its {key}"),
-                    None if step == AdmissionStep::Logs => {
-                        "lacks records, which its election deletes on every replica".to_owned()
-                    }
-                    None => "has a broken listener".to_owned(),
-                };
-                self.out.warn(&format!(
-                    "broker {broker} {harm}, and is elected nevertheless; to refuse it, interrupt \
-                     this command and add --strict"
-                ));
-            }
             Event::Stranded { broker, .. } => {
                 // This erases the progress line.
                 *progress = Progress::new(self.out);

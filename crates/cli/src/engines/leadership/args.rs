@@ -7,7 +7,8 @@ use clap::Args;
 use super::PaceArgs;
 use crate::connect::ConnectionArgs;
 use crate::ui::output::Format;
-use crate::ui::unverified::{StrictArgs, describe_strict};
+use crate::ui::overrides::OverrideArgs;
+use crate::ui::unverified::StrictArgs;
 use crate::ui::{command, duration};
 
 /// The end of a plan command's long help.
@@ -22,7 +23,6 @@ Reference: docs/reference/plan-commands.md";
 
 #[derive(Debug, Args)]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
-#[command(mut_arg("strict", |arg| describe_strict(arg, None)))]
 pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub(crate) execution: ExecutionArgs,
@@ -32,6 +32,9 @@ pub(crate) struct CommonArgs {
 
     #[command(flatten)]
     pub(crate) strict: StrictArgs,
+
+    #[command(flatten)]
+    pub(crate) overrides: OverrideArgs,
 
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
@@ -61,7 +64,7 @@ pub(crate) struct ExecutionArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
 
-    /// Change this many partitions per wave, so that clients do not all move at once.
+    /// Change this many partitions per wave. Without --pace, this replaces the pacing.
     #[arg(long, value_name = "COUNT", value_parser = batch_size)]
     pub(crate) batch_size: Option<NonZeroUsize>,
 
@@ -71,8 +74,8 @@ pub(crate) struct ExecutionArgs {
 
     /// First wait up to this long for the new leaders to be in sync. A dry run does not wait.
     ///
-    /// With --pace or --strict, this also limits the later wait for a new leader that lags or refuses
-    /// connections, which is otherwise 30s.
+    /// This also limits the later wait for a new leader that lags, refuses connections or cannot be
+    /// read, which is otherwise 30s.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
 

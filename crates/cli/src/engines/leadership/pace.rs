@@ -1,4 +1,4 @@
-//! The `--pace` flag, and the advice that goes with it.
+//! The flags that set the speed of a move, and the advice that goes with them.
 
 use std::collections::BTreeSet;
 
@@ -7,42 +7,31 @@ use klamm_client::leadership::Pacing;
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cluster, View};
 
+use super::ExecutionArgs;
 use crate::ui::output::Output;
 use crate::ui::progress::approximate;
 
-/// The number of leader changes from which an unpaced election is likely to stall applications.
-const MANY_LEADERS: usize = 20;
-
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct PaceArgs {
-    /// Move leaders gradually, so that applications stall less.
+    /// Move leaders gradually, so that applications stall less. This is the default, except with
+    /// --batch-size.
     ///
     /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives one or two leaderships
     /// at a time. Otherwise leaders move in a few large rounds, which --batch-size limits. In a move
     /// of over 100 leaders, the partitions that are not being written move faster. Those without a
     /// working leader do not wait. --dry-run shows the expected time, which --wait and --timeout do
     /// not limit.
-    ///
-    /// A broker that refuses connections is not elected. Neither is one that lags, unless a drain
-    /// finds that all followers do. A broker that leads nothing is first tested with one partition
-    /// that is being written. The command stops if a new leader fails later.
     #[arg(long, conflicts_with = "pause", help_heading = "Execution")]
     pub(crate) pace: bool,
 
-    /// Move leaders without pacing. This is the default.
+    /// Move leaders at once. New leaders are still compared and tested.
     #[arg(long, conflicts_with = "pace", help_heading = "Execution")]
     no_pace: bool,
 }
 
 impl PaceArgs {
-    /// Suggests `--pace` on a terminal, for a forecast that replaces this many working `leaders`.
-    pub(crate) fn suggest(self, leaders: usize, out: &Output) {
-        if !self.pace && !self.no_pace && leaders >= MANY_LEADERS && out.talks_to_terminal() {
-            out.talk(&format!(
-                "Moving {leaders} leaders can stall applications for seconds. Use --pace --strict \
-                 to move them gradually."
-            ));
-        }
+    pub(crate) fn is_paced(self, execution: &ExecutionArgs) -> bool {
+        self.pace || (!self.no_pace && execution.batch_size.is_none())
     }
 }
 

@@ -9,6 +9,7 @@ use klamm_client::Admin;
 use klamm_client::leadership::{
     ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, Poller, read_view,
 };
+use klamm_plan::policy::Overrides;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_brokers};
 
 use super::args::{CommonArgs, ExecutionArgs};
@@ -19,8 +20,8 @@ use super::maintenance::{
 };
 use super::render::Report;
 use super::{
-    PaceArgs, Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff,
-    note_untested, refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
+    Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff, note_untested,
+    refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
 };
 use crate::connect::{Target, add_fallback_server, broker_target, read_problem};
 use crate::ui::duration::Shown;
@@ -82,7 +83,8 @@ pub(crate) struct Session<'a> {
     journal: Option<Journal<'a>>,
     target: Target,
     args: &'a ExecutionArgs,
-    pace: PaceArgs,
+    is_paced: bool,
+    overrides: Overrides,
     strict: StrictArgs,
     scope: Option<Scope>,
     weights: Option<Weights>,
@@ -103,7 +105,8 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Problem> {
         Ok(Self {
             source,
-            pace: args.pace,
+            is_paced: args.pace.is_paced(&args.execution),
+            overrides: args.overrides.overrides(),
             target: broker_target(&args.connection, out)?,
             journal: path.map(Journal::open).transpose()?,
             args: &args.execution,
@@ -253,31 +256,30 @@ impl<'a> Session<'a> {
         executor.read_registrations().await;
         let prompts = !self.args.yes && self.out.can_ask();
         if self.args.dry_run || prompts {
-            executor.compare_leaders(self.options()).await;
+            executor.compare_leaders(&self.options()).await;
             // The operator may correct a broker after this preview, before any run has refused it.
-            plan.set_refusals(executor.forecast().plan.refusals().clone());
+            plan.set_refusals(executor.forecast(&self.options()).plan.refusals().clone());
             if let Some(journal) = &mut self.journal {
                 journal.save_refusals(plan.refusals())?;
             }
         }
         if self.args.dry_run {
-            let forecast = executor.forecast_with(self.options());
+            let forecast = executor.forecast(&self.options());
             self.show(&self.report(&forecast, true))?;
             self.advise(&forecast);
             if plan.is_restore() && forecast.is_complete(|_, _| true) {
                 self.verify_restore(&plan, &forecast.after)?;
             }
-            if self.pace.pace {
+            if self.is_paced {
                 let (before, after) = (&forecast.before, &forecast.after);
                 show_paced_time(admin, &forecast.view, before, after, self.out).await;
             }
             return Ok(None);
         }
         if prompts {
-            self.confirm(&executor.forecast_with(self.options()))
-                .await?;
-        } else if self.pace.pace {
-            self.note_backoff(&executor.forecast());
+            self.confirm(&executor.forecast(&self.options())).await?;
+        } else if self.is_paced {
+            self.note_backoff(&executor.forecast(&self.options()));
         }
         self.save(&plan)?;
         Ok(Some(executor))
@@ -291,10 +293,9 @@ impl<'a> Session<'a> {
         options.pause = self.args.pause.unwrap_or_default();
         options.wait = wait.unwrap_or_default();
         options.strict = self.strict.strict;
-        options.pace = self.pace.pace;
-        if options.pace || options.strict {
-            options.leader_wait = wait;
-        }
+        options.pace = self.is_paced;
+        options.overrides = self.overrides.clone();
+        options.leader_wait = wait;
         options
     }
 
@@ -305,12 +306,6 @@ impl<'a> Session<'a> {
         };
         self.out.talk(&preview);
         self.advise(forecast);
-        if !self.strict.strict {
-            self.out.note(
-                "without --strict, even a broker that would delete records is elected. For \
-                 planned work, use --pace --strict",
-            );
-        }
         if self.out.confirm("Continue?").await {
             return Ok(());
         }
@@ -318,7 +313,7 @@ impl<'a> Session<'a> {
     }
 
     fn note_backoff(&self, forecast: &Execution) {
-        if self.pace.pace && forecast.outcomes.iter().any(|it| *it != Outcome::NotNeeded) {
+        if self.is_paced && forecast.outcomes.iter().any(|it| *it != Outcome::NotNeeded) {
             note_backoff(Pacing::of(&forecast.view), self.out);
         }
     }
@@ -328,15 +323,6 @@ impl<'a> Session<'a> {
         warn_about_preview(&forecast.admissions, self.out);
         warn_about_lag(&forecast.lagging_leaders, self.out);
         self.note_backoff(forecast);
-        // A forecast has the same partitions before and after.
-        let pairs = forecast
-            .before
-            .partitions()
-            .zip(forecast.after.partitions());
-        let moved = pairs.filter(|((.., old), (.., new))| {
-            old.leader != new.leader && old.leader.is_some_and(|id| forecast.view.is_usable(id))
-        });
-        self.pace.suggest(moved.count(), self.out);
     }
 
     async fn execute(
@@ -359,9 +345,7 @@ impl<'a> Session<'a> {
         self.warn_about(&execution);
         let mut report = self.report(&execution, false);
         report.interrupted = result.is_err();
-        if self.pace.pace {
-            report.add_caveats(&execution);
-        }
+        report.add_caveats(&execution);
         let written = saved.and(self.show(&report));
         self.explain_refusals(&execution);
 

@@ -9,8 +9,8 @@ mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::policy::{Command, Evidence};
-use klamm_plan::{BrokerStatus, Cluster, Expectations, ReassignmentPlan, Refusals, View};
+use klamm_plan::policy::{Evidence, Overrides, Rules};
+use klamm_plan::{BrokerStatus, Cluster, ReassignmentPlan, Refusals, View};
 use klamm_protocol::SmallString;
 
 pub(crate) use self::finding::{Finding, Part};
@@ -18,15 +18,6 @@ pub(crate) use self::settings::{is_deleting, is_retention};
 use super::{Admission, AdmissionResult, Incoming, Policy, find};
 use crate::leadership::boxed;
 use crate::{Admin, BrokerId, TopicPartition};
-
-/// The differences that the operator has accepted.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Accepted {
-    /// The keys of the brokers' settings.
-    pub(crate) keys: Expectations,
-    /// The names of listeners.
-    pub(crate) listeners: BTreeSet<String>,
-}
 
 /// What the compared brokers are about to become.
 #[derive(Clone, Copy)]
@@ -59,8 +50,8 @@ pub(crate) async fn compare(
     let pairs = find_pairs(view, &view.cluster, incoming);
     let mut findings = settings::compare(admin, view, &pairs, policy, role).await;
     if let Role::Replica(_) = role {
-        let excluded = &policy.accepted.listeners;
-        findings.extend(listeners::compare(admin, view, &pairs, excluded, None).await);
+        let overrides = &policy.rules.overrides;
+        findings.extend(listeners::compare(admin, view, &pairs, overrides, None).await);
     }
     Comparison { findings, pairs }
 }
@@ -70,12 +61,11 @@ pub(super) async fn compare_listeners(
     admin: &Admin,
     view: &View,
     incoming: &Incoming,
-    accepted: &Accepted,
+    overrides: &Overrides,
     tested: Option<&str>,
 ) -> Comparison {
     let pairs = find_pairs(view, &view.cluster, incoming);
-    let excluded = &accepted.listeners;
-    let findings = listeners::compare(admin, view, &pairs, excluded, tested).await;
+    let findings = listeners::compare(admin, view, &pairs, overrides, tested).await;
     Comparison { findings, pairs }
 }
 
@@ -141,8 +131,8 @@ fn brokers_of(pairs: &Pairs) -> BTreeSet<BrokerId> {
 }
 
 impl Comparison {
-    /// Records in `refusals` the brokers that `policy` refuses because they delete records, and
-    /// compares the logs of the others.
+    /// Records in `refusals` the brokers whose settings delete records, and compares the logs of
+    /// the others.
     pub(crate) async fn add_logs(
         &mut self,
         admin: &Admin,
@@ -154,9 +144,7 @@ impl Comparison {
         let deleting = self.deleting();
         let mut unrecorded = Incoming::new();
         for (&broker, names) in incoming {
-            if policy.refuses(Evidence::HarmfulSetting)
-                && let Some(&compacts) = deleting.get(&broker)
-            {
+            if let Some(&compacts) = deleting.get(&broker) {
                 refusals.insert(broker, compacts);
             } else if refusals.contains(broker) {
                 let names: BTreeSet<_> = names.iter().collect();
@@ -179,12 +167,12 @@ impl Comparison {
         self.findings.extend(boxed(found).await);
     }
 
-    /// Defers `broker` if `command` refuses one of its findings. The others become warnings.
-    pub(crate) fn decide(&self, broker: BrokerId, command: Command) -> Admission {
+    /// Defers `broker` if `rules` refuse one of its findings. The others become warnings.
+    pub(crate) fn decide(&self, broker: BrokerId, rules: &Rules) -> Admission {
         let findings = self.findings_about(broker);
         let (grounds, tolerated): (Vec<&Finding>, Vec<_>) = findings
             .iter()
-            .partition(|finding| finding.is_refused_by(command));
+            .partition(|finding| finding.refuses(broker, rules));
 
         let mut admission = summarize(broker, &findings);
         admission.warnings = describe(&tolerated);
@@ -194,6 +182,9 @@ impl Comparison {
             admission.step = first.step();
             admission.detail = describe(&grounds).join("; ");
             admission.is_transient = grounds.iter().all(|ground| ground.is_transient());
+            admission.may_pass_later = grounds
+                .iter()
+                .all(|ground| ground.is_transient() || ground.is_failed_read());
         }
         admission
     }

@@ -99,10 +99,7 @@ fn untested(candidate: &Candidate, reason: &Untested) -> Admission {
     match &candidate.doubt {
         None => Admission::new(id, AdmissionResult::Untested, reason),
         Some(Doubt::Suspicion(suspicion)) => {
-            let detail = format!(
-                "{suspicion}, and it cannot pass a trial now, because {reason}; an unpaced command \
-                 needs no trial"
-            );
+            let detail = format!("{suspicion}, and it cannot pass a trial now, because {reason}");
             Admission::new(id, AdmissionResult::Deferred, detail)
         }
         Some(Doubt::FailedTrial) => {

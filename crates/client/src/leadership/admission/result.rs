@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use klamm_plan::Gap;
+use klamm_plan::{Gap, Partition, View};
 
 use super::compare::{is_deleting, is_retention};
 use crate::{BrokerId, TopicPartition};
@@ -31,16 +31,16 @@ pub struct Admission {
     /// Whether the broker has appended an application's records in its trial. The growth of an
     /// internal or a transactional topic does not show that.
     pub has_accepted_records: bool,
-    /// The evidence in the broker's logs, if a strict run refuses the broker for it.
+    /// The evidence in the broker's logs, if that refuses a broker which is not forced.
     pub missing_records: Option<Box<MissingRecords>>,
-    /// Set if the broker lacks records, but not even a strict run refuses it for that.
+    /// Set if the broker lacks records, but no run refuses it for that.
     /// [`Self::warnings`] names the partitions.
     pub possible_loss: Option<PossibleLoss>,
     /// Whether the broker's recorded refusal can only be ended by a command that reads topic
     /// configs. This field is only for `klamm-cli`.
     #[doc(hidden)]
     pub needs_topic_configs: bool,
-    /// Whether the user may not read the brokers' settings, which a paced and strict move requires.
+    /// Whether the user may not read the brokers' settings, which a strict run requires.
     /// This field is only for `klamm-cli`.
     #[doc(hidden)]
     pub needs_broker_configs: bool,
@@ -48,6 +48,9 @@ pub struct Admission {
     /// healthy. This field is only for `klamm-cli`.
     #[doc(hidden)]
     pub is_transient: bool,
+    /// Whether another comparison may admit the broker, because it is refused only for a failed
+    /// read or a [transient](Self::is_transient) state.
+    pub(crate) may_pass_later: bool,
     /// Whether the broker is deferred only because a read has failed before its trial.
     pub(crate) is_interrupted: bool,
 }
@@ -128,6 +131,7 @@ impl Admission {
             needs_topic_configs: false,
             needs_broker_configs: false,
             is_transient: false,
+            may_pass_later: false,
             is_interrupted: false,
         }
     }
@@ -177,9 +181,16 @@ impl Admission {
         self.settings.iter().copied().any(is_retention)
     }
 
-    /// Whether a strict run refuses the broker because its election would delete records.
+    /// Whether the broker's election would delete records, which only an override accepts.
     pub fn deletes_as_leader(&self) -> bool {
         self.missing_records.is_some() || self.settings.iter().copied().any(is_deleting)
+    }
+
+    /// Whether this comparison keeps the broker from leading `partition`. Only a harmful setting
+    /// keeps it from replacing a leader that [has failed](View::needs_new_leader).
+    pub fn rules_out(&self, view: &View, partition: &Partition) -> bool {
+        let is_harmful = self.step == Some(AdmissionStep::Settings);
+        !self.is_admitted() && (is_harmful || !view.needs_new_leader(partition))
     }
 
     /// Whether the broker may receive leaderships.

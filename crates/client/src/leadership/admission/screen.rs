@@ -1,13 +1,12 @@
-//! Screens each new leader of a paced or strict move, and of a roll, whether it is proven or not.
-//! [`Command::refuses`] decides what the evidence leads to.
+//! Screens each new leader, whether it is proven or not. The [policy](klamm_plan::policy) decides
+//! what the evidence leads to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::policy::{Command, Evidence};
 use klamm_plan::{BrokerStatus, Effect, Move, Obstacle, Plan, Refusals, Step, View};
 
-use super::compare::{Finding, Role, compare, compare_hosted, find_peer};
+use super::compare::{Role, compare, compare_hosted, find_peer};
 use super::{Admission, Policy, find};
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -27,30 +26,56 @@ pub(crate) async fn screen(
     policy: &Policy,
     refusals: &mut Refusals,
 ) -> Vec<Admission> {
-    let mut comparison = compare(admin, view, incoming, policy, Role::Leader).await;
-    comparison
-        .add_logs(admin, view, incoming, policy, refusals)
-        .await;
+    let mut admissions = Vec::new();
+    for (incoming, is_urgent) in split_by_urgency(view, incoming) {
+        let mut policy = policy.clone();
+        policy.rules.is_urgent = is_urgent;
 
-    if policy.command == Command::OVERRIDE {
-        // Such a run verifies nothing, so its preview shows only what it has found.
-        comparison.findings.retain(|finding| match finding {
-            Finding::Unverified { evidence, .. } => *evidence == Evidence::RecordedRefusal,
-            _ => true,
-        });
+        let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
+        comparison
+            .add_logs(admin, view, &incoming, &policy, refusals)
+            .await;
+
+        for &broker in incoming.keys() {
+            let decision = comparison.decide(broker, &policy.rules);
+            if !decision.is_admitted() || !decision.warnings.is_empty() {
+                decision.merge_into(&mut admissions);
+            }
+        }
+    }
+    admissions
+}
+
+/// Separates the partitions that [need a new leader](View::needs_new_leader), which come last.
+/// Omits an empty group.
+fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incoming, bool)> {
+    let is_urgent = |name: &TopicPartition| {
+        find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
+    };
+
+    let mut planned = Incoming::new();
+    let mut urgent = Incoming::new();
+    for (&broker, names) in incoming {
+        let (failing, working): (Vec<_>, _) = names.iter().cloned().partition(is_urgent);
+
+        // A preview also compares a broker that receives no partition.
+        if !working.is_empty() || failing.is_empty() {
+            planned.insert(broker, working);
+        }
+        if !failing.is_empty() {
+            urgent.insert(broker, failing);
+        }
     }
 
-    incoming
-        .keys()
-        .map(|&broker| comparison.decide(broker, policy.command))
-        .filter(|decision| !decision.is_admitted() || !decision.warnings.is_empty())
-        .collect()
+    let mut groups = vec![(planned, false), (urgent, true)];
+    groups.retain(|(incoming, _)| !incoming.is_empty());
+    groups
 }
 
 /// Like [`screen`], for the preview of `plan`.
 ///
 /// The preview of a restore also covers the partitions that the drained brokers only follow,
-/// because it guides their repair. Until the correction, a strict one warns of a broker that
+/// because it guides their repair. Until the correction, it warns of a broker that
 /// deletes their records, and records it. That record makes any preview list the incomplete
 /// replicas.
 pub(crate) async fn preview(
@@ -74,7 +99,7 @@ pub(crate) async fn preview(
         let mut decisions = admissions.iter();
         decisions.any(|admission| admission.broker == id && admission.deletes_as_follower())
     };
-    restored.retain(|&id| policy.refuses(Evidence::HarmfulSetting) && !is_named(id));
+    restored.retain(|&id| !is_named(id));
     for broker in restored {
         let comparison = compare_hosted(admin, view, &view.cluster, broker, policy).await;
         if let Some(warning) = comparison.record_follower(broker, refusals) {

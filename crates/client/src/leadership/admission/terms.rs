@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use klamm_plan::View;
-use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::policy::{Evidence, Rules};
 
-use super::{Accepted, Incoming};
+use super::Incoming;
 use crate::leadership::read::retention::TopicConfigs;
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -17,11 +17,13 @@ pub(crate) struct Terms {
     pub(crate) policy: Option<Policy>,
     /// The replicas whose screening as new leaders still holds.
     pub(crate) screened: Replicas,
-    /// The brokers that need no trial. A paced run adds the proven and the admitted ones.
+    /// The brokers that need no trial. A run adds the proven and the admitted ones.
     pub(crate) admitted: BTreeSet<BrokerId>,
     /// The brokers that have failed a trial or a check. Only a passed trial admits them. A roll
     /// does not set this, and so restores such a broker after a trial without a result too.
     pub(crate) failed: BTreeSet<BrokerId>,
+    /// The brokers that may lead without a trial or a wait, because the operator has forced them.
+    pub(crate) forced: BTreeSet<BrokerId>,
     /// The partitions that the command has already seen grow.
     pub(crate) written: BTreeSet<TopicPartition>,
     /// The brokers that may lead although they refuse this client's connections.
@@ -37,8 +39,7 @@ pub(crate) struct Terms {
 /// What a command does about a new leader that differs from the present one.
 #[derive(Clone, Debug)]
 pub(crate) struct Policy {
-    pub(crate) command: Command,
-    pub(crate) accepted: Accepted,
+    pub(crate) rules: Rules,
     /// The wall clock, from which retention counts.
     pub(crate) clock: fn() -> SystemTime,
     /// When topic configs are read in ZooKeeper mode.
@@ -63,6 +64,7 @@ impl Default for Terms {
             screened: Replicas::new(),
             admitted: BTreeSet::new(),
             failed: BTreeSet::new(),
+            forced: BTreeSet::new(),
             written: BTreeSet::new(),
             firewalled: BTreeSet::new(),
             is_take_back: false,
@@ -73,19 +75,17 @@ impl Default for Terms {
 }
 
 impl Policy {
-    /// Returns a policy that accepts no difference.
-    pub(crate) fn new(command: Command, clock: fn() -> SystemTime) -> Self {
+    pub(crate) fn new(rules: Rules, clock: fn() -> SystemTime) -> Self {
         Self {
-            command,
-            accepted: Accepted::default(),
+            rules,
             clock,
             zookeeper_topic_configs: TopicConfigs::Never,
             compared: Replicas::new(),
         }
     }
 
-    pub(crate) fn refuses(&self, evidence: Evidence) -> bool {
-        self.command.refuses(evidence)
+    pub(crate) fn refuses(&self, evidence: Evidence, broker: BrokerId) -> bool {
+        self.rules.refuses(evidence, broker)
     }
 
     pub(super) fn now_ms(&self) -> i64 {

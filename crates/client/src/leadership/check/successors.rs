@@ -1,6 +1,6 @@
 //! Applies the policy for records to the brokers that would take over after a stop.
 
-use klamm_plan::policy::Command;
+use klamm_plan::policy::Rules;
 use klamm_plan::{Refusals, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
@@ -27,10 +27,12 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
 
     // The stop of a faulty leader is a repair, which must not be blocked.
     for (incoming, is_repair) in [(planned, false), (repairs, true)] {
-        let command = Command::CheckStop {
-            strict: options.strict && !is_repair,
+        let rules = Rules {
+            strict: options.strict,
+            is_urgent: is_repair,
+            ..Default::default()
         };
-        let mut policy = Policy::new(command, options.clock);
+        let mut policy = Policy::new(rules, options.clock);
         if options.topic_configs && options.zookeeper_topic_configs {
             policy.zookeeper_topic_configs = TopicConfigs::Always;
         }
@@ -41,7 +43,10 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         let needs_broker_configs = comparison.needs_broker_configs();
 
         // The verdict is "unverified" for whatever a strict check would refuse.
-        let strict_form = Command::CheckStop { strict: !is_repair };
+        let strict_form = Rules {
+            strict: true,
+            ..policy.rules.clone()
+        };
         let unverified = &mut outcome.assessment.unverified;
         comparison.findings.retain(|finding| {
             let Finding::Unverified { part, item, .. } = finding else {
@@ -51,7 +56,11 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             // The view already names a broker that cannot be read at all.
             let is_reported = !matches!(part, Part::Logs { .. })
                 && unverified.iter().any(|other| other.broker == item.broker);
-            if !is_reported && finding.is_refused_by(strict_form) {
+            if !is_reported
+                && item
+                    .broker
+                    .is_none_or(|id| finding.refuses(id, &strict_form))
+            {
                 unverified.push(item.clone());
             } else {
                 outcome.notes.push(item.clone());
@@ -60,7 +69,7 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         });
 
         for broker in incoming.into_keys() {
-            let mut admission = comparison.decide(broker, command);
+            let mut admission = comparison.decide(broker, &policy.rules);
             admission.needs_broker_configs = needs_broker_configs;
             if !admission.is_admitted() {
                 outcome

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use std::slice::Chunks;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::policy::Command;
+use klamm_plan::policy::{Overrides, Rules};
 use klamm_plan::{Cluster, Obstacle, PartitionId};
 use tokio::time::{sleep, sleep_until};
 
@@ -16,11 +16,13 @@ use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{Event, LeadershipError};
 use crate::retry::Deadline;
 
-/// How changes are divided into waves. The default is a single wave, without a health check.
+/// The options of an [`Election`](crate::leadership::Election) or a
+/// [`Recovery`](crate::leadership::Recovery). By default, a preferred election is paced, refuses a
+/// harmful broker, and tests one that is not known to work.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WaveOptions {
-    /// The number of partitions in a wave.
+    /// The most partitions in a wave. There is no limit by default.
     pub batch_size: NonZeroUsize,
     /// The pause between waves.
     pub pause: Duration,
@@ -30,22 +32,20 @@ pub struct WaveOptions {
     pub baseline: Option<Cluster>,
     /// Whether missing evidence before a wave fails the run with [`LeadershipError::Unverified`].
     /// An election then has the health check even without a baseline.
-    ///
-    /// A strict election also refuses a new leader that would delete or reject records.
     pub strict: bool,
     /// Whether to pace preferred elections, as with
-    /// [`ExecuteOptions::pace`](crate::leadership::ExecuteOptions::pace). This reads the brokers'
-    /// metadata, and never elects a faulty broker. Leaderless partitions do not wait, so neither an
-    /// unclean election nor a recovery has anything to pace.
+    /// [`ExecuteOptions::pace`](crate::leadership::ExecuteOptions::pace). The default is true.
+    /// Leaderless partitions do not wait, so neither an unclean election nor a recovery has
+    /// anything to pace.
     pub pace: bool,
     /// As [`ExecuteOptions::leader_wait`](crate::leadership::ExecuteOptions::leader_wait).
     pub leader_wait: Option<Duration>,
     /// How long [`Election::select`](crate::leadership::Election::select) waits for the preferred
     /// replicas to be in sync.
     pub wait: Duration,
-    /// The listeners that a paced run does not compare in an
-    /// [`Admission`](crate::leadership::Admission).
-    pub excluded_listeners: BTreeSet<String>,
+    /// What an election accepts in a new leader. An unclean election chooses a forced broker even
+    /// if another one has a better log, or still serves clients.
+    pub overrides: Overrides,
     /// Whether the last check of a strict election covers only its own partitions. By default it
     /// covers all, because a selection of the whole cluster omits those that an earlier run
     /// elected.
@@ -57,8 +57,12 @@ pub struct WaveOptions {
 
 impl WaveOptions {
     pub(super) fn policy(&self) -> Policy {
-        let Self { pace, strict, .. } = *self;
-        Policy::new(Command::Move { pace, strict }, self.clock)
+        let rules = Rules {
+            strict: self.strict,
+            overrides: self.overrides.clone(),
+            is_urgent: false,
+        };
+        Policy::new(rules, self.clock)
     }
 }
 
@@ -69,11 +73,11 @@ impl Default for WaveOptions {
             pause: Duration::ZERO,
             baseline: None,
             strict: false,
-            pace: false,
+            pace: true,
             leader_wait: None,
             wait: Duration::ZERO,
             checks_only_selected: false,
-            excluded_listeners: BTreeSet::new(),
+            overrides: Overrides::default(),
             clock: SystemTime::now,
         }
     }
@@ -181,7 +185,8 @@ impl Expiry {
     }
 }
 
-/// Makes `changes` in waves, each of which passes `gate`.
+/// Makes `changes` in waves, each of which passes `gate`. This admits no broker, so it is for
+/// partitions that must get another leader at once, and for a caller that cannot read the cluster.
 pub(crate) async fn run_waves<W: Work>(
     work: &mut W,
     changes: &[&W::Change],

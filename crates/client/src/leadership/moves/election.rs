@@ -1,7 +1,9 @@
-//! Runs an election as Apache Kafka's tool does: the controller decides each partition, so nothing
-//! but ALTER on the cluster is required, and no metadata.
+//! Runs an election. The controller decides each partition, so nothing but ALTER on the cluster is
+//! required. A new leader is compared and tested wherever the user may describe its partitions.
 
+mod hidden;
 mod selection;
+mod unclean;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,13 +15,14 @@ use klamm_plan::{
 use klamm_protocol::SmallString;
 
 pub use self::selection::{Selected, Selection, WholeCluster};
+pub use self::unclean::ReplicaComparison;
 use super::batched::{WaveOptions, Work, run_waves};
 use super::find;
 use super::health::{
-    Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
+    Gate, HealthCheck, LEADER_WAIT, RECOVERY_WAIT, Stage, keep_unverified, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, run_paced};
-use super::screening::{require_admitted, screen_run};
+use super::paced::{PacedWork, Pacer, Speed, run_paced};
+use super::screening::require_admitted;
 use crate::leadership::admission::{DrainRecord, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
@@ -40,15 +43,12 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// run cancels it, and keeps the outcomes so far.
 ///
 /// ```no_run
-/// use klamm_client::leadership::{Election, Outcome, PlanFile, WaveOptions, WholeCluster};
+/// use klamm_client::leadership::{Election, Outcome, WaveOptions, WholeCluster};
 /// use klamm_client::{Admin, ElectionType};
 ///
 /// # async fn elect(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
-/// let file = PlanFile::open("elect.json")?;
-/// let mut election = Election::new(admin, ElectionType::Preferred).with_plan_file(file);
-/// let mut options = WaveOptions::default();
-/// options.pace = true;
-/// options.strict = true;
+/// let mut election = Election::new(admin, ElectionType::Preferred);
+/// let options = WaveOptions::default();
 /// let notify = |event| println!("{event:?}");
 /// let is_complete = election.elect(&WholeCluster, options, notify).await?;
 ///
@@ -68,11 +68,17 @@ pub struct Election<'a> {
     admin: &'a Admin,
     election_type: ElectionType,
     outcomes: BTreeMap<TopicPartition, Outcome>,
-    /// The last view, if the run is paced or has a health check.
+    /// The last view, if the run has read one.
     view: Option<View>,
     refresher: Refresher,
     /// Whether a faulty broker stops the run. Otherwise, only its partitions are skipped.
     stops_at_fault: bool,
+    /// [`Terms::forced`] of the current run.
+    forced: BTreeSet<BrokerId>,
+    /// Whether an unclean election compares the replicas before each wave.
+    compares_replicas: bool,
+    /// The missing evidence that no view has.
+    unverified: Vec<Unverified>,
     lagging_leaders: BTreeSet<BrokerId>,
     admissions: Vec<Admission>,
     plan_file: Option<PlanFile>,
@@ -90,6 +96,9 @@ impl<'a> Election<'a> {
             view: None,
             refresher: Refresher::default(),
             stops_at_fault: false,
+            forced: BTreeSet::new(),
+            compares_replicas: false,
+            unverified: Vec::new(),
             lagging_leaders: BTreeSet::new(),
             admissions: Vec::new(),
             plan_file: None,
@@ -97,17 +106,16 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Lets a paced run drain a broker that [fails its trial](AdmissionResult::Failed), and record
-    /// that drain in `file`. Until it is restored, paced runs with this file refuse the broker.
-    /// Without a file, an election never reorders replicas.
+    /// Lets a run drain a broker that [fails its trial](AdmissionResult::Failed), and record
+    /// that drain in `file`. Until it is restored, runs with this file refuse the broker.
     #[must_use]
     pub fn with_plan_file(mut self, file: PlanFile) -> Self {
         self.plan_file = Some(file);
         self
     }
 
-    /// Runs [`Self::select`], [`Self::run`] and [`Self::conclude`], and returns
-    /// [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
+    /// Runs [`Self::select`], [`Self::run`], [`Self::elect_hidden`] and [`Self::conclude`], and
+    /// returns [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
     pub async fn elect(
         &mut self,
         selection: &impl Selection,
@@ -115,12 +123,16 @@ impl<'a> Election<'a> {
         mut notify: impl FnMut(Event),
     ) -> Result<bool, LeadershipError> {
         let selected = self.select(selection, &options, &mut notify).await?;
+        let includes_hidden = selection.includes_hidden_topics() && !options.strict;
         self.run(&selected.partitions, options, notify).await?;
+        if includes_hidden {
+            self.elect_hidden(&selected.cluster).await?;
+        }
         self.conclude(selection, &selected.cluster).await?;
         Ok(self.is_complete())
     }
 
-    /// Reads the view on which a paced or strict run would act. Unlike
+    /// Reads the view on which a run would act. Unlike
     /// [`read_view`], this needs no permission.
     pub async fn read_view(&self) -> Result<View, LeadershipError> {
         read_view(self.admin, ViewOptions::unprivileged(true)).await
@@ -156,31 +168,83 @@ impl<'a> Election<'a> {
 
     /// Elects leaders for `partitions`, in sorted order. An empty list checks authorization.
     ///
-    /// A paced run fails if a partition that it or its plan has elected cannot commit in the end,
+    /// A preferred election fails if a partition that it or its plan has elected cannot commit in the end,
     /// or has a dead group coordinator. For a strict run, that holds for every selected partition,
-    /// and no faulty broker may lead one.
+    /// and no faulty broker may lead one. An unclean election skips a partition that has a
+    /// [better replica](Self::compare_replicas).
     pub async fn run(
         &mut self,
         partitions: &[TopicPartition],
         options: WaveOptions,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        self.admissions.clear();
-        if options.pace {
-            let detail = "an earlier run has drained it, and that plan has not been restored";
-            let refusal = |id| Admission::new(id, AdmissionResult::Drained, detail);
-            self.admissions = self.drained().into_iter().map(refusal).collect();
-        }
-
-        let is_paced = options.pace;
+        let sorted = self.begin(partitions, &options);
+        let is_preferred = self.election_type == ElectionType::Preferred;
         let is_strict = options.strict;
         let counts_all = is_strict && !options.checks_only_selected;
-        self.elect_in_waves(partitions, options, notify).await?;
+
+        let detail = "an earlier run has drained it, and that plan has not been restored";
+        let refusal = |id| Admission::new(id, AdmissionResult::Drained, detail);
+        self.admissions = self.drained().into_iter().map(refusal).collect();
+
+        if sorted.is_empty() {
+            self.apply(&[]).await?;
+        } else if is_preferred {
+            Box::pin(self.elect_preferred(&sorted, options, notify)).await?;
+        } else {
+            self.compares_replicas = true;
+            let waves = (options.batch_size, options.pause);
+            let gate = Gate::new(self.health_check(&options), None);
+            run_waves(self, &sorted, waves, gate, notify).await?;
+        }
         require_admitted(&self.admissions)?;
-        if is_paced || is_strict {
+
+        let has_elections = !sorted.is_empty() || self.plan().is_some();
+        if is_strict || (is_preferred && has_elections) {
             self.verify_result(is_strict, counts_all).await?;
         }
+        self.note_hidden_partitions();
         Ok(())
+    }
+
+    /// Like [`Self::run`], but only sends the elections, in the waves of `options`. This is for a
+    /// client of the controllers, which serve no metadata with which a broker could be compared.
+    pub async fn run_unchecked(
+        &mut self,
+        partitions: &[TopicPartition],
+        options: WaveOptions,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let sorted = self.begin(partitions, &options);
+        if sorted.is_empty() {
+            return self.apply(&[]).await.map(drop);
+        }
+
+        let waves = (options.batch_size, options.pause);
+        run_waves(self, &sorted, waves, Gate::new(None, None), notify).await
+    }
+
+    /// Forgets the previous run, and returns `partitions` in the order of their elections.
+    fn begin<'p>(
+        &mut self,
+        partitions: &'p [TopicPartition],
+        options: &WaveOptions,
+    ) -> Vec<&'p TopicPartition> {
+        self.outcomes = partitions
+            .iter()
+            .map(|id| (id.clone(), Outcome::Pending))
+            .collect();
+        self.view = None;
+        self.forced.clone_from(&options.overrides.brokers);
+        self.compares_replicas = false;
+        self.unverified.clear();
+        self.lagging_leaders.clear();
+        self.admissions.clear();
+
+        let mut sorted: Vec<_> = partitions.iter().collect();
+        sorted.sort();
+        sorted.dedup();
+        sorted
     }
 
     /// Tests the postcondition on the partitions that this run or its plan has elected. A strict
@@ -229,101 +293,44 @@ impl<'a> Election<'a> {
         Ok(())
     }
 
-    async fn elect_in_waves(
+    async fn elect_preferred(
         &mut self,
-        partitions: &[TopicPartition],
+        partitions: &[&TopicPartition],
         options: WaveOptions,
-        mut notify: impl FnMut(Event),
+        notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let mut sorted: Vec<_> = partitions.iter().collect();
-        sorted.sort();
-        sorted.dedup();
-
-        self.outcomes = sorted
-            .iter()
-            .map(|&id| (id.clone(), Outcome::Pending))
-            .collect();
-        self.view = None;
-        self.lagging_leaders.clear();
-
-        // An election of no partitions checks the authorization.
-        if sorted.is_empty() {
-            return self.apply(&[]).await.map(drop);
-        }
-
-        let mut policy = options.policy();
-        policy.accepted.listeners = options.excluded_listeners;
-
-        // A strict election has the health check even without a baseline.
-        let empty_baseline = || options.strict.then(|| Cluster::new(""));
-        let health = options
-            .baseline
-            .or_else(empty_baseline)
-            .map(|cluster| HealthCheck {
-                baseline: without_evidence(cluster),
-                ignored: BTreeSet::new(),
-                strict: options.strict,
-                recovery_wait: RECOVERY_WAIT,
-            });
-        self.stops_at_fault = health.is_some();
-        let wait = leader_wait(options.leader_wait, options.pace, options.strict);
-        let mut gate = Gate::new(health, wait);
-
-        let waves = (options.batch_size, options.pause);
-        if options.pace {
-            let terms = Terms {
-                policy: Some(policy),
-                may_reorder: self.plan_file.is_some(),
-                ..Default::default()
-            };
-            return Box::pin(run_paced(self, &sorted, waves, gate, terms, notify)).await;
-        }
-
-        if options.strict && self.election_type == ElectionType::Preferred {
-            self.view = Some(read_view(self.admin, ViewOptions::unprivileged(false)).await?);
-            self.settle_unusable(&mut sorted)?;
-            screen_run(self, &policy, &mut gate, &mut sorted, &mut notify).await?;
-            // The first wave needs a view with the offsets.
-            self.view = None;
-        }
-        run_waves(self, &sorted, waves, gate, notify).await
+        let wait = options.leader_wait.unwrap_or(LEADER_WAIT);
+        let gate = Gate::new(self.health_check(&options), Some(wait));
+        let speed = Speed {
+            is_paced: options.pace,
+            batch_size: options.batch_size,
+            pause: options.pause,
+        };
+        let terms = Terms {
+            policy: Some(options.policy()),
+            forced: self.forced.clone(),
+            may_reorder: self.plan_file.is_some(),
+            ..Default::default()
+        };
+        run_paced(self, partitions, speed, gate, terms, notify).await
     }
 
-    /// Gives the partitions whose new leader is down or faulty their outcomes, and removes them.
-    /// That broker cannot be screened, so it must not be elected if it recovers before its wave.
-    fn settle_unusable(
-        &mut self,
-        partitions: &mut Vec<&TopicPartition>,
-    ) -> Result<(), LeadershipError> {
-        let is_unusable = |id: &&TopicPartition| {
-            let is_usable = |broker| self.view().is_usable(broker);
-            self.must_wait(id) && self.is_blocked(id) && !self.new_leader(id).is_some_and(is_usable)
-        };
-        let (unusable, others): (Vec<_>, _) = partitions.iter().copied().partition(is_unusable);
-
-        *partitions = others;
-        self.electable(&unusable).map(drop)
+    /// A strict election has the health check even without a baseline.
+    fn health_check(&mut self, options: &WaveOptions) -> Option<HealthCheck> {
+        self.stops_at_fault = options.strict || options.baseline.is_some();
+        self.stops_at_fault.then(|| HealthCheck {
+            baseline: without_evidence(options.baseline.clone().unwrap_or(Cluster::new(""))),
+            ignored: BTreeSet::new(),
+            strict: options.strict,
+            recovery_wait: RECOVERY_WAIT,
+        })
     }
 
     /// Elects leaders for the whole cluster at once, including topics that the user cannot
-    /// describe. Partitions that need no election get no outcome. If the run does not complete, the
-    /// partitions in `expected` get one nevertheless.
-    pub async fn run_all(&mut self, expected: &[TopicPartition]) -> Result<(), LeadershipError> {
-        self.outcomes.clear();
-        let result = elect(
-            self.admin,
-            self.election_type,
-            expected,
-            true,
-            &mut self.outcomes,
-        )
-        .await;
-        if result.is_err() {
-            for id in expected {
-                self.outcomes.entry(id.clone()).or_insert(Outcome::Pending);
-            }
-        }
-        Ok(result?)
+    /// describe. This compares no broker. Partitions that need no election get no outcome.
+    pub async fn run_all(&mut self) -> Result<(), LeadershipError> {
+        let outcomes = &mut self.outcomes;
+        Ok(elect(self.admin, self.election_type, &[], true, outcomes).await?)
     }
 
     /// Polls the metadata of `topics` until it shows the new leaders, for at most three seconds.
@@ -362,7 +369,7 @@ impl<'a> Election<'a> {
         self.outcomes.values().all(is_done) && self.admissions.iter().all(Admission::is_admitted)
     }
 
-    /// Returns the decisions of a paced run about the brokers that were not known to work as
+    /// Returns the decisions of a run about the brokers that were not known to work as
     /// leaders.
     pub fn admissions(&self) -> &[Admission] {
         &self.admissions
@@ -392,9 +399,10 @@ impl<'a> Election<'a> {
         self.plan().map(Plan::drained).unwrap_or_default()
     }
 
-    /// Returns the evidence that the run's health checks or its pacing could not collect.
-    pub fn unverified(&self) -> &[Unverified] {
-        self.view.as_ref().map_or(&[], |view| &view.unverified)
+    /// Returns the evidence that the run could not collect.
+    pub fn unverified(&self) -> Vec<Unverified> {
+        let of_view = self.view.iter().flat_map(|view| &view.unverified);
+        of_view.chain(&self.unverified).cloned().collect()
     }
 
     /// Returns the brokers whose election was requested although the run's health check found them
@@ -516,7 +524,7 @@ fn stale_replica(view: &View, partition: &Partition) -> Option<Obstacle> {
     let is_stale = |id: &&BrokerId| view.status(**id) == Some(BrokerStatus::Stale);
     let &stale = partition.isr.iter().find(is_stale)?;
     let obstacle = Obstacle::Faulty(stale, BrokerStatus::Stale);
-    view.has_working_leader(partition).then_some(obstacle)
+    (!view.needs_new_leader(partition)).then_some(obstacle)
 }
 
 impl Work for Election<'_> {
@@ -550,9 +558,12 @@ impl Work for Election<'_> {
         if self.is_elected(id) {
             return None;
         }
+        let is_forced = self
+            .new_leader(id)
+            .is_some_and(|id| self.forced.contains(&id));
         let obstacle = self
             .obstacle(id)
-            .filter(|obstacle| obstacle.is_overridable());
+            .filter(|obstacle| obstacle.is_overridable() && !is_forced);
         let outcome = obstacle.map_or(Outcome::Pending, Outcome::Skipped);
 
         // The request of an abandoned wave may have taken effect.
@@ -563,7 +574,10 @@ impl Work for Election<'_> {
     }
 
     async fn apply(&mut self, wave: &[&TopicPartition]) -> Result<usize, LeadershipError> {
-        let partitions = self.electable(wave)?;
+        let mut partitions = self.electable(wave)?;
+        if self.compares_replicas {
+            Box::pin(self.skip_lossy(&mut partitions)).await;
+        }
         elect(
             self.admin,
             self.election_type,
@@ -573,10 +587,7 @@ impl Work for Election<'_> {
         )
         .await?;
 
-        let outcomes = wave.iter().filter_map(|id| self.outcomes.get(*id));
-        Ok(outcomes
-            .filter(|outcome| matches!(outcome, Outcome::Failed(_)))
-            .count())
+        Ok(wave.iter().filter(|id| self.has_failed(id)).count())
     }
 }
 
@@ -595,6 +606,11 @@ impl PacedWork for Election<'_> {
 
     fn skip(&mut self, id: &TopicPartition, obstacle: Obstacle) {
         self.outcomes.insert(id.clone(), Outcome::Skipped(obstacle));
+    }
+
+    fn has_failed(&self, id: &TopicPartition) -> bool {
+        let outcome = self.outcomes.get(id);
+        matches!(outcome, Some(Outcome::Failed(_) | Outcome::Skipped(_)))
     }
 
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
@@ -626,7 +642,7 @@ impl PacedWork for Election<'_> {
     fn must_wait(&self, id: &TopicPartition) -> bool {
         let Some(view) = &self.view else { return true };
         self.elects(id)
-            && find(&view.cluster, id).is_none_or(|partition| view.has_working_leader(partition))
+            && find(&view.cluster, id).is_none_or(|partition| !view.needs_new_leader(partition))
     }
 
     fn elects(&self, id: &TopicPartition) -> bool {

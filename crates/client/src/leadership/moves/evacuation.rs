@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::policy::Command;
+use klamm_plan::policy::Rules;
 use klamm_plan::{
     BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, View,
 };
 use tokio::time::{Instant, timeout};
 
+use super::paced::PacedWork;
 use crate::leadership::admission::{
     DrainRecord, Incoming, Policy, Role, Terms, compare, incoming, logs,
 };
@@ -80,17 +81,20 @@ impl Evacuation {
     ) -> BoxFuture<'a, Result<Execution, LeadershipError>> {
         let options = ExecuteOptions {
             batch_size: NonZeroUsize::MAX,
-            leader_wait: (!self.is_urgent).then_some(Duration::ZERO),
+            leader_wait: Some(Duration::ZERO),
             recovery_wait: Duration::ZERO,
             ..Default::default()
         };
-        let terms = Terms {
+        let mut terms = Terms {
             is_take_back: true,
             ..Default::default()
         };
+        if self.is_urgent {
+            terms.forced = executor.view().brokers.keys().copied().collect();
+        }
         Box::pin(async move {
             let start = executor.begin_run(options, terms, &mut drop).await?;
-            executor.continue_unpaced(start, drop).await?;
+            executor.continue_unchecked(start, drop).await?;
             Ok(executor.finish())
         })
     }
@@ -189,7 +193,7 @@ async fn find_deleting(
     incoming: &Incoming,
     clock: fn() -> SystemTime,
 ) -> BTreeSet<BrokerId> {
-    let policy = Policy::new(Command::OVERRIDE, clock);
+    let policy = Policy::new(Rules::default(), clock);
     let comparison = Box::pin(compare(admin, view, incoming, &policy, Role::Leader)).await;
     let mut deleting: BTreeSet<_> = comparison.deleting().into_keys().collect();
 

@@ -15,8 +15,8 @@ use crate::leadership::read::view::{Coverage, Focus, Reading, Scope, partitions_
 use crate::leadership::{Event, LeadershipError, Pacing, report_download};
 use crate::retry::Deadline;
 
-/// How long a paced or strict run waits by default for brokers that may not lead yet.
-const LEADER_WAIT: Duration = Duration::from_secs(30);
+/// How long a run waits by default for brokers that may not lead yet.
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(30);
 /// The shortest pause between two views during that wait.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a cluster that has got worse may take to recover. That is enough for a follower to
@@ -114,19 +114,10 @@ async fn observe(
     report_download(&work.admin().clone(), work.observe(stage, focus), notify).await
 }
 
-/// Returns how long a run waits for brokers that may not lead yet, or `None` if it elects them.
-pub(super) fn leader_wait(
-    explicit: Option<Duration>,
-    pace: bool,
-    strict: bool,
-) -> Option<Duration> {
-    explicit.or((pace || strict).then_some(LEADER_WAIT))
-}
-
 /// Decides from each new view which changes can be made.
 pub(crate) struct Gate {
     health: Option<HealthCheck>,
-    /// The remainder of the [`leader_wait`].
+    /// How much longer the run waits for brokers that may not lead yet. `None` elects them.
     wait: Option<Duration>,
     /// When the pause began that preceded the current view, if there was one.
     paused_at: Option<Instant>,
@@ -163,6 +154,10 @@ impl Gate {
 
     pub(super) fn checks_health(&self) -> bool {
         self.health.is_some()
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.health.as_ref().is_some_and(|health| health.strict)
     }
 
     pub(super) fn ignore(&mut self, broker: BrokerId) {
@@ -311,11 +306,10 @@ impl Gate {
         }
 
         // A bad address is missing evidence too, without which a strict run changes nothing.
-        let is_strict = self.health.as_ref().is_some_and(|health| health.strict);
         obstacles
             .iter()
             .copied()
-            .find(|obstacle| is_strict && matches!(obstacle, Obstacle::BadAddress(_)))
+            .find(|obstacle| self.is_strict() && matches!(obstacle, Obstacle::BadAddress(_)))
     }
 
     /// Runs the health check after the last wave.

@@ -1,7 +1,8 @@
-//! Paced elections, which keep the stall of applications independent of the number of partitions.
+//! The loop of every preferred election and plan.
 //!
 //! A paced run elects in *rounds*, whose size `pacing` decides. It starts the next round only when
-//! each new leader serves its partitions.
+//! each new leader serves its partitions, which keeps the stall of applications independent of the
+//! number of partitions. Without pacing, each wave is one round, and nothing else differs.
 //!
 //! Rounds are grouped into waves, which share one read of the cluster. A plan reorders the replicas
 //! of a whole wave just after that read, because a replica list that was sent later could revert
@@ -45,28 +46,40 @@ use crate::leadership::admission::{Terms, TrafficWatch};
 use crate::leadership::read::view::Reading;
 use crate::leadership::{Event, LeadershipError, postcondition};
 
-/// Like [`run_waves`](super::batched::run_waves), but paces the changes that replace a working
-/// leader. The other changes are made first, except that those which reorder only followers come
-/// last. The view is read even without a health check.
+/// How fast a run moves leaders.
+#[derive(Clone, Copy)]
+pub(super) struct Speed {
+    pub(super) is_paced: bool,
+    /// The most changes in a wave.
+    pub(super) batch_size: NonZeroUsize,
+    /// The pause between two waves.
+    pub(super) pause: Duration,
+}
+
+/// Like [`run_waves`](super::batched::run_waves), but admits and paces the changes that replace a
+/// working leader. The other changes are made first, except that those which reorder only
+/// followers come last. The view is read even without a health check.
 ///
-/// The numbers are those of "The path of one paced election" in ARCHITECTURE.md. A wave stays in
+/// The numbers are those of "The path of one election" in ARCHITECTURE.md. A wave stays in
 /// the queue until step 6, so an earlier step can always start again with a new view.
 pub(super) async fn run_paced<W: PacedWork>(
     work: &mut W,
     changes: &[&W::Change],
-    (batch_size, pause): (NonZeroUsize, Duration),
+    speed: Speed,
     gate: Gate,
     terms: Terms,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
     let mut run = PacedRun {
-        queue: Queue::new(work, changes, batch_size),
+        queue: Queue::new(work, changes, speed.batch_size),
         work,
         changes,
+        batch_size: speed.batch_size,
+        waves: 0,
         is_prepared: false,
         retries: Retries::new(&gate),
         gate,
-        pacer: Pacer::new(),
+        pacer: Pacer::new(speed.is_paced),
         terms,
         traffic: BTreeMap::new(),
         interrupted: BTreeSet::new(),
@@ -107,15 +120,16 @@ pub(super) async fn run_paced<W: PacedWork>(
         }
 
         // 5. In a large move, find the quiet partitions. The view is then too old for a wave.
-        if run.is_wave_paced() && run.pacer.schedule.needs_sample() {
+        if run.replaces_working_leaders() && run.pacer.schedule.needs_sample() {
             run.sample_traffic().await;
             continue;
         }
 
         // 6. Elect the wave.
         run.elect_wave().await?;
-        if !run.queue.is_empty() {
-            sleep(pause).await;
+        if !run.queue.is_empty() && !speed.pause.is_zero() {
+            (run.notify)(Event::Pausing(speed.pause));
+            sleep(speed.pause).await;
         }
     }
 
@@ -129,6 +143,9 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
     /// All changes of the run, in the caller's order.
     changes: &'r [&'c W::Change],
     queue: Queue<'c, W::Change>,
+    batch_size: NonZeroUsize,
+    /// The number of waves that an unpaced run has reported.
+    waves: usize,
     /// Whether [`Self::prepare`] has run.
     is_prepared: bool,
     gate: Gate,
@@ -167,11 +184,13 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
         refusal::complete_drains(self.work, &self.terms).await;
         admit::admit_proven(self.work, self.changes, &mut self.terms, &mut self.traffic).await;
 
-        let paced = self
-            .changes
-            .iter()
-            .filter(|change| self.work.must_wait(change));
-        self.pacer.schedule = Schedule::new(paced.count());
+        if self.pacer.is_paced {
+            let paced = self
+                .changes
+                .iter()
+                .filter(|change| self.work.must_wait(change));
+            self.pacer.schedule = Schedule::new(paced.count());
+        }
     }
 
     /// Fails if `view` shows that an earlier election of this run has done harm.
@@ -207,8 +226,8 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
             .any(|admission| admission.stranded.is_some())
     }
 
-    /// Whether the wave replaces working leaders. Either all of its changes do, or none.
-    fn is_wave_paced(&self) -> bool {
+    /// Either all changes of the wave replace working leaders, or none.
+    fn replaces_working_leaders(&self) -> bool {
         self.work.must_wait(self.queue.wave()[0])
     }
 
@@ -225,18 +244,37 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
         let wave = self.queue.wave();
         self.gate.begin::<W>(wave);
 
-        if !self.is_wave_paced() {
-            self.work.apply(wave).await?;
-            self.queue.finish_wave(Vec::new());
-            return Ok(());
+        // A paced run reports its rounds instead.
+        let reports_waves = !self.pacer.is_paced;
+        if reports_waves {
+            self.waves += 1;
+            let later_waves = (self.queue.len() - wave.len()).div_ceil(self.batch_size.get());
+            (self.notify)(Event::Scheduled {
+                waves: self.waves + later_waves,
+                partitions: self.changes.len(),
+            });
+            (self.notify)(Event::WaveStarted);
         }
 
-        self.pacer.begin_wave(self.work, &self.queue);
-        (self.notify)(self.pacer.progress());
-        let unfinished = self
-            .work
-            .apply_paced(wave, &mut self.pacer, &mut self.notify)
-            .await?;
+        let mut unfinished = Vec::new();
+        if self.replaces_working_leaders() {
+            self.pacer.begin_wave(self.work, &self.queue);
+            self.pacer.report(&mut self.notify);
+            unfinished = self
+                .work
+                .apply_paced(wave, &mut self.pacer, &mut self.notify)
+                .await?;
+        } else {
+            self.work.apply(wave).await?;
+        }
+
+        if reports_waves {
+            let failed = wave.iter().filter(|change| self.work.has_failed(change));
+            (self.notify)(Event::WaveFinished {
+                partitions: wave.len() - unfinished.len(),
+                failed: failed.count(),
+            });
+        }
         self.queue.finish_wave(unfinished);
         Ok(())
     }

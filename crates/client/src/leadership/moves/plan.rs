@@ -2,14 +2,13 @@
 //! [`ExecuteOptions::batch_size`] partitions that are changed together. For each wave, the executor
 //! reads the verified view, reorders replicas, elects leaders and confirms the result.
 
+mod options;
 mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use klamm_plan::policy::Command;
 use klamm_plan::{
     BrokerStatus, Cluster, Effect, Move, Obstacle, Operation, Partition, PartitionId, Plan,
     Refusals, State, Step, View,
@@ -18,15 +17,15 @@ use klamm_protocol::SmallString;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+pub use self::options::ExecuteOptions;
 use self::start::Start;
 use super::batched::{Expiry, Work, run_waves};
-use super::health::{RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence};
-use super::paced::{PacedWork, Pacer, run_paced};
-use super::screening::{missing_successor, require_admitted, ruled_out};
+use super::health::{Stage, keep_unverified};
+use super::paced::{PacedWork, Pacer, Speed, run_paced};
+use super::screening::{missing_successor, refused_of, require_admitted, ruled_out};
 use crate::client::Route;
-use crate::leadership::admission::{Policy, Terms, preview};
+use crate::leadership::admission::{Terms, preview};
 use crate::leadership::read::metadata::read_metadata;
-use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading, Refresher};
 use crate::leadership::reorder::{Rejections, reorder};
 use crate::leadership::request::{Outcome, avoiding, elect};
@@ -45,65 +44,6 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The age up to which the view that a plan was made with also serves its first wave.
 const MAX_VIEW_AGE: Duration = Duration::from_millis(500);
 
-/// Options of [`Executor::run`].
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct ExecuteOptions {
-    /// The number of partitions that are changed together, in one wave. The default is 1,000.
-    pub batch_size: NonZeroUsize,
-    /// The pause after each group of `batch_size` partitions, before the next group is changed.
-    pub pause: Duration,
-    /// How long to wait for replicas to join the ISR, and for faulty brokers to recover, before the
-    /// first partitions are changed.
-    pub wait: Duration,
-    /// Whether missing evidence fails the run with [`LeadershipError::Unverified`]. A strict run
-    /// also refuses a broker whose settings would delete or reject records.
-    pub strict: bool,
-    /// Whether to elect in rounds, and wait after each until the new leaders serve their
-    /// partitions. [`Pacing`](crate::leadership::Pacing) sizes the rounds, and `batch_size` limits
-    /// them. The run takes longer, but applications stall less. It fails with
-    /// [`LeadershipError::NotServing`] if a new leader fails. A partition without a working leader
-    /// does not wait. A broker that is not known to work as a leader is first tested with one
-    /// partition; see [`Admission`].
-    pub pace: bool,
-    /// How long to wait in total for new leaders that lag or have a bad address, before their
-    /// partitions are skipped; see [`View::may_lead`]. Without a value, a paced or strict run waits
-    /// for 30 s, and any other run elects these brokers. A strict run also waits this long for logs
-    /// that it cannot verify yet.
-    pub leader_wait: Option<Duration>,
-    /// How long a cluster that has got worse may take to recover, before the run fails with
-    /// [`LeadershipError::Degraded`]. The default is 15 s.
-    pub recovery_wait: Duration,
-    /// The wall clock. This field is only for simulations.
-    #[doc(hidden)]
-    pub clock: fn() -> SystemTime,
-}
-
-impl ExecuteOptions {
-    fn policy(&self) -> Policy {
-        let Self { pace, strict, .. } = *self;
-        Policy {
-            zookeeper_topic_configs: TopicConfigs::OnSuspicion,
-            ..Policy::new(Command::Move { pace, strict }, self.clock)
-        }
-    }
-}
-
-impl Default for ExecuteOptions {
-    fn default() -> Self {
-        Self {
-            batch_size: NonZeroUsize::new(1_000).expect("not zero"),
-            pause: Duration::ZERO,
-            wait: Duration::ZERO,
-            strict: false,
-            pace: false,
-            leader_wait: None,
-            recovery_wait: RECOVERY_WAIT,
-            clock: SystemTime::now,
-        }
-    }
-}
-
 /// Executes a [`Plan`] of leadership changes against a cluster. The caller must first call either
 /// `Plan::begin_apply` to apply the plan, or `Plan::begin_restore` to revert it.
 ///
@@ -114,14 +54,14 @@ pub struct Executor<'a> {
     plan: Arc<Plan>,
     before: Cluster,
     view: View,
-    /// When `view` was read, unless it has no evidence or a wave has used it.
+    /// When `view` was read, unless a wave has used it.
     read_at: Option<Instant>,
     refresher: Refresher,
     rejections: Rejections,
     /// Whether the cluster state in `view` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
     is_verified: bool,
-    /// Whether a paced run has begun, and has not passed its last check. A take-back has none.
+    /// Whether a run has begun, and has not passed its last check. A take-back has none.
     awaits_postcondition: bool,
     /// The controller's response for each partition whose change has been requested, and the
     /// obstacle of each that was skipped.
@@ -129,6 +69,8 @@ pub struct Executor<'a> {
     lagging_leaders: BTreeSet<BrokerId>,
     /// [`Terms::firewalled`] of the current run.
     firewalled: BTreeSet<BrokerId>,
+    /// [`Terms::forced`] of the current run.
+    forced: BTreeSet<BrokerId>,
     /// [`Terms::is_take_back`] of the current run.
     is_take_back: bool,
     /// Replaces the refusals of `plan` in the result.
@@ -137,22 +79,9 @@ pub struct Executor<'a> {
 }
 
 impl<'a> Executor<'a> {
-    /// Creates an executor. `cluster` must be the same cluster state that the caller passed to
+    /// Creates an executor. `view` must have the cluster state that the caller passed to
     /// `Plan::begin_apply` or `Plan::begin_restore`.
-    pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
-        Self {
-            read_at: None,
-            refresher: Refresher::default(),
-            ..Self::with_view(
-                admin,
-                plan,
-                without_evidence(cluster),
-                Instant::now().into_std(),
-            )
-        }
-    }
-
-    /// Like [`Executor::new`], but the forecast also accounts for the evidence in `view`.
+    ///
     /// `read_at` is when [`read_view`](crate::leadership::read_view) returned it: a run that starts
     /// at once needs no new one.
     pub fn with_view(
@@ -176,27 +105,16 @@ impl<'a> Executor<'a> {
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
             firewalled: BTreeSet::new(),
+            forced: BTreeSet::new(),
             is_take_back: false,
             admissions: Vec::new(),
         }
     }
 
-    /// Predicts the result of executing the plan, without sending any request.
-    pub fn forecast(&self) -> Execution {
-        self.forecast_with(ExecuteOptions::default())
-    }
-
-    /// Like [`Executor::forecast`], for a run with `options`. The partitions for which that run
-    /// would wait are shown as skipped.
-    pub fn forecast_with(&self, options: ExecuteOptions) -> Execution {
-        let wait = leader_wait(options.leader_wait, options.pace, options.strict);
-        let policy = options.policy();
-        let refused: BTreeSet<_> = self
-            .admissions
-            .iter()
-            .filter(|admission| !admission.is_admitted())
-            .map(|admission| admission.broker)
-            .collect();
+    /// Predicts the result of a run with `options`, without sending any request. The partitions for
+    /// which that run would wait are shown as skipped.
+    pub fn forecast(&self, options: &ExecuteOptions) -> Execution {
+        let refused = refused_of(&self.admissions);
 
         let cluster = &self.view.cluster;
         let mut after = self.view.clone();
@@ -208,10 +126,10 @@ impl<'a> Executor<'a> {
             let Step::Change { reorder, elect } = self.step(change) else {
                 continue;
             };
-            let failure = missing_successor(self, &policy, change)
+            let failure = missing_successor(self, change)
                 .or_else(|| ruled_out(self, &refused, change))
                 .map(Outcome::Skipped)
-                .or_else(|| self.predict_failure(change, reorder, wait.is_some()));
+                .or_else(|| self.predict_failure(change, reorder, options));
             if let Some(outcome) = failure
                 && let Some(old) = cluster.partition(&change.topic, change.partition)
                 && let Some(new) = after.cluster.partition_mut(&change.topic, change.partition)
@@ -233,9 +151,12 @@ impl<'a> Executor<'a> {
         &self,
         change: &Move,
         reorders: bool,
-        waits_for_leaders: bool,
+        options: &ExecuteOptions,
     ) -> Option<Outcome> {
-        if waits_for_leaders
+        if !options
+            .overrides
+            .brokers
+            .contains(&self.plan.goal(change)[0])
             && let Some(obstacle) = self.plan.reason_to_wait(change, &self.view.cluster)
         {
             return Some(Outcome::Skipped(obstacle));
@@ -260,19 +181,31 @@ impl<'a> Executor<'a> {
     /// Compares the new leaders with the present ones, so that the forecast has the refusals and
     /// warnings of a run with `options` in its [`Execution::admissions`]. This changes nothing in
     /// the cluster.
-    pub async fn compare_leaders(&mut self, options: ExecuteOptions) {
+    pub async fn compare_leaders(&mut self, options: &ExecuteOptions) {
+        let mut recopied = options.recopied.clone();
+        recopied.retain(|&broker| self.refusals.may_be_compacted(broker));
+        for &broker in &recopied {
+            self.refusals.accept_compaction(broker);
+        }
+
         let policy = options.policy();
         let refusals = &mut self.refusals;
         self.admissions = preview(self.admin, &self.view, &self.plan, &policy, refusals).await;
+
+        // Only a run ends the record of a compaction.
+        for broker in recopied {
+            self.refusals.insert(broker, true);
+        }
     }
 
     /// Reorders replicas and elects leaders as planned. Per-partition errors do not stop the run;
     /// [`Executor::finish`] reports them. Dropping the future cancels the run, and a later run
     /// makes the remaining changes.
     ///
-    /// A paced or strict run first compares every broker that it makes a leader or a preferred
-    /// leader. If it refuses one, a plan of replica orders moves only the partitions that have no
-    /// working leader. Any other run overrides the [refusals](Plan::refusals).
+    /// The run first compares every broker that it makes a leader or a preferred leader. If it
+    /// refuses one, a plan of replica orders moves only the partitions that have no working leader.
+    /// A broker that is not known to work as a leader is tested with one partition; see
+    /// [`Admission`]. The run fails with [`LeadershipError::NotServing`] if a new leader fails.
     pub async fn run(
         &mut self,
         options: ExecuteOptions,
@@ -302,10 +235,6 @@ impl<'a> Executor<'a> {
         start: Start,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        if !start.options.pace {
-            return Box::pin(self.continue_unpaced(start, notify)).await;
-        }
-
         let Start {
             options,
             mut terms,
@@ -316,8 +245,20 @@ impl<'a> Executor<'a> {
         terms.failed.extend(self.plan.failed_leaders());
 
         self.awaits_postcondition = !self.is_take_back;
-        let waves = (options.batch_size, options.pause);
-        Box::pin(run_paced(self, &open, waves, gate, terms, notify)).await?;
+        let speed = Speed {
+            is_paced: options.pace,
+            batch_size: options.batch_size,
+            pause: options.pause,
+        };
+        Box::pin(run_paced(self, &open, speed, gate, terms, notify)).await?;
+
+        // The other replicas have now adopted the log of a forced leader, even a compacted one.
+        for change in open {
+            let leader = self.plan.goal(change)[0];
+            if self.forced.contains(&leader) && self.has_new_leader(change) {
+                self.refusals.accept_compaction(leader);
+            }
+        }
         require_admitted(&self.admissions)?;
 
         if self.is_take_back {
@@ -326,30 +267,21 @@ impl<'a> Executor<'a> {
         self.verify_result(options.strict).await
     }
 
-    /// Like [`Self::continue_run`], for a run without pacing. A caller that never paces thus
-    /// compiles no copy of the paced loop.
-    pub(super) async fn continue_unpaced(
+    /// Like [`Self::continue_run`], but without an admission, pacing or a postcondition. That suits
+    /// the drain of a failed broker, and an election that the caller tests itself.
+    pub(crate) async fn continue_unchecked(
         &mut self,
         start: Start,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
         let open: Vec<_> = start.open.iter().collect();
-
-        // A run without a screening overrides the refusals of the brokers that it elects.
-        let mut overridden = Vec::new();
-        if start.terms.policy.is_none() {
-            overridden.extend(open.iter().copied().filter(|change| self.must_wait(change)));
-        }
-
         let waves = (start.options.batch_size, start.options.pause);
-        run_waves(self, &open, waves, start.gate, notify).await?;
+        run_waves(self, &open, waves, start.gate, notify).await
+    }
 
-        for change in overridden {
-            if self.step(change) == Step::Done {
-                self.refusals.accept_compaction(self.plan.goal(change)[0]);
-            }
-        }
-        require_admitted(&self.admissions)
+    fn has_new_leader(&self, change: &Move) -> bool {
+        let leader = |cluster: &Cluster| cluster.partition(&change.topic, change.partition)?.leader;
+        leader(&self.before) != leader(&self.view.cluster)
     }
 
     /// Tests the postcondition on the partitions whose leader the plan has changed. A strict run
@@ -357,9 +289,7 @@ impl<'a> Executor<'a> {
     async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
         let mut counted = self.plan.elected(&self.view.cluster);
         for change in self.plan.moves() {
-            let leader =
-                |cluster: &Cluster| cluster.partition(&change.topic, change.partition)?.leader;
-            if is_strict || leader(&self.before) != leader(&self.view.cluster) {
+            if is_strict || self.has_new_leader(change) {
                 counted.insert(Self::partition(change));
             }
         }
@@ -739,8 +669,7 @@ impl Work for Executor<'_> {
             // In the end, only the goal of a drain depends on them: they show hidden partitions.
             log_dirs: stage == Stage::BeforeWave || !self.drained().is_empty(),
             replication: stage == Stage::BeforeWave,
-            // The caller's snapshot has no hidden partitions to keep.
-            only_failed_log_dirs: stage == Stage::BeforeWave && !self.view.brokers.is_empty(),
+            only_failed_log_dirs: stage == Stage::BeforeWave,
             ..Default::default()
         };
         let mut reading = self
@@ -752,7 +681,9 @@ impl Work for Executor<'_> {
     }
 
     fn hold(&mut self, change: &Move) -> Option<Obstacle> {
+        let is_forced = self.forced.contains(&self.plan.goal(change)[0]);
         let applies = |obstacle: &Obstacle| match obstacle {
+            _ if is_forced => false,
             // A firewall explains a refused connection, but not a response from another server.
             Obstacle::BadAddress(id) if self.firewalled.contains(id) => {
                 self.view.brokers[id].is_misdirected
@@ -819,6 +750,12 @@ impl PacedWork for Executor<'_> {
             .insert(id(change), Outcome::Skipped(obstacle));
     }
 
+    fn has_failed(&self, change: &Move) -> bool {
+        let outcome = self.requested.get(&id(change));
+        matches!(outcome, Some(Outcome::Failed(_) | Outcome::Skipped(_)))
+            && !self.plan.is_unrelated(change, &self.view.cluster)
+    }
+
     fn refusals(&self) -> Refusals {
         self.refusals.clone()
     }
@@ -842,7 +779,9 @@ impl PacedWork for Executor<'_> {
 
     fn must_wait(&self, change: &Move) -> bool {
         let partition = self.view.cluster.partition(&change.topic, change.partition);
-        self.elects(change) && partition.is_some_and(|state| self.view.has_working_leader(state))
+        self.elects(change)
+            && partition.is_some_and(|state| !self.view.needs_new_leader(state))
+            && !self.plan.drains_failed_leader(change, &self.view.cluster)
     }
 
     fn elects(&self, change: &Move) -> bool {

@@ -1,15 +1,15 @@
 //! Applies the [policy for records](screen) to the changes of a run.
 //!
-//! [`screen_run`] precedes the first change of every plan, and of an unpaced election. A paced run
-//! also screens the new leaders of each wave, unless that first result still holds.
+//! [`screen_run`] precedes the first change of every plan. Every run also
+//! screens the new leaders of each wave, unless that first result still holds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::policy::{Command, Evidence};
-use klamm_plan::{BrokerState, Effect, Obstacle};
+use klamm_plan::{BrokerState, BrokerStatus, Effect, Obstacle};
 use tokio::time::sleep;
 
+use super::find;
 use super::health::{Gate, Stage};
 use super::paced::{PacedWork, name_of};
 use crate::BrokerId;
@@ -17,19 +17,22 @@ use crate::leadership::admission::{
     Policy, RETRY_PAUSE, Replicas, incoming, is_comparable, replicas_of, screen,
 };
 use crate::leadership::read::view::Scope;
-use crate::leadership::{Admission, AdmissionStep, Event, LeadershipError};
+use crate::leadership::{Admission, Event, LeadershipError};
 use crate::retry::Deadline;
 
-/// Limits how long a run repeats the screenings that end in a transient refusal.
+/// Limits how long a run repeats the screenings whose refusal may not last.
 pub(super) struct Retries {
     wait: Duration,
     /// Set at the first retry.
     deadline: Option<Deadline>,
 }
 
+/// The refused brokers, each with its refusal.
+pub(super) type Refused = BTreeMap<BrokerId, Admission>;
+
 /// The result of [`screen_changes`].
 pub(super) struct Screening {
-    pub(super) refused: BTreeSet<BrokerId>,
+    pub(super) refused: Refused,
     /// The compared replicas of the other brokers.
     passed: Replicas,
     /// Whether the run has paused, and must screen the other brokers again on a new view.
@@ -60,16 +63,14 @@ pub(super) async fn screen_run<W: PacedWork>(
     changes: &mut Vec<&W::Change>,
     notify: &mut impl FnMut(Event),
 ) -> Result<Replicas, LeadershipError> {
-    // A roll does its own waiting, and a move that is not strict accepts an unread broker.
-    if let Command::Move { strict: true, .. } = policy.command {
+    // Any other run screens such a broker once it has responded.
+    if gate.is_strict() {
         Box::pin(await_addresses(work, gate, changes, notify)).await?;
     }
 
     let mut retries = Retries::new(gate);
     loop {
-        skip_changes(work, changes, |work, change| {
-            missing_successor(work, policy, change)
-        });
+        skip_changes(work, changes, missing_successor);
 
         // Every running broker is screened now, because it may join an ISR before a later wave.
         let brokers: BTreeSet<_> = changes
@@ -103,17 +104,11 @@ pub(super) fn is_screened<W: PacedWork>(work: &W, change: &W::Change) -> bool {
         && work.new_leader(change).is_some_and(is_comparable)
 }
 
-/// Returns why `change` has no successor to compare, if `policy` requires that comparison. Kafka's
-/// rebalancer would elect the new first replica as soon as it is in sync.
-pub(super) fn missing_successor<W: PacedWork>(
-    work: &W,
-    policy: &Policy,
-    change: &W::Change,
-) -> Option<Obstacle> {
+/// Returns why `change` has no successor to compare. Kafka's rebalancer would elect the new first
+/// replica as soon as it is in sync.
+pub(super) fn missing_successor<W: PacedWork>(work: &W, change: &W::Change) -> Option<Obstacle> {
     match work.effect(change)? {
-        Effect::LacksSuccessor(obstacle) if policy.refuses(Evidence::HarmfulSetting) => {
-            Some(obstacle)
-        }
+        Effect::LacksSuccessor(obstacle) => Some(obstacle),
         _ => None,
     }
 }
@@ -121,13 +116,15 @@ pub(super) fn missing_successor<W: PacedWork>(
 /// Returns the obstacle of `change` after a comparison has `refused` these brokers.
 pub(super) fn ruled_out<W: PacedWork>(
     work: &W,
-    refused: &BTreeSet<BrokerId>,
+    refused: &Refused,
     change: &W::Change,
 ) -> Option<Obstacle> {
-    let &first = refused.first()?;
+    let &first = refused.keys().next()?;
     if let Some(broker) = work.new_leader(change)
-        && refused.contains(&broker)
+        && let Some(refusal) = refused.get(&broker)
         && is_screened(work, change)
+        && let Some(partition) = find(&work.view().cluster, &name_of::<W>(change))
+        && refusal.rules_out(work.view(), partition)
     {
         return Some(Obstacle::NotAdmitted(broker));
     }
@@ -188,27 +185,15 @@ pub(super) async fn screen_changes<W: PacedWork>(
     let screening = screen(work.admin(), work.view(), &incoming, policy, &mut refusals);
     let mut results = Box::pin(screening).await;
 
-    let transient = results.iter().find(|admission| admission.is_transient);
+    let transient = results.iter().find(|admission| admission.may_pass_later);
     let retry = transient.and_then(|admission| Some((admission.broker, retries?.next_pause()?)));
     if retry.is_some() {
-        results.retain(|admission| !admission.is_admitted() && !admission.is_transient);
+        results.retain(|admission| !admission.is_admitted() && !admission.may_pass_later);
     }
 
-    let mut refused = BTreeSet::new();
+    let refused = refused_of(&results);
     for admission in results {
-        let broker = admission.broker;
-        let admissions = work.admissions();
-
-        // A broker can be screened several times in a run, but is reported only once.
-        let known = admissions.iter().find(|known| known.broker == broker);
-        let is_reported = known.and_then(tolerated_step).is_some();
-        if !admission.is_admitted() {
-            refused.insert(broker);
-        } else if !is_reported && let Some(step) = tolerated_step(&admission) {
-            let key = admission.settings.first().copied();
-            notify(Event::Differs { broker, step, key });
-        }
-        admission.merge_into(admissions);
+        admission.merge_into(work.admissions());
     }
 
     if refusals != work.refusals() {
@@ -220,7 +205,9 @@ pub(super) async fn screen_changes<W: PacedWork>(
         sleep(pause).await;
     }
 
-    incoming.retain(|id, _| !refused.contains(id));
+    // A broker that does not respond has not been compared, and may respond before its election.
+    let responds = |id| work.view().status(id).is_some_and(BrokerStatus::responds);
+    incoming.retain(|&id, _| !refused.contains_key(&id) && responds(id));
     Ok(Screening {
         refused,
         passed: replicas_of(&incoming),
@@ -251,13 +238,11 @@ pub(super) fn require_admitted(admissions: &[Admission]) -> Result<(), Leadershi
     }
 }
 
-/// Returns the step at which a strict run would have refused an admitted broker.
-fn tolerated_step(admission: &Admission) -> Option<AdmissionStep> {
-    if !admission.settings.is_empty() {
-        return Some(AdmissionStep::Settings);
-    }
-    admission
-        .missing_records
-        .as_ref()
-        .map(|_| AdmissionStep::Logs)
+/// Returns the brokers that `admissions` have refused.
+pub(super) fn refused_of(admissions: &[Admission]) -> Refused {
+    admissions
+        .iter()
+        .filter(|admission| !admission.is_admitted())
+        .map(|admission| (admission.broker, admission.clone()))
+        .collect()
 }

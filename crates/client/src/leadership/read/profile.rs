@@ -37,6 +37,14 @@ impl ProfileError {
     pub(crate) fn is_denied(&self) -> bool {
         matches!(self, Self::Denied)
     }
+
+    /// Whether this client's network or the node's version rules out the read.
+    pub(crate) fn is_ruled_out(&self) -> bool {
+        matches!(
+            self,
+            Self::Unreachable | Self::Request(ClientError::Unsupported { .. })
+        )
+    }
 }
 
 /// Reads all `nodes` at once. `quorum` has the directory ids, and the controllers' addresses.

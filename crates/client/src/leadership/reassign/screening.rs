@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule};
 
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
 use crate::leadership::admission::logs::{has_healthy_leader, read_gaps};
 use crate::leadership::admission::{
-    Accepted, Finding, Incoming, Part, Policy, Role, compare, incoming, is_retention, replicas_of,
+    Finding, Incoming, Part, Policy, Role, compare, incoming, is_retention, replicas_of,
 };
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
@@ -125,7 +125,12 @@ impl Reassigner<'_> {
                     evidence: Evidence::Unreadable,
                     item,
                     ..
-                } if finding.is_refused_by(policy.command) => Some(item.clone()),
+                } if item
+                    .broker
+                    .is_none_or(|id| finding.refuses(id, &policy.rules)) =>
+                {
+                    Some(item.clone())
+                }
                 _ => None,
             });
 
@@ -154,8 +159,10 @@ impl Reassigner<'_> {
         policy: &Policy,
         needs_broker_configs: bool,
     ) -> Result<Option<Incompatibility>, LeadershipError> {
-        let is_refused = finding.is_refused_by(policy.command);
-        let accepts = |key| policy.accepted.keys.covers_key(key);
+        let is_refused = finding
+            .broker()
+            .is_none_or(|id| finding.refuses(id, &policy.rules));
+        let accepts = |key| policy.rules.overrides.keys.covers_key(key);
         let detail = finding.to_string();
 
         let (broker, step, name, missing_records) = match finding {
@@ -232,13 +239,16 @@ impl Reassigner<'_> {
 
     fn policy(&self) -> Policy {
         let keys = self.options.expected_keys.iter().cloned();
+        let mut overrides = Overrides::default();
+        overrides.keys = keys.map(Expectation::Key).collect();
+        overrides
+            .listeners
+            .clone_from(&self.options.excluded_listeners);
         Policy {
-            command: Command::Reassignment {
+            rules: Rules {
                 strict: self.options.strict,
-            },
-            accepted: Accepted {
-                keys: keys.map(Expectation::Key).collect(),
-                listeners: self.options.excluded_listeners.clone(),
+                overrides,
+                is_urgent: false,
             },
             clock: self.options.clock,
             zookeeper_topic_configs: TopicConfigs::Always,

@@ -110,7 +110,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         };
         // The roll does the waiting, so that it also watches the rest of the cluster.
         let options = ExecuteOptions {
-            pace: self.roll.options.pace && purpose == Purpose::Move,
+            pace: self.roll.options.pace,
             leader_wait: Some(Duration::ZERO),
             recovery_wait: Duration::ZERO,
             ..Default::default()
@@ -129,13 +129,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             });
         }
         let mut tested = Vec::new();
-        let run = executor.continue_run(start, |event| {
+        let notify = |event| {
             if let Event::Trial { broker } = event {
                 tested.push(broker);
             }
             self.forward(event);
-        });
-        let result = Box::pin(run).await;
+        };
+        let result = if purpose == Purpose::Move {
+            Box::pin(executor.continue_run(start, notify)).await
+        } else {
+            Box::pin(executor.continue_unchecked(start, notify)).await
+        };
         let execution = executor.finish();
 
         // A later error can hide a trial's result, so that result is examined first.

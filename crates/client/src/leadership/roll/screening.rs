@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{
     BrokerStatus, Change, Expectation, Expectations, Refusals, RollNode, RollPhase, RollState, View,
 };
@@ -14,8 +14,8 @@ use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, WaitReason, Waiver};
 use crate::leadership::admission::{
-    Accepted, Finding, Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, is_retention, logs,
-    replicas_of, screen, successors,
+    Finding, Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, is_retention, logs, replicas_of,
+    screen, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
@@ -168,7 +168,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             };
 
             // A mere suspicion stops only a strict roll, but a gap in another replica stops any.
-            if !has_refusal && (objection.is_some() || !policy.refuses(evidence)) {
+            if !has_refusal && (objection.is_some() || !policy.refuses(evidence, id)) {
                 self.emit(RollEvent::Inconclusive(item));
                 break objection;
             }
@@ -188,7 +188,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 Evidence::ExcusedGap
             };
 
-            if policy.refuses(evidence) {
+            if policy.refuses(evidence, id) {
                 self.roll.plan.set_refusals(refusals);
                 self.roll.missing_records = Some(missing);
                 return Err(self.fail(id, StopCause::IncompleteReplicas, detail));
@@ -289,14 +289,13 @@ impl Roll<'_> {
             .filter(|change| !self.is_repair(change))
             .map(|change| change.key.as_str());
 
+        let mut overrides = Overrides::default();
+        overrides.keys = self.expecting(changed_keys);
         Policy {
-            command: Command::Roll {
-                expect: !self.options.expect.is_empty(),
+            rules: Rules {
                 strict: self.options.strict,
-            },
-            accepted: Accepted {
-                keys: self.expecting(changed_keys),
-                ..Default::default()
+                overrides,
+                is_urgent: false,
             },
             clock: self.options.clock,
             zookeeper_topic_configs: TopicConfigs::Always,

@@ -115,11 +115,11 @@ async fn cancelled_reorder_stays_pending() {
     assert_eq!(executor.finish().outcomes, [Outcome::Unknown]);
 }
 
-/// The default options, and those with which a run checks its new leaders on a recent view.
+/// The default options, and those with a short wait or without pacing.
 fn all_options() -> [ExecuteOptions; 3] {
-    let mut options = [ExecuteOptions::default(); 3];
+    let mut options = std::array::from_fn::<ExecuteOptions, 3, _>(|_| Default::default());
     options[1].leader_wait = Some(SECOND);
-    options[2].pace = true;
+    options[2].pace = false;
     options
 }
 
@@ -130,7 +130,7 @@ async fn no_kind_of_run_abandons_a_reorder() {
         let admin = cluster.admin().await;
         let mut executor = executor(&admin).await;
 
-        let result = executor.run(options, |_| {}).await;
+        let result = executor.run(options.clone(), |_| {}).await;
 
         assert_eq!(*requests.lock().unwrap(), 1, "{options:?}");
         assert!(result.is_err(), "{options:?}");

@@ -213,7 +213,7 @@ impl Fixture {
                 plan.begin_apply(&view.cluster).unwrap();
                 let mut executor =
                     Executor::with_view(&admin, plan, view, Instant::now().into_std());
-                let result = executor.run(self.options, |_| {}).await;
+                let result = executor.run(self.options.clone(), |_| {}).await;
                 let execution = executor.finish();
                 (
                     result,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use klamm_client::leadership::plan::{self, Refusals};
 use klamm_client::leadership::{
-    Admission, AdmissionStep, CheckOptions, Election, Event, ExecuteOptions, Executor,
+    Admission, AdmissionStep, CheckOptions, Election, ExecuteOptions, Executor, LeadershipError,
     PossibleLoss, WaveOptions, WholeCluster,
 };
 use klamm_client::{ElectionType, TopicPartition};
@@ -177,8 +177,8 @@ async fn preview(cluster: &Cluster, has_refusal: bool) -> Vec<Admission> {
     let mut options = ExecuteOptions::default();
     options.pace = true;
     options.strict = true;
-    executor.compare_leaders(options).await;
-    executor.forecast().admissions
+    executor.compare_leaders(&options).await;
+    executor.forecast(&options).admissions
 }
 
 fn strict_stop(options: &mut CheckOptions) {
@@ -431,18 +431,14 @@ async fn replica_that_joins_the_isr_during_a_run_is_screened() {
     let admin = cluster.admin().await;
     let partitions = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
     let mut options = WaveOptions::default();
-    options.pace = true;
     options.batch_size = NonZeroUsize::MIN;
-    let mut steps = Vec::new();
-    let notify = |event| {
-        if let Event::Differs { step, .. } = event {
-            steps.push(step);
-        }
-    };
 
     let mut election = Election::new(&admin, ElectionType::Preferred);
-    election.run(&partitions, options, notify).await.unwrap();
-    assert_eq!(steps, [AdmissionStep::Logs]);
+    let result = election.run(&partitions, options, drop).await;
+    let Err(LeadershipError::NotAdmitted(refusal)) = result else {
+        panic!("{result:?}");
+    };
+    assert_eq!(refusal.step, Some(AdmissionStep::Logs));
 }
 
 #[tokio::test(start_paused = true)]

@@ -33,7 +33,7 @@ impl Operator {
 
         let mut options = BalanceOptions::default();
         options.drained = drained_brokers(&view.cluster, None);
-        options.keep_drains = self.scenario.strict;
+        options.keep_drains = true;
 
         let interrupted = file.plan().filter(|plan| plan.state() == State::Applying);
         let plan = match interrupted {

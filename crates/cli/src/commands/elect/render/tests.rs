@@ -43,7 +43,6 @@ fn report(rows: Vec<Row>) -> Report {
         is_all: false,
         visible_only: false,
         has_exclusions: false,
-        checks_leaders: false,
         rows,
         admissions: Vec::new(),
         caveats: String::new(),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use klamm_plan::Unverified;
-use klamm_plan::policy::{Command, Evidence};
+use klamm_plan::policy::{Evidence, Rules};
 
 use super::is_retention;
 use crate::BrokerId;
@@ -65,7 +65,8 @@ pub(crate) enum Part {
 }
 
 impl Finding {
-    pub(crate) fn is_refused_by(&self, command: Command) -> bool {
+    /// Whether this finding refuses `broker`, which is the compared one.
+    pub(crate) fn refuses(&self, broker: BrokerId, rules: &Rules) -> bool {
         let evidence = match self {
             Self::Setting { .. } => Evidence::HarmfulSetting,
             Self::Listener { .. } => Evidence::BrokenListener,
@@ -73,7 +74,18 @@ impl Finding {
             Self::ExcusedGaps { .. } => Evidence::ExcusedGap,
             Self::Inconclusive(_) => return false,
         };
-        command.refuses(evidence)
+        rules.refuses(evidence, broker)
+    }
+
+    /// Returns the broker that this finding names. That can be a leader which was not read.
+    pub(crate) fn broker(&self) -> Option<BrokerId> {
+        match self {
+            Self::Setting { broker, .. }
+            | Self::Listener { broker, .. }
+            | Self::Gaps { broker, .. }
+            | Self::ExcusedGaps { broker, .. } => Some(*broker),
+            Self::Unverified { item, .. } | Self::Inconclusive(item) => item.broker,
+        }
     }
 
     /// Returns the step at which this finding proves a fault, if it does.
@@ -98,6 +110,16 @@ impl Finding {
             } if is_retention(key) => Some((broker, enables_compaction)),
             _ => None,
         }
+    }
+
+    pub(super) fn is_failed_read(&self) -> bool {
+        matches!(
+            self,
+            Self::Unverified {
+                evidence: Evidence::Unreadable,
+                ..
+            }
+        )
     }
 
     pub(super) fn is_transient(&self) -> bool {

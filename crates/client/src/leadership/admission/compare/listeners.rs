@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::policy::Evidence;
+use klamm_plan::policy::{Evidence, Overrides};
 use klamm_plan::{BrokerStatus, ListenerBaseline, ListenerFault, Listeners, Unverified, View};
 use tokio::time::sleep;
 
@@ -19,12 +19,13 @@ use crate::{Admin, BrokerId};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Waits for each unreachable listener except the `tested` one, whose fault is only a suspicion.
+/// Waits for each unreachable listener except the `tested` one, whose fault is only a suspicion,
+/// and those of a forced broker.
 pub(super) async fn compare(
     admin: &Admin,
     view: &View,
     pairs: &Pairs,
-    excluded: &BTreeSet<String>,
+    overrides: &Overrides,
     tested: Option<&str>,
 ) -> Vec<Finding> {
     let pairs = &with_second_peers(view, pairs);
@@ -39,7 +40,7 @@ pub(super) async fn compare(
             let listed = |id| probed[&id].as_ref().ok().cloned();
             let leaders = leaders.keys().filter_map(|&id| Some((id, listed(id)?)));
             let defects = match listed(broker) {
-                Some(own) => judge(broker, &own, &leaders.collect(), excluded),
+                Some(own) => judge(broker, &own, &leaders.collect(), &overrides.listeners),
                 None => Vec::new(),
             };
 
@@ -47,7 +48,8 @@ pub(super) async fn compare(
                 Defect::Broken(name, ListenerFault::Unreachable, _) => tested != Some(name),
                 _ => false,
             };
-            if deadline.is_over() || !defects.iter().any(may_recover) {
+            let may_wait = !deadline.is_over() && !overrides.brokers.contains(&broker);
+            if !may_wait || !defects.iter().any(may_recover) {
                 break defects;
             }
             sleep(PROBE_INTERVAL).await;

@@ -67,7 +67,7 @@ pub(crate) async fn compare_incoming(
         } else {
             // One restart should repair a refused broker, so the operator needs the whole list.
             let mut remark = String::new();
-            if policy.refuses(Evidence::WideGap) {
+            if policy.refuses(Evidence::WideGap, broker) {
                 let query = query(admin, view, broker, policy);
                 let others = read_other_gaps(admin, view, query, &report).await;
                 if let Some((_, reason)) = failure(&others) {
@@ -339,7 +339,7 @@ fn partitions_with_gaps(report: &LogReport) -> BTreeSet<TopicPartition> {
 fn failure(report: &LogReport) -> Option<(Evidence, String)> {
     match (&report.failure, report.unreadable.first_key_value()) {
         (None, None) => None,
-        (Some(LogError::Denied(reason)), None) => Some((Evidence::DeniedLogs, reason.clone())),
+        (Some(LogError::Denied(reason)), None) => Some((Evidence::RuledOut, reason.clone())),
         (None | Some(LogError::Denied(_)), Some((name, error))) => {
             let reason = format!("failed to read the log of {name}: {error}");
             Some((Evidence::Unreadable, reason))

@@ -95,6 +95,9 @@ pub(super) async fn compare(
         match profile {
             Ok(_) => {}
             Err(reason) if reason.is_denied() => denied.extend([(id, reason.to_string())]),
+            Err(reason) if reason.is_ruled_out() => {
+                findings.push(unread(id, Evidence::RuledOut, reason));
+            }
             Err(reason) => findings.push(unread(id, Evidence::Unreadable, reason)),
         }
     }
@@ -133,7 +136,7 @@ pub(super) async fn compare(
     }
 
     let mut overrides = Overrides::new();
-    if policy.topic_configs(admin, view) == TopicConfigs::Always {
+    if policy.topic_configs(admin, view) != TopicConfigs::Never {
         let topics = differences
             .iter()
             .flat_map(|difference| &difference.topics)
@@ -165,7 +168,7 @@ pub(super) fn harmful_changes(
 ) -> Vec<Change> {
     let mut changes = own.changes_since(leader);
     changes.retain(|change| {
-        harm(change).is_some() && !is_accepted(change, &policy.accepted.keys, leader)
+        harm(change).is_some() && !is_accepted(change, &policy.rules.overrides.keys, leader)
     });
     changes
 }

@@ -7,9 +7,7 @@ use klamm_protocol::SmallString;
 
 use super::Election;
 use crate::leadership::moves::find;
-use crate::leadership::{
-    Event, Outcome, Poller, WaveOptions, observe, observe_merged, report_download,
-};
+use crate::leadership::{Event, Outcome, Poller, WaveOptions, observe_merged, report_download};
 use crate::{ClientError, ElectionType, ErrorCode, TopicPartition, TopicSelection};
 
 /// The number of partitions whose topics a wait polls at a time.
@@ -30,13 +28,23 @@ pub trait Selection {
     fn is_named(&self, _topic: &str) -> bool {
         false
     }
+
+    /// Whether the topics that the user may not describe are selected too.
+    fn includes_hidden_topics(&self) -> bool {
+        false
+    }
 }
 
-/// Selects every partition that needs the election, of the topics that the user may describe.
+/// Selects every partition that needs the election. A strict election leaves out the topics that
+/// the user may not describe.
 #[derive(Clone, Copy, Debug)]
 pub struct WholeCluster;
 
 impl Selection for WholeCluster {
+    fn includes_hidden_topics(&self) -> bool {
+        true
+    }
+
     fn partitions(&self, cluster: &Cluster, election: ElectionType) -> Vec<TopicPartition> {
         let applies = |partition: &Partition| match election {
             ElectionType::Preferred => !partition.is_led_by_preferred(),
@@ -71,7 +79,7 @@ impl Election<'_> {
         options: &WaveOptions,
         mut notify: impl FnMut(Event),
     ) -> Result<Selected, ClientError> {
-        let read = self.read_selection(selection, options);
+        let read = self.read_selection(selection);
         let selected = report_download(self.admin, read, &mut notify).await?;
 
         let is_awaited = |id: &TopicPartition, cluster: &Cluster| {
@@ -99,12 +107,12 @@ impl Election<'_> {
             // A few topics suffice to see that the wait is not over.
             let mut rest = awaited.split_off(awaited.len().min(POLLED_PARTITIONS));
             let names: BTreeSet<_> = awaited.iter().map(|id| id.topic.clone()).collect();
-            let (polled, _) = self.read(&TopicSelection::named(names), options).await?;
+            let (polled, _) = observe_merged(self.admin, &TopicSelection::named(names)).await?;
             awaited.retain(|id| is_awaited(id, &polled));
             awaited.append(&mut rest);
         }
 
-        self.read_selection(selection, options).await
+        self.read_selection(selection).await
     }
 
     /// Returns the [result](Self::observe_result) of a run, and the selected topics that were
@@ -139,28 +147,13 @@ impl Election<'_> {
         Ok((after, deleted))
     }
 
-    async fn read_selection(
-        &self,
-        selection: &impl Selection,
-        options: &WaveOptions,
-    ) -> Result<Selected, ClientError> {
-        let (cluster, unverified) = self.read(&selection.topics(), options).await?;
+    async fn read_selection(&self, selection: &impl Selection) -> Result<Selected, ClientError> {
+        // One stale broker could hide the partitions that need an election.
+        let (cluster, unverified) = observe_merged(self.admin, &selection.topics()).await?;
         Ok(Selected {
             partitions: selection.partitions(&cluster, self.election_type),
             cluster,
             unverified,
         })
-    }
-
-    async fn read(
-        &self,
-        topics: &TopicSelection,
-        options: &WaveOptions,
-    ) -> Result<(Cluster, Vec<Unverified>), ClientError> {
-        // One stale broker could hide the partitions that need an election.
-        if options.pace || options.strict {
-            return observe_merged(self.admin, topics).await;
-        }
-        Ok((observe(self.admin, topics).await?, Vec::new()))
     }
 }

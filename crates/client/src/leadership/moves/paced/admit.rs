@@ -1,6 +1,6 @@
-//! Applies the [admission](crate::leadership::admission) to the new leaders of a paced run.
+//! Applies the [admission](crate::leadership::admission) to the new leaders of a run.
 //!
-//! A paced wave is elected only if each of its new leaders has passed the screening, and is in
+//! A wave is elected only if each of its new leaders has passed the screening, and is in
 //! [`Terms::admitted`]. A broker gets there through the caller, [`admit_proven`] or
 //! [`PacedRun::admit`]. The successor of a failed leader is only screened.
 
@@ -14,7 +14,7 @@ use super::refusal::{drain_refused, is_refused, refusal_of};
 use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
-use crate::leadership::admission::{Candidate, Doubt, Terms, TrafficWatch, admit};
+use crate::leadership::admission::{Candidate, Doubt, Terms, TrafficWatch, admit, admit_forced};
 use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes};
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
@@ -53,6 +53,7 @@ pub(super) async fn admit_proven<W: PacedWork>(
         }
     }
 
+    incoming.retain(|id, _| !terms.forced.contains(id));
     let doubtful = doubtful_leaders(work.admin(), work.view(), incoming, traffic).await;
     terms.admitted.extend(&proven - &doubtful);
 }
@@ -88,7 +89,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         }
 
         // The successor of a failed leader must not wait.
-        let retries = self.is_wave_paced().then_some(&mut self.retries);
+        let retries = self.replaces_working_leaders().then_some(&mut self.retries);
         let notify = &mut self.notify;
         let started = Instant::now();
         let screening =
@@ -99,7 +100,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             return Ok(started.elapsed() < MAX_SCREENING_TIME);
         }
 
-        for broker in &screening.refused {
+        for broker in screening.refused.keys() {
             self.terms.admitted.remove(broker);
             self.traffic.remove(broker);
         }
@@ -176,6 +177,18 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
     /// Runs [`admit`] for `broker`.
     async fn test(&mut self, broker: BrokerId) -> Result<Option<Admission>, LeadershipError> {
         let mut untested = self.untested_elections();
+        if self.terms.forced.contains(&broker) {
+            let partitions = untested[&broker].keys().cloned().collect();
+            let policy = self.terms.policy.as_ref();
+            let admission = admit_forced(
+                self.work.admin(),
+                self.work.view(),
+                broker,
+                partitions,
+                policy,
+            );
+            return Ok(Some(admission.await));
+        }
         self.watch_traffic(&untested);
 
         let elections = untested.remove(&broker).unwrap_or_default();

@@ -30,6 +30,8 @@ const MAX_WAVE: usize = 1_000;
 
 /// Runs preferred elections in rounds.
 pub(crate) struct Pacer {
+    /// Otherwise, each wave is a single round, which no pause follows.
+    pub(super) is_paced: bool,
     pub(super) schedule: Schedule,
     pub(super) elected: Elected,
     pacing: Pacing,
@@ -57,8 +59,9 @@ enum RoundEnd {
 }
 
 impl Pacer {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(is_paced: bool) -> Self {
         Self {
+            is_paced,
             schedule: Schedule::new(0),
             elected: Elected::default(),
             pacing: Pacing::ASSUMED,
@@ -85,12 +88,14 @@ impl Pacer {
         self.total = self.done + queue.all().len();
     }
 
-    pub(super) fn progress(&self) -> Event {
-        Event::Paced {
-            done: self.done,
-            total: self.total,
-            pacing: self.pacing,
-            time_left: self.schedule.time_left(self.pacing),
+    pub(super) fn report(&self, notify: &mut impl FnMut(Event)) {
+        if self.is_paced {
+            notify(Event::Paced {
+                done: self.done,
+                total: self.total,
+                pacing: self.pacing,
+                time_left: self.schedule.time_left(self.pacing),
+            });
         }
     }
 
@@ -117,15 +122,19 @@ impl Pacer {
         }
 
         // Any broker may forward the request, even one that has just hung.
-        let timeout = evidence_timeout(admin);
+        let timeout = self.request_timeout(admin);
         let client = admin.client.configured(|config| {
             config.request_timeout = config.request_timeout.min(timeout);
         });
         let forwarder = Admin { client };
 
         while !open.is_empty() {
-            let rounds = self.schedule.rounds(self.activity);
-            let round = rounds.split_off(self.pacing, &mut open);
+            let round = if self.is_paced {
+                let rounds = self.schedule.rounds(self.activity);
+                rounds.split_off(self.pacing, &mut open)
+            } else {
+                std::mem::take(&mut open)
+            };
             let end = self
                 .run_round(admin, &forwarder, view, &round, outcomes)
                 .await?;
@@ -135,7 +144,7 @@ impl Pacer {
             }
 
             self.done += round.len();
-            notify(self.progress());
+            self.report(notify);
             if end == RoundEnd::NeedsView {
                 break;
             }
@@ -158,7 +167,7 @@ impl Pacer {
 
         // The hung forwarder may be a new leader, so a view must precede the retry. A second
         // timeout in a row is left to the client's retries, so that the run always ends.
-        let timeout = evidence_timeout(admin);
+        let timeout = self.request_timeout(admin);
         let started = Instant::now();
         let is_retry = std::mem::take(&mut self.has_timed_out);
         let request = elect(forwarder, ElectionType::Preferred, &names, false, outcomes);
@@ -191,6 +200,15 @@ impl Pacer {
         Ok(RoundEnd::Done)
     }
 
+    /// An unpaced round can have thousands of elections, which take the controller longer.
+    fn request_timeout(&self, admin: &Admin) -> Duration {
+        if self.is_paced {
+            evidence_timeout(admin)
+        } else {
+            admin.client.config().request_timeout
+        }
+    }
+
     fn add_leaders(&mut self, changes: &[LeaderChange]) {
         let leaders = changes.iter().filter_map(|change| change.to);
         self.elected.leaders.extend(leaders);
@@ -207,6 +225,11 @@ impl Pacer {
         outcomes: &mut BTreeMap<TopicPartition, Outcome>,
     ) -> Result<bool, LeadershipError> {
         let round = &names_of(changes);
+        if !self.is_paced {
+            let probes = probe_leaders(admin, view, round).await;
+            return record_probes(probes, view, outcomes);
+        }
+
         let request_time = requested_at.elapsed();
         let responded_at = Instant::now();
         let is_small = self.schedule.rounds(self.activity).are_small(self.pacing);
@@ -276,6 +299,10 @@ impl Pacer {
         changes: &mut [C],
         new_leader: impl Fn(&C) -> Option<BrokerId>,
     ) -> usize {
+        if !self.is_paced {
+            return changes.len();
+        }
+
         let open_by_leader = count(changes.iter().map(&new_leader));
         let sizes = self.schedule.rounds(activity);
         let share = |rounds, open| sizes.take(self.pacing, rounds, open);

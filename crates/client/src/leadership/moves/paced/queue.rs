@@ -42,6 +42,10 @@ impl<'c, C> Queue<'c, C> {
         self.changes.is_empty() && self.last.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.changes.len() + self.last.len()
+    }
+
     /// Returns the open changes, including those of the wave, but not those that come last.
     pub(super) fn all(&self) -> &[&'c C] {
         &self.changes

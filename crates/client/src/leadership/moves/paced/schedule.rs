@@ -86,7 +86,7 @@ impl Pacing {
     ) -> Duration {
         let changes = before.partitions().filter_map(|(topic, _, old)| {
             let new = after.partition(topic, old.index)?;
-            let is_paced = new.leader != old.leader && view.has_working_leader(old);
+            let is_paced = new.leader != old.leader && !view.needs_new_leader(old);
             is_paced.then(|| LeaderChange {
                 name: TopicPartition::new(topic.clone(), old.index),
                 from: old.leader,

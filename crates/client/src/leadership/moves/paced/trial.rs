@@ -91,11 +91,6 @@ impl<W: PacedWork, N: FnMut(Event)> Command for TrialRun<'_, '_, '_, W, N> {
     fn report(&mut self, progress: Progress<'_>) {
         let broker = self.broker;
         match progress {
-            Progress::Differs(step) => (self.run.notify)(Event::Differs {
-                broker,
-                step,
-                key: None,
-            }),
             Progress::Watching(_) => {}
             Progress::TakingBack(name, state) => {
                 let work = &mut *self.run.work;

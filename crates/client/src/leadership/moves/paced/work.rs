@@ -24,6 +24,9 @@ pub(crate) trait PacedWork: Work {
     /// Records that `change` is not made.
     fn skip(&mut self, change: &Self::Change, obstacle: Obstacle);
 
+    /// Whether `change` has been skipped or rejected.
+    fn has_failed(&self, change: &Self::Change) -> bool;
+
     /// Returns the file in which the drain of a failed broker is recorded, if there is one.
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
         None
@@ -52,7 +55,8 @@ pub(crate) trait PacedWork: Work {
         false
     }
 
-    /// Whether the last view shows that `change` replaces a working leader, and is therefore paced.
+    /// Whether the last view shows that `change` replaces a working leader, and therefore needs
+    /// an admission and pacing.
     fn must_wait(&self, change: &Self::Change) -> bool;
 
     /// Whether the last view shows that `change` needs a preferred election.

@@ -4,16 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::policy::Command;
 use klamm_plan::{Move, Refusals};
 
 use super::{ExecuteOptions, Executor};
 use crate::leadership::admission::{Replicas, Terms};
-use crate::leadership::moves::batched::Work;
-use crate::leadership::moves::health::{Gate, HealthCheck, Stage, leader_wait};
+use crate::leadership::moves::health::{Gate, HealthCheck, LEADER_WAIT};
 use crate::leadership::moves::screening::screen_run;
-use crate::leadership::read::view::{Focus, Reading, Scope};
-use crate::leadership::{Admission, Event, LeadershipError, Poller, ViewOptions, read_view};
+use crate::leadership::read::view::{Focus, Scope};
+use crate::leadership::{Admission, Event, LeadershipError, Poller, ViewOptions};
 
 /// A run that has begun, and has changed nothing yet.
 pub(crate) struct Start {
@@ -44,6 +42,11 @@ impl Executor<'_> {
         self.admissions.clear();
         self.firewalled.clone_from(&terms.firewalled);
         self.is_take_back = terms.is_take_back;
+        terms.forced.extend(&options.overrides.brokers);
+        self.forced.clone_from(&terms.forced);
+        for &broker in &options.recopied {
+            self.refusals.accept_compaction(broker);
+        }
 
         self.verify(&self.view.cluster).await?;
         self.is_verified = true;
@@ -55,18 +58,9 @@ impl Executor<'_> {
             strict: options.strict,
             recovery_wait: options.recovery_wait,
         };
-        let wait = leader_wait(options.leader_wait, options.pace, options.strict);
-        let mut gate = Gate::new(Some(health), wait);
+        let wait = options.leader_wait.unwrap_or(LEADER_WAIT);
+        let mut gate = Gate::new(Some(health), Some(wait));
         gate.checks_result = terms.checks_result;
-
-        terms
-            .policy
-            .take_if(|policy| policy.command == Command::OVERRIDE);
-        if terms.policy.is_some() && self.view.brokers.is_empty() {
-            // The caller's snapshot does not show which brokers respond.
-            let everything = Scope::Everything.into();
-            Box::pin(self.observe(Stage::BeforeWave, &everything)).await?;
-        }
 
         let plan = Arc::clone(&self.plan);
         let mut open: Vec<_> = plan.moves().iter().collect();
@@ -94,12 +88,6 @@ impl Executor<'_> {
         timeout: Duration,
         notify: &mut impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        if self.view.brokers.is_empty() && !timeout.is_zero() {
-            // The caller's snapshot does not show faulty brokers.
-            let view = read_view(self.admin, Default::default()).await?;
-            self.adopt(Reading::complete(view)).await?;
-        }
-
         let mut poller = Poller::new(timeout);
         let mut is_partial = false;
         loop {

@@ -77,7 +77,7 @@ impl Fixture {
         let estimate = Pacing::estimate(&admin, &view, &view.cluster, &after).await;
         let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());
         let mut events = Vec::new();
-        let run = executor.run(self.options, |event| {
+        let run = executor.run(self.options.clone(), |event| {
             if let Event::Paced { time_left, .. } = event {
                 events.push((time_left, Instant::now()));
             }

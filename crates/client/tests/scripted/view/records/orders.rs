@@ -106,8 +106,8 @@ impl Site {
         plan.begin_apply(&view.cluster).unwrap();
 
         let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());
-        executor.compare_leaders(options).await;
-        let forecast = executor.forecast_with(options);
+        executor.compare_leaders(&options).await;
+        let forecast = executor.forecast(&options);
 
         let result = executor.run(options, drop).await;
         let execution = executor.finish();
@@ -147,21 +147,6 @@ async fn refused_plan_changes_no_order() {
         assert_eq!(site.leaders(), [1, 3, 1]);
         let skipped = Outcome::Skipped(Obstacle::NotAdmitted(BrokerId(2)));
         assert_eq!(execution.outcomes, vec![skipped; 3]);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn executor_without_a_view_compares_too() {
-    for pace in [false, true] {
-        let site = Site::new([&[1, 3], &[3, 1, 2], &[1, 2]]);
-        let admin = site.cluster.admin().await;
-        let cluster = view(&site.cluster).await.cluster;
-        let mut plan = drain_first(&cluster);
-        plan.begin_apply(&cluster).unwrap();
-
-        let mut executor = Executor::new(&admin, plan, cluster);
-        assert_refused(executor.run(options(pace, true), drop).await);
-        assert!(site.reordered().is_empty(), "{:?}", site.reordered());
     }
 }
 

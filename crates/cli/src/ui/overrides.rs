@@ -1,0 +1,52 @@
+//! The flags with which an operator accepts what a command would refuse.
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use klamm_plan::policy::Overrides;
+use klamm_plan::{BrokerId, Expectation};
+
+/// The overrides of "What klamm refuses" in `docs/guides/safety.md`.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct OverrideArgs {
+    /// Accept a new leader whose value of this setting deletes or rejects records; may be repeated.
+    #[arg(long, value_name = "KEY", value_parser = key, help_heading = "Overrides")]
+    pub(crate) expect: Vec<Expectation>,
+
+    /// Accept a new leader on which this listener is broken or missing; may be repeated.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(help_heading = "Overrides")]
+    pub(crate) exclude_listener: Vec<String>,
+
+    /// Let this broker lead without a trial or a wait, even if that loses records; may be repeated.
+    ///
+    /// Accepts a gap in its logs, a lag, a stalled link, an address that refuses connections, a
+    /// failed trial and a failed read. The other replicas delete the records that the broker lacks.
+    /// This accepts neither a harmful setting nor a broken listener.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = broker_id)]
+    #[arg(help_heading = "Overrides")]
+    pub(crate) force_broker: Vec<BrokerId>,
+}
+
+impl OverrideArgs {
+    pub(crate) fn overrides(&self) -> Overrides {
+        let mut overrides = Overrides::default();
+        overrides.keys = self.expect.iter().cloned().collect();
+        overrides.listeners = self.exclude_listener.iter().cloned().collect();
+        overrides.brokers = self.force_broker.iter().copied().collect();
+        overrides
+    }
+}
+
+fn key(text: &str) -> Result<Expectation, &'static str> {
+    match text.parse() {
+        Ok(key @ Expectation::Key(_)) => Ok(key),
+        _ => Err("must be the key of a broker setting, without a value, such as log.retention.ms"),
+    }
+}
+
+fn broker_id(text: &str) -> Result<BrokerId, &'static str> {
+    match text.parse() {
+        Ok(id @ 0..) => Ok(BrokerId(id)),
+        _ => Err("must be a broker id, such as 2"),
+    }
+}

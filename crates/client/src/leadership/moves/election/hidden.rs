@@ -1,0 +1,83 @@
+//! Elects the partitions that the user may not describe. ALTER on the cluster allows their
+//! election, but klamm cannot compare their new leaders.
+
+use std::time::Duration;
+
+use klamm_plan::{Cluster, Unverified};
+
+use super::Election;
+use crate::leadership::moves::find;
+use crate::leadership::{LeadershipError, Outcome};
+use crate::{ConfigResource, DescribeConfigsOptions, TopicPartition};
+
+/// A hung broker must not hold up the election.
+const AUTHORIZER_TIMEOUT: Duration = Duration::from_secs(2);
+const AUTHORIZER: &str = "authorizer.class.name";
+
+impl Election<'_> {
+    /// Continues a [run](Self::run) over all partitions of `cluster` with those that the metadata
+    /// may omit, and returns whether no partition of the cluster is left out.
+    ///
+    /// The request for them has no list of partitions. It would also elect a broker that the run
+    /// has refused or skipped, so it is sent only after a [complete](Self::is_complete) run.
+    pub async fn elect_hidden(&mut self, cluster: &Cluster) -> Result<bool, LeadershipError> {
+        if !self.may_hide_topics(cluster).await {
+            return Ok(true);
+        }
+        if !self.is_complete() {
+            return Ok(false);
+        }
+
+        let elected = self.count_elected(|_| true);
+        self.run_all().await?;
+        self.note_uncompared(self.count_elected(|_| true) - elected);
+        Ok(true)
+    }
+
+    /// Whether `cluster` may lack topics. That is ruled out if a broker reports no authorizer.
+    pub async fn may_hide_topics(&self, cluster: &Cluster) -> bool {
+        let class = self.read_authorizer(cluster).await;
+        class.is_none_or(|class| !class.is_empty())
+    }
+
+    /// Names the listed partitions that a run has elected without seeing them.
+    pub(super) fn note_hidden_partitions(&mut self) {
+        if let Some(view) = &self.view {
+            let count = self.count_elected(|name| find(&view.cluster, name).is_none());
+            self.note_uncompared(count);
+        }
+    }
+
+    fn count_elected(&self, counts: impl Fn(&TopicPartition) -> bool) -> usize {
+        self.outcomes
+            .iter()
+            .filter(|(name, outcome)| **outcome == Outcome::Changed && counts(name))
+            .count()
+    }
+
+    fn note_uncompared(&mut self, count: usize) {
+        if count > 0 {
+            let subject = format!("the new leaders of {count} of the elected partitions");
+            let reason = "nothing was compared, because this user may not describe their topics";
+            self.unverified.push(Unverified::new(None, subject, reason));
+        }
+    }
+
+    async fn read_authorizer(&self, cluster: &Cluster) -> Option<String> {
+        let works = |id: &_| {
+            let status = self.view.as_ref().and_then(|view| view.status(*id));
+            status.is_none_or(|status| status.responds())
+        };
+        let broker = cluster.brokers.keys().copied().find(works)?;
+        let options = DescribeConfigsOptions {
+            timeout: Some(AUTHORIZER_TIMEOUT),
+            keys: Some(vec![AUTHORIZER.into()]),
+            ..Default::default()
+        };
+
+        let resources = [ConfigResource::broker(broker)];
+        let described = self.admin.describe_configs(&resources, &options).await;
+        let configs = described.ok()?.into_values().next()?.ok()?;
+        configs.get(AUTHORIZER)?.value.as_deref().map(str::to_owned)
+    }
+}

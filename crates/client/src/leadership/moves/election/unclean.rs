@@ -1,0 +1,148 @@
+//! Keeps an unclean election from losing records that a recovery would keep. The controller elects
+//! the first live replica, whatever its log holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{
+    Obstacle, Partition, RecoveryObstacle, RecoveryPlan, ReplicaState, Unverified, View,
+};
+use tokio::time::timeout;
+
+use super::Election;
+use crate::leadership::moves::find;
+use crate::leadership::{Outcome, compare_replicas, observe_with_elr, topic_partition};
+use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
+
+/// The partitions are offline, so a hung broker must not hold up their election for longer.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The result of [`Election::compare_replicas`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ReplicaComparison {
+    /// The partitions that an unclean election skips.
+    pub skipped: BTreeMap<TopicPartition, Obstacle>,
+    /// What is unknown about the others.
+    pub unverified: Vec<Unverified>,
+}
+
+impl Election<'_> {
+    /// Finds those of `partitions` whose unclean election would ignore a better live log, or an
+    /// old leader that still serves clients. A partition whose winner is `forced` is elected
+    /// nevertheless, and so is one whose logs cannot be read. This changes nothing.
+    pub async fn compare_replicas(
+        &self,
+        partitions: &[TopicPartition],
+        forced: &BTreeSet<BrokerId>,
+    ) -> ReplicaComparison {
+        let mut comparison = ReplicaComparison::default();
+        if partitions.is_empty() {
+            return comparison;
+        }
+
+        // Responses are ordered, so a cancelled read must not share the election's connections.
+        let admin = Admin {
+            client: self.admin.client.with_own_pool(),
+        };
+        let plans = timeout(TIMEOUT, plan_recoveries(&admin, partitions)).await;
+        let plans = plans.unwrap_or_else(|_| Err("the comparison timed out".to_owned()));
+
+        let mut unread = Vec::new();
+        for name in partitions {
+            let plan = match plans.as_ref().map(|plans| plans.get(name)) {
+                Ok(Some(Ok(plan))) => plan,
+                Ok(Some(Err(reason))) | Err(reason) => {
+                    unread.push((name, reason.clone()));
+                    continue;
+                }
+                Ok(None) => continue,
+            };
+            let Some(winner) = plan.kafka_choice.filter(|id| !forced.contains(id)) else {
+                continue;
+            };
+
+            if let Some(obstacle) = find_obstacle(plan, winner) {
+                comparison.skipped.insert(name.clone(), obstacle);
+            } else if let Err(reason @ RecoveryObstacle::Unreadable { .. }) = &plan.election
+                && has_choice(plan)
+            {
+                unread.push((name, reason.to_string()));
+            }
+        }
+
+        if let Some((first, reason)) = unread.first() {
+            let subject = match unread.len() - 1 {
+                0 => format!("that {first} gets its best replica"),
+                more => format!("that {first} and {more} more get their best replicas"),
+            };
+            let item = Unverified::new(None, subject, reason);
+            comparison.unverified.push(item);
+        }
+        comparison
+    }
+
+    /// Removes the `partitions` that [`Self::compare_replicas`] rules out, and records why.
+    pub(super) async fn skip_lossy(&mut self, partitions: &mut Vec<TopicPartition>) {
+        let comparison = self.compare_replicas(partitions, &self.forced).await;
+        partitions.retain(|name| !comparison.skipped.contains_key(name));
+
+        for (name, obstacle) in comparison.skipped {
+            self.outcomes.insert(name, Outcome::Skipped(obstacle));
+        }
+        self.unverified.extend(comparison.unverified);
+    }
+}
+
+/// Returns the recovery of each of `partitions` that is offline, or why it is unknown.
+async fn plan_recoveries(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, String> {
+    let topics: BTreeSet<_> = partitions.iter().map(|name| name.topic.clone()).collect();
+    let cluster = observe_with_elr(admin, &TopicSelection::named(topics)).await;
+    let view = View::new(cluster.map_err(|error| error.to_string())?);
+
+    let mut plans = BTreeMap::new();
+    let mut offline = Vec::new();
+    for name in partitions {
+        if find(&view.cluster, name).is_some_and(Partition::is_offline) {
+            offline.push((name.topic.clone(), name.partition.0));
+        } else if let Some(code) = view.cluster.topic_errors.get(&name.topic) {
+            let reason = format!("failed to describe its topic: {code}");
+            plans.insert(name.clone(), Err(reason));
+        }
+    }
+
+    for (id, plan) in compare_replicas(admin, &view, &offline).await {
+        plans.insert(topic_partition(&id), Ok(plan));
+    }
+    Ok(plans)
+}
+
+/// Returns why `winner`, which the controller would choose, must not be elected.
+fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
+    if let Some(isolated) = plan.replicas.iter().find(|replica| replica.is_isolated) {
+        return Some(Obstacle::StillServing(isolated.broker));
+    }
+
+    // No replica order changes such an election, so a recovery could not do better.
+    if let Err(RecoveryObstacle::Overruled(_)) = plan.election {
+        return None;
+    }
+
+    let best = *plan.ranking().first()?;
+    let is_winner_read = plan.replica(winner)?.state.position().is_some();
+    (is_winner_read && best != winner).then_some(Obstacle::BetterLog(best))
+}
+
+/// Whether more than one replica is online.
+fn has_choice(plan: &RecoveryPlan) -> bool {
+    let online = plan.replicas.iter().filter(|replica| {
+        matches!(
+            replica.state,
+            ReplicaState::Online(_) | ReplicaState::Unreadable(_)
+        )
+    });
+    online.count() > 1
+}
