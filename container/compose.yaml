@@ -1,5 +1,6 @@
 # Three klamm controllers and three Apache Kafka brokers, without TLS or authentication.
 # Clients on the host connect to localhost:19092, localhost:29092 and localhost:39092.
+# The first start needs KLAMM_FORMAT_VOTER=true in the shell's environment.
 
 x-quorum: &quorum
   CLUSTER_ID: MkU3OEVBNTcwNTJENDM2Qg
@@ -16,6 +17,7 @@ x-controller-environment: &controller-environment
   <<: *quorum
   KAFKA_PROCESS_ROLES: controller
   KAFKA_LISTENERS: CONTROLLER://:9093
+  KLAMM_FORMAT_VOTER: ${KLAMM_FORMAT_VOTER:-false}
 
 x-broker: &broker
   image: apache/kafka:4.4.0

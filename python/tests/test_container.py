@@ -194,7 +194,41 @@ def test_format_flags_create_a_dynamic_quorum(container: Container) -> None:
     assert "kind=dynamic_metadata_voter" in container.log()
 
 
-@pytest.mark.parametrize("name", ["KAFKA_LOG4J_ROOT_LOGLEVEL", "KAFKA_SSL_KEY_CREDENTIALS"])
+@pytest.mark.parametrize(
+    "quorum",
+    [
+        {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@127.0.0.1:9093,2@127.0.0.1:9094"},
+        {
+            "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "127.0.0.1:9093",
+            "KLAMM_FORMAT_FLAGS": "--initial-controllers "
+            "1@127.0.0.1:9093:JqbemOafR4WCDy6yrjoT0Q,2@127.0.0.1:9094:MkU3OEVBNTcwNTJENDM2Qg",
+        },
+    ],
+)
+def test_one_of_several_voters_is_formatted_only_on_request(
+    container: Container, quorum: Mapping[str, str]
+) -> None:
+    metadata = container.root / "metadata"
+    variables = {
+        "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+        "KAFKA_LISTENERS": "CONTROLLER://127.0.0.1:9093",
+        "KAFKA_METADATA_LOG_DIR": str(metadata),
+        "KAFKA_NODE_ID": "1",
+        "KAFKA_PROCESS_ROLES": "controller",
+        **quorum,
+    }
+    container.configure({**variables, "KLAMM_FORMAT_VOTER": "true"}, format_only=True)
+    container.configure(variables, format_only=True)
+
+    shutil.rmtree(metadata)
+    assert container.start(variables).wait() == 2
+    assert "KLAMM_FORMAT_VOTER=true" in container.log()
+    assert not metadata.exists()
+
+
+@pytest.mark.parametrize(
+    "name", ["KAFKA_LOG4J_ROOT_LOGLEVEL", "KAFKA_SSL_KEY_CREDENTIALS", "KLAMM_FORMAT_VOTER"]
+)
 def test_invalid_variable_is_named(container: Container, name: str) -> None:
     variables = {name: "absent", "KAFKA_ADVERTISED_LISTENERS": "SASL_SSL://kafka:9092"}
     assert container.start(variables).wait() == 2
@@ -264,6 +298,8 @@ def test_compose_example_forms_a_cluster(
             text = str(value).replace("://:", f"://{name}:").replace("/var/", f"{tmp_path / name}/")
             variables[key] = re.sub(r"[\w-]+:\d+", lambda found: addresses[found[0]], text)
         container = Container(tmp_path / name, cleanup)
+        if "KLAMM_FORMAT_VOTER" in variables:
+            variables["KLAMM_FORMAT_VOTER"] = "true"
         container.start(variables)
         if "image" in service:
             brokers.append(container)
