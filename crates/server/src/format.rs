@@ -26,7 +26,7 @@ use crate::settings::NodeSettings;
 pub(crate) use directories::check_no_log;
 pub use klamm_raft::Voter;
 pub(crate) use snapshot::SnapshotBatches;
-pub(crate) use write::METADATA_DIR;
+pub(crate) use write::{METADATA_DIR, create_all};
 
 pub use directories::{DirectoryState, Inspected, inspect};
 pub use error::FormatError;

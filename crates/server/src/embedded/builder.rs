@@ -207,7 +207,7 @@ impl EmbeddedClusterBuilder {
             .collect();
         let controllers = self.controller_ids()?;
         let mut cluster = EmbeddedCluster {
-            data_dir: DataDir::new(self.dir.as_deref())?,
+            data_dir: DataDir::new(self.dir.as_deref(), self.fsync)?,
             fsync: self.fsync,
             properties: lines(&self.properties_with_defaults(broker_count))?,
             warnings: Warnings::default(),

@@ -1,11 +1,13 @@
 //! The parent of the embedded nodes' directories.
 
 use std::path::{Path, PathBuf};
-use std::{fs, thread};
+use std::{fs, io, thread};
 
+use klamm_log::Fsync;
 use tempfile::TempDir;
 
 use super::EmbeddedError;
+use crate::format::create_all;
 
 #[derive(Debug)]
 pub(super) struct DataDir {
@@ -15,16 +17,21 @@ pub(super) struct DataDir {
 }
 
 impl DataDir {
-    /// Uses the given directory, or else creates a temporary one.
-    pub(super) fn new(given: Option<&Path>) -> Result<Self, EmbeddedError> {
+    /// Uses the given directory, or else creates a temporary one. Only the owner can enter a new
+    /// directory, because ACLs do not protect the files. An existing one keeps its mode.
+    pub(super) fn new(given: Option<&Path>, fsync: Fsync) -> Result<Self, EmbeddedError> {
+        let error = |source| EmbeddedError::Dir {
+            path: given.map_or_else(std::env::temp_dir, Path::to_owned),
+            source,
+        };
+
         let (path, temporary) = match given {
-            Some(path) => (path.to_owned(), None),
+            Some(path) => {
+                create_private(path, fsync).map_err(error)?;
+                (path.to_owned(), None)
+            }
             None => {
-                let created = tempfile::Builder::new().prefix("klamm-").tempdir();
-                let dir = created.map_err(|source| EmbeddedError::Dir {
-                    path: std::env::temp_dir(),
-                    source,
-                })?;
+                let dir = create_temporary().map_err(error)?;
                 (dir.path().to_owned(), Some(dir))
             }
         };
@@ -54,4 +61,31 @@ impl Drop for DataDir {
             }
         });
     }
+}
+
+fn create_private(path: &Path, fsync: Fsync) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+
+    create_all(path, fsync)?;
+    restrict_to_owner(path)
+}
+
+fn create_temporary() -> io::Result<TempDir> {
+    let dir = tempfile::Builder::new().prefix("klamm-").tempdir()?;
+    restrict_to_owner(dir.path())?;
+    Ok(dir)
+}
+
+#[cfg(unix)]
+fn restrict_to_owner(path: &Path) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+
+    fs::set_permissions(path, fs::Permissions::from_mode(0o700))
+}
+
+#[cfg(not(unix))]
+fn restrict_to_owner(_path: &Path) -> io::Result<()> {
+    Ok(())
 }

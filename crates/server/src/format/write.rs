@@ -72,7 +72,7 @@ impl Beginning {
 }
 
 /// Creates a directory and its missing ancestors durably.
-fn create_all(path: &Path, fsync: Fsync) -> io::Result<Arc<OsDir>> {
+pub(crate) fn create_all(path: &Path, fsync: Fsync) -> io::Result<Arc<OsDir>> {
     if let Some(above) = path.parent().filter(|above| !above.as_os_str().is_empty())
         && !above.is_dir()
     {
