@@ -16,7 +16,7 @@ groups:
         annotations:
           summary: "Clients or failovers fail on {{ $labels.bootstrap }} ({{ $labels.kind }}). Run klamm check for the next step."
       - alert: KafkaLeaderUnreachable
-        # The check passes, because a firewall could affect only its own host.
+        # The check can pass, because a firewall could affect only its own host.
         expr: klamm_check_unreachable_leaderships > 0
         for: 2m
         labels: { severity: critical }

@@ -248,8 +248,8 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
             ..
         } if matches!(**last, ClientError::Blocked { .. }) => problem.next(
             "the brokers serve this request from ZooKeeper, so check ZooKeeper, and run the \
-             command again only once it works; give scheduled checks --no-topic-configs; if the \
-             cluster is only slow, raise --timeout",
+             command again only once it works; give a scheduled check --strict only with \
+             --no-topic-configs; if the cluster is only slow, raise --timeout",
         ),
         // Brokers forward this request, so they do not respond while no controller is active.
         ClientError::GaveUp {

@@ -82,7 +82,7 @@ pub fn steps(situation: Situation<'_>) -> Vec<Step> {
     let offline = situation.offline_procedure(&mut open);
 
     let mut procedures = Vec::new();
-    procedures.extend(brokers::unreachable_leaders(situation.view));
+    procedures.extend(brokers::unreachable_leaders(situation.view, &open));
     procedures.extend(brokers::down(situation, &mut open));
     procedures.extend(transfers::stalled_links(situation.view, &mut open));
     procedures.extend(transfers::dead_coordinators(situation.view, &mut open));
@@ -111,13 +111,6 @@ pub fn steps(situation: Situation<'_>) -> Vec<Step> {
 /// Returns only the steps for the offline partitions, from a view with all topics but no min ISRs.
 pub fn offline_steps(view: &View) -> Vec<Step> {
     offline::procedure(view, false).into_steps()
-}
-
-/// Returns the step after a stop of `nodes` has passed with warnings, in a check that is not strict.
-pub fn confirm_stop(view: &View, nodes: &[BrokerId]) -> Option<Step> {
-    // The stop of a faulty broker is a repair, for which evidence is usually missing.
-    let is_repair = view.faulty_brokers().any(|(id, _)| nodes.contains(&id));
-    (!is_repair).then(|| Step::new(Action::ConfirmStop, nodes.iter().copied()))
 }
 
 #[doc(hidden)]
@@ -207,6 +200,8 @@ impl Situation<'_> {
             Cause::NoQuorum => quorum::permit_stop(self),
             Cause::VoterLagging(id) => quorum::lagging_voter(view, id),
             Cause::BrokerFaulty(id, status) => brokers::faulty(self, id, status),
+            Cause::BrokenVoter(id) => quorum::broken_voter(id),
+            Cause::BrokenAddress(id) => brokers::broken_address(view, id),
             Cause::LogDirFailed(id) => brokers::failed_disk(view, id),
             Cause::NotServing(id) => brokers::not_serving(id),
             Cause::IsrStuck(id) => leaders::stuck_isr(self, id),

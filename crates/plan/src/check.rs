@@ -148,6 +148,10 @@ pub enum FindingKind {
     /// The loss of one rack would block writes with `acks=all`, although that of one broker would
     /// not.
     RackOutage,
+    /// A broker that leads, or is about to, cannot be reached at an address that applications use.
+    BrokerUnreachable,
+    /// A caught-up voter cannot be reached on its controller listener.
+    VoterUnreachable,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -319,6 +323,8 @@ impl FindingKind {
         Self::CoordinatorDead,
         Self::IsrStuck,
         Self::RecordLoss,
+        Self::BrokerUnreachable,
+        Self::VoterUnreachable,
     ];
 
     /// The kinds that never fail a check.
@@ -394,6 +400,8 @@ impl FindingKind {
             Self::OffsetsTopicUncreatable => "offsets_topic_uncreatable",
             Self::TransactionTopicUncreatable => "transaction_topic_uncreatable",
             Self::RackOutage => "rack_outage",
+            Self::BrokerUnreachable => "broker_unreachable",
+            Self::VoterUnreachable => "voter_unreachable",
         }
     }
 
@@ -407,6 +415,7 @@ impl FindingKind {
                 | Self::BrokerSilent
                 | Self::BrokerHung
                 | Self::BrokerTlsFailed
+                | Self::BrokerUnreachable
                 | Self::CoordinatorDead
         )
     }

@@ -3,6 +3,7 @@
 mod cause;
 mod findings;
 mod health;
+mod reachability;
 mod stop;
 
 use klamm_protocol::BrokerId;
@@ -18,6 +19,8 @@ pub struct Assessment {
     pub problems: Vec<(Cause, Finding)>,
     /// The missing evidence that the check depends on.
     pub unverified: Vec<Unverified>,
+    /// The problems that an override has accepted.
+    pub accepted: Vec<Finding>,
 }
 
 /// The conclusion of a check.
@@ -81,8 +84,12 @@ pub enum Cause {
     IsrStuck(BrokerId),
     /// This broker leads a partition of `__consumer_offsets`, but serves none of its groups.
     CoordinatorDead(BrokerId),
-    /// This broker would take over after the stop, and then delete or reject records.
+    /// This broker would take over after the stop, but has failed its comparison with the leader.
     UnfitSuccessor(BrokerId),
+    /// This broker's address refuses connections or leads elsewhere, while most others work.
+    BrokenAddress(BrokerId),
+    /// This voter keeps up with the quorum, but the other voters cannot connect to it.
+    BrokenVoter(BrokerId),
 }
 
 impl Assessment {
@@ -99,8 +106,8 @@ impl Assessment {
 
     /// Adds the refusal of a broker that would take over. This method is only for `klamm-client`.
     #[doc(hidden)]
-    pub fn refuse_successor(&mut self, broker: BrokerId, detail: String) {
-        let finding = Finding::general(FindingKind::RecordLoss, detail);
+    pub fn refuse_successor(&mut self, broker: BrokerId, kind: FindingKind, detail: String) {
+        let finding = Finding::general(kind, detail);
         self.problems.push((Cause::UnfitSuccessor(broker), finding));
     }
 
@@ -109,6 +116,7 @@ impl Assessment {
         Self {
             problems,
             unverified,
+            accepted: Vec::new(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
-use crate::{Certificate, Cluster, Quorum, ReplicaLag, StalledLink};
+use crate::{Certificate, Cluster, Quorum, ReplicaLag, StalledLink, VoterFault};
 
 /// A topic name and a partition index.
 pub type PartitionId = (SmallString, i32);
@@ -46,6 +46,8 @@ pub struct View {
     /// The partitions of `__consumer_offsets` whose leaders serve none of their groups. Only the
     /// view of a health check has them.
     pub dead_coordinators: BTreeSet<i32>,
+    /// The caught-up voters that are known to be unable to vote. Only the view of a check has them.
+    pub broken_voters: BTreeMap<BrokerId, VoterFault>,
     /// The racks of the fenced brokers, which Kafka 4.0 and later report. Only the final view of a
     /// health check has them.
     pub fenced_racks: BTreeMap<BrokerId, SmallString>,
@@ -214,6 +216,7 @@ impl View {
             unverified: Vec::new(),
             stalled_links: Vec::new(),
             dead_coordinators: BTreeSet::new(),
+            broken_voters: BTreeMap::new(),
             fenced_racks: BTreeMap::new(),
             unverified_links: Vec::new(),
             left_out: BTreeMap::new(),

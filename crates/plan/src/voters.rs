@@ -29,6 +29,8 @@ pub struct VoterProbes<'a> {
 pub struct VoterFault {
     /// What the evidence shows.
     pub kind: VoterFaultKind,
+    /// The name of the controller listener.
+    pub listener: String,
     /// A description for operators.
     pub reason: String,
     /// The lagging voter whose address a controller to be added has, and which it may replace.
@@ -66,6 +68,24 @@ impl VoterProbes<'_> {
             .collect()
     }
 
+    /// Returns the faults that klamm's own network does not explain.
+    pub fn broken(self) -> BTreeMap<BrokerId, VoterFault> {
+        let mut faults = self.faults();
+
+        // A forwarded port leads to one voter, and the others then seem to refuse connections.
+        let caught_up = self.quorum.caught_up.iter();
+        let working = caught_up.filter(|id| !faults.contains_key(id)).count();
+        let most_work = working > self.quorum.voters.len() / 2;
+
+        faults.retain(|&id, fault| match fault.kind {
+            VoterFaultKind::WrongAddress => true,
+            // The other voters fetch from the leader, so they have an address that works.
+            VoterFaultKind::BrokenListener => most_work && id != self.leader,
+            VoterFaultKind::NoResponse | VoterFaultKind::Firewalled => false,
+        });
+        faults
+    }
+
     fn fault(self, id: BrokerId) -> Option<VoterFault> {
         let rival = self.voter_with_addresses_of(id);
         let predecessor = rival.filter(|rival| !self.quorum.caught_up.contains(rival));
@@ -76,6 +96,7 @@ impl VoterProbes<'_> {
                 let reason = format!("its listener {name} at {} {problem}", listener.address);
                 faults.push(VoterFault {
                     kind,
+                    listener: name.clone(),
                     reason,
                     predecessor,
                 });

@@ -9,11 +9,11 @@ use crate::{check, klamm};
 /// Starts klamm's own nodes, because the diagnosis does not depend on the server.
 pub(crate) fn broken_listener(_: &mut Cluster) {
     let program = || Program::Klamm(binary().to_owned());
-    let stop_102 = ["--strict", "--stop", "102"];
+    let stop_102 = ["--stop", "102"];
     let nodes = Spec::separate(3, 1)
         .controllers(program())
         .broker(1, program())
-        .start_nodes(|nodes| check(nodes, &stop_102)["ok"] == true);
+        .start_nodes(|nodes| check(nodes, &stop_102)["verdict"] == "safe");
     let restart_101_at = |address: &str| {
         nodes.stop(101);
         nodes.set_property(101, "listeners", &format!("CONTROLLER://{address}"));
@@ -21,11 +21,10 @@ pub(crate) fn broken_listener(_: &mut Cluster) {
     };
 
     restart_101_at(&format!("127.0.0.1:{}", free_ports(1)[0]));
-    nodes.wait("a doubt about voter 101", || {
+    nodes.wait("the fault of voter 101", || {
         let report = check(&nodes, &stop_102);
         assert_ne!(report["ok"], true, "{report}");
-        let unverified = report["unverified"].to_string();
-        report["verdict"] == "unverified" && unverified.contains("controller 101 can vote")
+        report["causes"][0]["cause"] == "voter_unreachable" && report["causes"][0]["node"] == 101
     });
     // The quorum does not need that voter for a broker's stop, or for its own repair.
     for node in ["1", "101"] {
@@ -35,7 +34,7 @@ pub(crate) fn broken_listener(_: &mut Cluster) {
     }
 
     restart_101_at(&nodes.controller(101));
-    nodes.wait("the repair", || check(&nodes, &stop_102)["ok"] == true);
+    nodes.wait("the repair", || check(&nodes, &stop_102)["verdict"] == "safe");
 }
 
 /// A combined node of a dynamic quorum returns from a disk replacement only as an observer.

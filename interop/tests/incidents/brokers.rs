@@ -10,19 +10,10 @@ use crate::site::{CLIENTS, CONTROLLER, ORDERS, Site};
 pub(crate) fn client_connections_are_closed(site: &Site) {
     site.link(CLIENTS, 1).close();
     assert_eq!(site.clients.unwritable(), [0, 3]);
-    let report = site.check("");
-    assert_eq!(report["verdict"], "unverified", "{report}");
-    assert!(
-        report["unverified_advice"]
-            .to_string()
-            .contains("klamm drain 1"),
-        "{report}"
-    );
-
-    let mut steps = site.steps("");
+    let mut steps = site.diagnose(&["broker_unreachable 1"]);
     steps.run("If broker 1 is unreachable for applications too", "drain 1");
     site.assert_serving();
-    steps.take("correct its advertised.listeners, or the DNS record, firewall, proxy");
+    steps.take("the advertised.listeners of broker 1, or the DNS record, firewall, proxy");
     site.link(CLIENTS, 1).open();
     site.assert_healthy();
 }

@@ -8,7 +8,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   Check the cluster's health:
     klamm check -b kafka-1:9092
   Check that broker 1 can stop:
-    klamm check --stop 1 --strict --wait 10m -b kafka-1:9092"),
+    klamm check --stop 1 --wait 10m -b kafka-1:9092"),
     ("leaders", r"
   Show each broker's leaders and replicas:
     klamm leaders -b kafka-1:9092"),
@@ -41,7 +41,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("reassignments", r"
   Give the new broker 4 its share of the replicas:
     klamm reassignments --generate --add-broker 4 -b kafka-1:9092 > add-4.json
-    klamm reassignments --execute add-4.json --strict -b kafka-1:9092"),
+    klamm reassignments --execute add-4.json -b kafka-1:9092"),
     ("recover", r"
   Compare the surviving replicas, before you accept a loss:
     klamm recover --topic orders --dry-run -b kafka-1:9092"),

@@ -18,7 +18,6 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Check, CheckEvent, CheckOptions, CheckOutcome, LeadershipError};
-use klamm_plan::advice::confirm_stop;
 
 use report::Report;
 
@@ -27,7 +26,6 @@ use crate::connect::{
 };
 use crate::engines::leadership::require_matches;
 use crate::engines::reassignment::{UnfinishedRun, default_journal};
-use crate::ui::command;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::escape::json_line;
@@ -35,6 +33,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
 use crate::ui::output::{Output, show};
+use crate::ui::overrides::OverrideArgs;
 use crate::ui::patterns::{TopicArg, any_matches, none_matches};
 use crate::ui::progress::Progress;
 use crate::ui::unverified::{self, StrictArgs};
@@ -43,9 +42,11 @@ use crate::ui::unverified::{self, StrictArgs};
 ///
 /// A cluster is healthy if every partition has a leader, every replica is in sync, every broker
 /// responds and replicates, every group coordinator serves its groups, and every controller keeps
-/// up with the quorum leader. Problems are grouped by cause, and numbered steps follow. Risks, such as
-/// a slow follower or a topic that would block a roll, are listed too, but do not fail the check.
+/// up with the quorum leader and accepts connections. Problems are grouped by cause, and numbered
+/// steps follow. Risks, such as a slow follower or a topic that would block a roll, are listed too,
+/// but do not fail the check.
 #[derive(Debug, Args)]
+#[command(mut_group("OverrideArgs", |group| group.requires("stop").conflicts_with_all(["ready", "topic", "no_topic_configs"])))]
 #[command(after_long_help = "\
 Exit status:
   0         the check passed
@@ -58,9 +59,8 @@ pub(crate) struct CheckArgs {
     /// Check instead that these brokers or controllers can stop together.
     ///
     /// Fails if one of their partitions would be offline, under min ISR or left to a broker that
-    /// does not work, or if the controller quorum would have no majority. A harmful successor
-    /// causes a warning, and fails the check with --strict: its defaults would delete or reject
-    /// records, or it lacks over a segment of old records.
+    /// does not work, or if the controller quorum would have no majority. It also fails if a broker
+    /// that takes over would delete or reject records, lags, or has a broken listener.
     #[arg(long, value_name = "NODE", num_args = 1.., value_delimiter = ',', value_parser = node_id)]
     stop: Vec<BrokerId>,
 
@@ -87,14 +87,16 @@ pub(crate) struct CheckArgs {
     /// Assume the brokers' default min ISR instead of reading each topic's.
     ///
     /// While ZooKeeper is down, each request for a topic's configuration blocks one of a broker's
-    /// request handlers. In ZooKeeper mode, --output prometheus therefore implies this flag, and
-    /// other scheduled checks need it. Not with --stop, whose verdict depends on each topic's own
-    /// min ISR.
+    /// request handlers. In ZooKeeper mode, this is therefore the default, except with --strict or
+    /// --stop. Not with --stop, whose verdict depends on each topic's own min ISR.
     #[arg(long, conflicts_with = "stop")]
     no_topic_configs: bool,
 
     #[command(flatten)]
     evidence: StrictArgs,
+
+    #[command(flatten)]
+    overrides: OverrideArgs,
 
     /// Repeat the check until it passes, for up to this long: 30s, 10m.
     ///
@@ -217,18 +219,13 @@ impl CheckArgs {
         let mut options = CheckOptions::default();
         options.stop.extend(&self.stop);
         options.strict = self.evidence.strict;
+        options.overrides = self.overrides.overrides();
         options.wait = self.wait;
         options.settle = self.settle;
         options.topic_configs = !self.no_topic_configs;
         // Metrics are collected on a schedule.
         options.zookeeper_topic_configs = self.output != Format::Prometheus;
         options
-    }
-
-    /// Returns this check of a stop with `--strict`.
-    fn strict_command(&self) -> String {
-        let nodes: Vec<_> = self.stop.iter().map(ToString::to_string).collect();
-        command::klamm(&format!("check --stop {} --strict", nodes.join(",")))
     }
 }
 
@@ -247,17 +244,11 @@ fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
     let unfinished = reassignment.as_ref().ok().and_then(Option::as_ref);
 
     let mut report = Report::new(outcome, &args.stop, unfinished);
+    report.steps =
+        std::mem::take(&mut report.steps).or_else(successors::alternative(outcome, args));
     report.warnings.extend(reassignment.err());
     report.warnings.extend(successors::warnings(outcome));
     report.risks.caveat += &successors::caveat(outcome);
-
-    let is_lenient_approval = outcome.passed && !args.stop.is_empty() && !args.evidence.strict;
-    if is_lenient_approval
-        && (!report.unverified.is_empty() || successors::is_refusable(outcome))
-        && let Some(step) = confirm_stop(view, &args.stop)
-    {
-        report.steps.push(view, step, args.strict_command());
-    }
 
     for pattern in &args.exclude_topic {
         if !view.topic_names().any(|name| pattern.matches(name)) {
@@ -265,12 +256,16 @@ fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
         }
     }
     if view.assumes_default_min_isr {
-        let warning =
-            "topic configurations were not read, so the brokers' default min ISR is assumed";
-        report.warnings.push(warning.to_owned());
+        let mut warning =
+            "topic configurations were not read, so the brokers' default min ISR is assumed"
+                .to_owned();
+        if !args.no_topic_configs && args.output != Format::Prometheus {
+            warning += "; while ZooKeeper works, --strict can read them";
+        }
+        report.warnings.push(warning);
     } else if view.uses_zookeeper && args.stop.is_empty() {
         let warning = "if this check is scheduled, add --no-topic-configs: while ZooKeeper is down, \
-                       each run without it blocks request handlers on the brokers";
+                       each strict run without it blocks request handlers on the brokers";
         report.warnings.push(warning.to_owned());
     }
     report

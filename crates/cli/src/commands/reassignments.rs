@@ -32,6 +32,7 @@ use crate::ui::escape::quoted;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output};
+use crate::ui::overrides::OverrideArgs;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::{TopicArg, any_matches};
 use crate::ui::progress::reading;
@@ -59,6 +60,7 @@ const MAX_NAMED: usize = 50;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
+#[command(mut_group("OverrideArgs", |group| group.requires("execute").conflicts_with_all(["list", "cancel", "generate", "ConfigArgs"])))]
 #[command(after_long_help = "\
 More examples:
   klamm reassignments --bootstrap-server kafka-1:9092
@@ -112,6 +114,9 @@ pub(crate) struct ReassignmentsArgs {
     /// partitions at a time. A leader's replica is removed only after its successor has been
     /// tested, unless that leader is lost or cordoned.
     ///
+    /// Refuses a broker that would delete or reject records. A file that puts a partition into
+    /// fewer racks needs --expect broker.rack.
+    ///
     /// Throttles the copy, and lowers min.insync.replicas only where writes would otherwise fail.
     /// Both are restored afterwards. Repeat the command to continue an interrupted run.
     #[arg(long, value_name = "FILE", groups = ["change", "throttled"])]
@@ -156,6 +161,9 @@ pub(crate) struct ReassignmentsArgs {
 
     #[command(flatten)]
     execution: ExecuteArgs,
+
+    #[command(flatten)]
+    overrides: OverrideArgs,
 
     #[command(flatten)]
     placement: GenerateArgs,
@@ -396,9 +404,9 @@ async fn observe(
 /// Returns why a partition is stuck, if it is, and the flag that lets it continue.
 fn explain_stuck(state: &ReassignmentState) -> Option<String> {
     match state {
-        ReassignmentState::Stuck(cause) if state.awaits_old_replicas() => {
-            Some(format!("{cause}; if they are lost, add --no-pace"))
-        }
+        ReassignmentState::Stuck(cause) if state.awaits_old_replicas() => Some(format!(
+            "{cause}; if they are lost, accept that leader with --force-broker ID"
+        )),
         ReassignmentState::Stuck(cause) => Some(cause.clone()),
         _ => None,
     }

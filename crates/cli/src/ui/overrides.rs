@@ -5,6 +5,8 @@ use clap::builder::NonEmptyStringValueParser;
 use klamm_plan::policy::Overrides;
 use klamm_plan::{BrokerId, Expectation};
 
+use crate::ui::command;
+
 /// The overrides of "What klamm refuses" in `docs/guides/safety.md`.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct OverrideArgs {
@@ -35,6 +37,38 @@ impl OverrideArgs {
         overrides.brokers = self.force_broker.iter().copied().collect();
         overrides
     }
+}
+
+/// Returns the flags that give these overrides, each with its value, for a shell.
+pub(crate) fn flags(overrides: &Overrides) -> Vec<String> {
+    let mut flags = Vec::new();
+    for key in overrides.keys.iter() {
+        flags.push(command::flag("expect", &key.to_string()));
+    }
+    for name in &overrides.listeners {
+        flags.push(command::flag("exclude-listener", name));
+    }
+    for id in &overrides.brokers {
+        flags.push(format!("--force-broker {id}"));
+    }
+    flags
+}
+
+/// Returns a clause that says what these overrides can lose.
+pub(crate) fn losses(overrides: &Overrides) -> String {
+    let mut losses = Vec::new();
+    if !overrides.keys.is_empty() {
+        losses.push("the differing settings delete or reject records".to_owned());
+    }
+    for name in &overrides.listeners {
+        losses.push(format!("the clients of listener {name} can fail"));
+    }
+    for id in &overrides.brokers {
+        losses.push(format!(
+            "the partitions of broker {id} can fail, or lose the records that it lacks"
+        ));
+    }
+    losses.join(", and that ")
 }
 
 fn key(text: &str) -> Result<Expectation, &'static str> {

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use klamm_client::{Acks, ElectionScope, ElectionType, ProducerOptions};
 use klamm_protocol::messages::metadata::MetadataResponseBroker;
 
+use klamm_client::ConfigResource;
+
 use super::*;
 
 /// Starts a cluster whose controllers fence no broker, so that only `check` can notice a failure.
@@ -162,6 +164,28 @@ async fn safe_to_stop_check_ignores_topics_that_match_the_exclude_topic_flag() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn harmful_successor_fails_a_stop_until_the_printed_override_is_given() {
+    let f = Fixture::new(&[&[1, 2, 3]]).await;
+    let broker = ConfigResource::broker(BrokerId(2));
+    f.set_config(broker, "log.retention.ms", "60000").await;
+
+    let report = f.expect("check --stop 1", 1, "1 record_loss").await;
+    let accepting = "check --stop 1 --expect log.retention.ms";
+    let (repair, _) = report
+        .split_once(&format!("klamm {accepting} "))
+        .expect(&report);
+    assert!(
+        repair.contains("correct the setting on broker 2"),
+        "{report}"
+    );
+
+    f.expect("check --stop 1 --force-broker 2", 1, accepting)
+        .await;
+    f.run(accepting).await;
+    f.expect("check --force-broker 2", 2, "--stop").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn safe_to_stop_check_passes_during_elections_reassignments_and_topic_creation() {
     let f = Fixture::new(&[&[1, 2, 3]]).await;
     let (producer, is_done) = (producer(&f).await, AtomicBool::new(false));
@@ -224,18 +248,13 @@ async fn check_reports_a_broker_as_unverified_if_its_address_belongs_to_another_
     });
     let server = format!("--bootstrap-server {}", bootstrap.listen().await);
     expect![[r#"
-        next steps
-          1. Read the warnings. Unless you accept them, stop only once this check passes, and follow its
-             steps until then.
-               klamm check --stop 1 --strict SERVER
-
         cluster c, checked only on the listener at ADDRESS
         unverified: stop of 1 checked on 0 partitions, 1 item not verified
         --- stderr
         warning: the brokers do not support DescribeQuorum, so the controllers were not checked
         warning: not verified: that broker 1 serves requests: its address leads to another cluster, other
         --- exit 0
-    "#]].assert_eq(&klamm(&format!("check --stop 1 {server}")).await.to_string().replace(&server, "SERVER").replace(&address, "ADDRESS"));
+    "#]].assert_eq(&klamm(&format!("check --stop 1 {server}")).await.to_string().replace(&address, "ADDRESS"));
     let strict = klamm(&format!("check --strict --output json {server}")).await;
     assert_eq!(strict.code, Some(1), "{strict}");
     assert!(

@@ -31,7 +31,7 @@ impl Fixture {
         }
     }
 
-    pub(super) async fn set_config(&self, resource: ConfigResource, key: &str, value: &str) {
+    pub(crate) async fn set_config(&self, resource: ConfigResource, key: &str, value: &str) {
         let change = ConfigChange {
             name: key.into(),
             operation: ConfigOperation::Set(value.into()),

@@ -53,13 +53,14 @@ use std::time::Duration;
 
 use klamm_plan::{Cluster, Partition, View};
 
-use self::compare::{Comparison, compare_listeners};
-pub(super) use self::compare::{Finding, Part, Role, compare, is_retention, logs};
+use self::compare::compare_listeners;
+pub(super) use self::compare::{Comparison, Finding, Part, Role, compare, is_retention, logs};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords, PossibleLoss};
 pub(super) use self::screen::{
-    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, preview, screen, successors,
+    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, preview, screen, split_by_urgency,
+    successors,
 };
 use self::search::{Search, Traffic};
 pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};

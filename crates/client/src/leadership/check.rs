@@ -7,17 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
+use klamm_plan::policy::Overrides;
 use klamm_plan::{Assessment, Controllers, NodeProfile, Unverified, Verdict, View};
 use tokio::time::{Instant, sleep};
 
+use super::admission::RETRY_PAUSE;
 use super::read::coordinators::{Coordinators, find_dead_coordinators};
 use super::read::profile::survey;
 use super::read::view::{
     Query, Scope, evidence_timeout, forwarder, partitions_where, reread_brokers,
 };
+use super::read::voters::{refusing_voters, remaining_voters};
 use super::{
     Admission, Event, LeadershipError, Poller, ViewOptions, ViewPoller, boxed, compare_followers,
-    observe_with_elr, report_download, unreachable_voters,
+    observe_with_elr, report_download,
 };
 use crate::{Admin, BrokerId, ClientBuilder, ClientError, TopicSelection};
 
@@ -33,9 +36,10 @@ pub struct CheckOptions {
     /// The brokers and controllers that are to stop together. Without any, the cluster's health is
     /// checked.
     pub stop: BTreeSet<BrokerId>,
-    /// Whether missing evidence fails the check, and whether a stop fails if a broker that takes
-    /// over would delete or reject records.
+    /// Whether missing evidence fails the check.
     pub strict: bool,
+    /// What a stop may accept about the brokers that take over, and about the remaining voters.
+    pub overrides: Overrides,
     /// How long a failed check is repeated. A health check that waits also requires the
     /// [healthy reassignments](View::healthy_reassignments) to finish.
     pub wait: Option<Duration>,
@@ -44,8 +48,9 @@ pub struct CheckOptions {
     pub settle: Duration,
     /// See [`ViewOptions::topic_configs`]. Without them, a stop is never verified.
     pub topic_configs: bool,
-    /// Whether [`Self::topic_configs`] also applies in ZooKeeper mode. The default is true. A
-    /// scheduled check turns this off, so that it reads them only where that is always safe.
+    /// Whether a stop and a strict check read the topic configs in ZooKeeper mode too, where each
+    /// read blocks a request handler while ZooKeeper is down. Other checks never do. The default is
+    /// true, and a scheduled check turns it off.
     pub zookeeper_topic_configs: bool,
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]
@@ -57,12 +62,20 @@ impl Default for CheckOptions {
         Self {
             stop: BTreeSet::new(),
             strict: false,
+            overrides: Overrides::default(),
             wait: None,
             settle: Duration::from_secs(10),
             topic_configs: true,
             zookeeper_topic_configs: true,
             clock: SystemTime::now,
         }
+    }
+}
+
+impl CheckOptions {
+    fn reads_zookeeper_topic_configs(&self) -> bool {
+        let needs_them = self.strict || !self.stop.is_empty();
+        self.topic_configs && self.zookeeper_topic_configs && needs_them
     }
 }
 
@@ -80,11 +93,14 @@ pub struct CheckOutcome {
     /// health check has any.
     pub profiles: BTreeMap<BrokerId, NodeProfile>,
     /// Missing evidence that does not change the verdict: the group coordinators that a health check
-    /// could not test, denied settings, and the successors of a faulty leader that were not compared.
+    /// could not test, inconclusive probes, and the reads that are ruled out during a repair.
     pub notes: Vec<Unverified>,
     /// The refusals and warnings about the brokers that would take over. Only the final outcome of
     /// a stop check has any, because comparing logs is too costly for every attempt.
     pub successors: Vec<Admission>,
+    /// The further overrides with which a stop would have no problem, if there are any. Only the
+    /// final outcome of a stop check has them.
+    pub accepted_by: Option<Overrides>,
     unfiltered: Option<View>,
 }
 
@@ -116,7 +132,6 @@ pub enum CheckEvent<'a> {
 /// # async fn can_stop(admin: &Admin) -> Result<bool, LeadershipError> {
 /// let mut options = CheckOptions::default();
 /// options.stop.insert(BrokerId(1));
-/// options.strict = true;
 /// options.wait = Some(std::time::Duration::from_secs(600));
 /// let outcome = Check::new(options).run(admin, |_| {}).await?;
 /// # Ok(outcome.passed)
@@ -149,7 +164,7 @@ impl<'a> Check<'a> {
             gives_up: Box::new(|_| false),
             views: ViewPoller::new(ViewOptions {
                 topic_configs: options.topic_configs,
-                zookeeper_topic_configs: options.zookeeper_topic_configs,
+                zookeeper_topic_configs: options.reads_zookeeper_topic_configs(),
                 for_changes: false,
                 ..ViewOptions::HEALTH
             }),
@@ -242,7 +257,16 @@ impl<'a> Check<'a> {
             }
 
             let mut outcome = result?;
+            let had_passed = outcome.passed;
             self.complete(admin, &mut outcome).await;
+
+            if had_passed && successors::may_pass_later(&outcome) {
+                self.retries.postpone(RETRY_PAUSE);
+                if self.retries.tick().await {
+                    notify(CheckEvent::Failed(&outcome));
+                    continue;
+                }
+            }
 
             // A stop must not be allowed on a view from before another broker's failure. One
             // repetition at most keeps the check from running forever.
@@ -259,7 +283,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Adds the evidence that is too costly for every attempt. This can still fail a strict stop.
+    /// Adds the evidence that is too costly for every attempt. This can still fail a stop.
     async fn complete(&self, admin: &Admin, outcome: &mut CheckOutcome) {
         read_elrs(admin, outcome).await;
 
@@ -303,7 +327,13 @@ impl<'a> Check<'a> {
         }
 
         let started = Instant::now();
-        let voters = unreachable_voters(admin, stop, |_| true).await;
+        let excluded = &self.options.overrides.listeners;
+        let is_checked = |name: &str| {
+            !excluded
+                .iter()
+                .any(|other| other.eq_ignore_ascii_case(name))
+        };
+        let voters = remaining_voters(admin, stop, is_checked).await;
 
         // The verdict must not rest on a view from before a probe that waited for a firewall.
         if !self.views.is_partial() && started.elapsed() > MAX_PROBE_TIME {
@@ -312,10 +342,16 @@ impl<'a> Check<'a> {
         }
 
         // These concern the whole quorum, even if the stop needs no replica on those nodes.
-        for voter in voters {
-            view.unverified
-                .push(Unverified::new(None, voter.subject, voter.reason));
+        for voter in voters.doubtful {
+            let is_broken = voter
+                .broker
+                .is_some_and(|id| voters.broken.contains_key(&id));
+            if !is_broken {
+                let item = Unverified::new(None, voter.subject, voter.reason);
+                view.unverified.push(item);
+            }
         }
+        view.broken_voters = voters.broken;
         Ok(view)
     }
 
@@ -353,7 +389,9 @@ impl<'a> Check<'a> {
         let assessment = if self.options.stop.is_empty() {
             self.assess_health(admin, &mut view).await
         } else {
-            view.check_stop(&self.options.stop)
+            let mut assessment = view.check_stop(&self.options.stop);
+            assessment.add_successors(&view, &self.options.stop, &self.options.overrides);
+            assessment
         };
         let passed = match assessment.verdict() {
             Verdict::Safe => true,
@@ -368,11 +406,12 @@ impl<'a> Check<'a> {
             profiles: BTreeMap::new(),
             notes: self.coordinators.notes.clone(),
             successors: Vec::new(),
+            accepted_by: None,
             unfiltered,
         })
     }
 
-    /// Adds the slow followers and the dead coordinators to `view`, and checks its health.
+    /// Adds the slow followers, dead coordinators and broken voters to `view`, and checks its health.
     async fn assess_health(&mut self, admin: &Admin, view: &mut View) -> Assessment {
         if !self.views.is_partial() {
             compare_followers(admin, view).await;
@@ -384,11 +423,21 @@ impl<'a> Check<'a> {
             view.dead_coordinators.clone_from(&self.coordinators.dead);
         }
 
-        if self.options.wait.is_some() {
+        // With fewer voters, one that refuses connections leaves no majority that works.
+        if matches!(&view.controllers, Controllers::Quorum(quorum) if quorum.caught_up.len() > 2) {
+            match boxed(refusing_voters(admin)).await {
+                Ok(broken) => view.broken_voters = broken,
+                Err(item) => view.unverified.push(item),
+            }
+        }
+
+        let mut assessment = if self.options.wait.is_some() {
             view.check_health()
         } else {
             view.check_health_allowing_reassignments()
-        }
+        };
+        assessment.add_broken_addresses(view);
+        assessment
     }
 }
 

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::SystemTime;
 
+use klamm_plan::policy::Overrides;
 use klamm_plan::{
     Assignment, Change, ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle,
     ReassignmentGoal, ReassignmentPlan, ReassignmentSchedule, TemporaryConfig, UnrecordedMinIsr,
@@ -53,9 +54,7 @@ use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartit
 /// let journal = ReassignmentJournalFile::open("journal.json")?;
 /// let mut reassigner = Reassigner::new(admin, journal).await?;
 /// let targets = [(("audit".into(), 0), vec![BrokerId(1), BrokerId(2)])].into();
-/// let mut options = ReassignOptions::default();
-/// options.strict = true;
-/// reassigner.prepare_with(&targets, options).await?;
+/// reassigner.prepare_with(&targets, ReassignOptions::default()).await?;
 /// reassigner.start().await?;
 /// reassigner.wait(std::time::Duration::from_secs(3600), |_| {}).await?;
 ///
@@ -106,17 +105,15 @@ pub struct ReassignOptions {
     /// The bytes per second that each broker sends, and that each receives. Without a value, the
     /// rate is that of an unfinished run, or else [`Reassigner::DEFAULT_THROTTLE`].
     pub throttle: Option<u64>,
-    /// Whether to copy a few partitions at a time, and to move leadership through the
-    /// [admission](Admission) before a leader's replica is removed. The default is true.
+    /// Whether to copy a few partitions at a time, and to move leadership gradually. The default is
+    /// true. A new leader passes its [admission](Admission) either way.
     pub pace: bool,
     /// The most copies in which one broker takes part at once.
     pub batch_size: Option<NonZeroUsize>,
     /// Whether missing evidence fails the run with [`LeadershipError::Unverified`].
     pub strict: bool,
-    /// The broker settings in which a new replica's broker may differ from the present leader.
-    pub expected_keys: BTreeSet<String>,
-    /// The listeners that need not work on a new replica's broker.
-    pub excluded_listeners: BTreeSet<String>,
+    /// What the run may accept about the new brokers. The key `broker.rack` accepts fewer racks.
+    pub overrides: Overrides,
     /// The goal from which the targets were generated. The run is not
     /// [complete](ReassignReport::is_complete) while a broker to remove has a selected replica.
     pub goal: ReassignmentGoal,
@@ -140,8 +137,7 @@ impl Default for ReassignOptions {
             pace: true,
             batch_size: None,
             strict: false,
-            expected_keys: BTreeSet::new(),
-            excluded_listeners: BTreeSet::new(),
+            overrides: Overrides::default(),
             goal: ReassignmentGoal::default(),
             skip_deleted: false,
             topic_ids: BTreeMap::new(),
@@ -185,6 +181,14 @@ pub enum ReassignError {
     /// reasons.
     #[error("some brokers would not serve their new partitions as the present leaders do")]
     Incompatible(Vec<Incompatibility>),
+    /// These partitions would be in fewer racks, although they keep enough replicas for more.
+    /// Nothing was changed.
+    #[error("some partitions would be in fewer racks")]
+    FewerRacks(Vec<PartitionId>),
+    /// The settings or the logs of these brokers could not be compared, for this reason. A run
+    /// retries the comparison.
+    #[error("failed to compare a broker with the present leaders: {1}")]
+    Uncompared(BTreeSet<BrokerId>, Unverified),
     /// Another tool has twice reset a config that a copy needs.
     #[error("another tool keeps resetting {0}")]
     ConfigReset(TemporaryConfig),
@@ -202,7 +206,8 @@ pub struct Incompatibility {
     pub broker: BrokerId,
     /// Whether a setting, a log or a listener differs.
     pub step: AdmissionStep,
-    /// The key or the listener by which [`ReassignOptions`] can accept the difference.
+    /// The key or the listener by which the [`Overrides`] accept the difference. It is empty for
+    /// the logs, which only a forced broker may lack.
     pub name: String,
     /// The evidence.
     pub detail: String,
@@ -222,6 +227,9 @@ impl From<ClientError> for ReassignError {
 impl<'a> Reassigner<'a> {
     /// The default rate, in bytes per second for each broker.
     pub const DEFAULT_THROTTLE: u64 = 50_000_000;
+
+    /// The key with which the [`Overrides`] accept fewer racks.
+    pub const RACK_KEY: &'static str = "broker.rack";
 
     /// Reads the cluster. Fails if the journal belongs to another one.
     pub async fn new(

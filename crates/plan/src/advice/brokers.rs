@@ -115,21 +115,21 @@ pub(super) fn missing_listener(view: &View) -> Procedure {
     Procedure::new(None, steps)
 }
 
-/// Returns the steps for the leaders that this client cannot reach. Applications may take another
-/// route, so that is no problem of the check.
-pub(super) fn unreachable_leaders(view: &View) -> Option<Procedure> {
-    let is_unreachable = |&id: &BrokerId| {
-        let has_bad_address = view.is_usable(id) && view.brokers[&id].has_bad_address();
-        has_bad_address || view.status(id) == Some(BrokerStatus::Unreachable)
-    };
-    let responds = |id: &BrokerId| view.is_usable(*id) && !is_unreachable(id);
-
-    let mut has_successor = BTreeMap::<_, bool>::new();
-    for partition in partitions(view) {
-        if let Some(leader) = partition.leader.filter(is_unreachable) {
-            *has_successor.entry(leader).or_default() |= partition.isr.iter().any(responds);
-        }
+pub(super) fn broken_address(view: &View, id: BrokerId) -> Procedure {
+    let mut steps = Vec::new();
+    if find_unreachable_leaders(view).get(&id) == Some(&true) {
+        steps.push(Step::new(Action::Drain, [id]).when(Condition::FailsApplications));
     }
+
+    steps.push(Step::new(Action::Repair(Suspect::Address), [id]));
+    Procedure::new(Section::UnreachableLeader, steps)
+}
+
+/// Returns the steps for the leaders that this client cannot reach, and that are none of the
+/// `causes`. Applications may take another route to those.
+pub(super) fn unreachable_leaders(view: &View, causes: &BTreeSet<Cause>) -> Option<Procedure> {
+    let mut has_successor = find_unreachable_leaders(view);
+    has_successor.retain(|&id, _| !causes.contains(&Cause::BrokenAddress(id)));
     if has_successor.is_empty() {
         return None;
     }
@@ -146,6 +146,23 @@ pub(super) fn unreachable_leaders(view: &View) -> Option<Procedure> {
 
     let steps = only_if(Condition::FailsApplications, steps);
     Some(Procedure::new(Section::UnreachableLeader, steps))
+}
+
+/// Returns the leaders that this client cannot reach, and whether it reaches a successor of each.
+fn find_unreachable_leaders(view: &View) -> BTreeMap<BrokerId, bool> {
+    let is_unreachable = |&id: &BrokerId| {
+        let has_bad_address = view.is_usable(id) && view.brokers[&id].has_bad_address();
+        has_bad_address || view.status(id) == Some(BrokerStatus::Unreachable)
+    };
+    let responds = |id: &BrokerId| view.is_usable(*id) && !is_unreachable(id);
+
+    let mut has_successor = BTreeMap::<_, bool>::new();
+    for partition in partitions(view) {
+        if let Some(leader) = partition.leader.filter(is_unreachable) {
+            *has_successor.entry(leader).or_default() |= partition.isr.iter().any(responds);
+        }
+    }
+    has_successor
 }
 
 /// Returns the problems with stopping a faulty broker, apart from its own fault.

@@ -1,13 +1,13 @@
 //! What applications notice of a check's problems, by topic.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::{Situation, min_isr, partition_of};
 use crate::risks::INTERNAL_TOPICS;
-use crate::{BrokerStatus, Finding, FindingKind, Partition, View};
+use crate::{BrokerStatus, Cause, Finding, FindingKind, Partition, View};
 
 /// What the clients of a partition notice, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,10 +47,19 @@ pub struct TopicEffect {
 pub fn effects(situation: Situation<'_>) -> Vec<TopicEffect> {
     let view = situation.view;
 
+    let unreachable = situation
+        .problems
+        .iter()
+        .filter_map(|(cause, _)| match cause {
+            Cause::BrokenAddress(id) => Some(*id),
+            _ => None,
+        })
+        .collect();
+
     let mut worst = BTreeMap::new();
     if situation.stop.is_empty() {
         for (name, _, partition) in view.cluster.partitions() {
-            if let Some(effect) = of_unfenced_fault(view, name, partition) {
+            if let Some(effect) = of_unfenced_fault(view, name, partition, &unreachable) {
                 worst.insert((name, partition.index), effect);
             }
         }
@@ -122,11 +131,17 @@ fn of_finding(view: &View, topic: &str, finding: &Finding) -> Option<Effect> {
 }
 
 /// Returns the effect of a fault that the partition's metadata does not show yet.
-fn of_unfenced_fault(view: &View, name: &SmallString, partition: &Partition) -> Option<Effect> {
+fn of_unfenced_fault(
+    view: &View,
+    name: &SmallString,
+    partition: &Partition,
+    unreachable: &BTreeSet<BrokerId>,
+) -> Option<Effect> {
     use BrokerStatus::{Hung, Silent, TlsFailed};
 
     let leader = partition.leader?;
-    if matches!(view.status(leader)?, Hung | Silent | TlsFailed) {
+    let has_failed = matches!(view.status(leader)?, Hung | Silent | TlsFailed);
+    if has_failed || unreachable.contains(&leader) {
         return Some(Effect::MayBeUnavailable);
     }
 

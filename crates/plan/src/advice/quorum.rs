@@ -98,6 +98,13 @@ pub(super) fn lagging_voter(view: &View, id: BrokerId) -> Procedure {
     Procedure::new(None, steps)
 }
 
+/// A voter that has just stopped still counts as caught up.
+pub(super) fn broken_voter(id: BrokerId) -> Procedure {
+    let start = Step::new(Action::StartVoter, [id]).when(Condition::Exited);
+    let repair = Step::new(Action::Repair(Suspect::VoterAddress), [id]).when(Condition::Running);
+    Procedure::new(None, [start, repair])
+}
+
 #[doc(hidden)]
 impl View {
     /// Whether a voter is also an observer, which it becomes if it returns with a new directory id.

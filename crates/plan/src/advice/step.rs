@@ -101,7 +101,7 @@ pub enum Action {
     RepairLeading(Suspect),
     /// Find out from the followers' logs why these links have stalled, and repair them.
     RepairLinks(BTreeSet<Link>),
-    /// Repair a broker that would delete or reject records if it took over.
+    /// Repair a broker that must not take over.
     RepairSuccessor(BrokerId),
     /// Wait for the check to pass.
     Wait,
@@ -124,8 +124,6 @@ pub enum Action {
     AddReplicas,
     /// Stop the nodes one at a time.
     StopFewerNodes,
-    /// Repeat the check of a stop with `--strict`, unless its warnings are acceptable.
-    ConfirmStop,
     /// Add voters, because the quorum needs every one that it has.
     AddVoters,
     /// Repeat the check with all topics and their min ISRs, instead of taking the next step.
@@ -162,6 +160,8 @@ pub enum Suspect {
     ZooKeeper,
     /// A controller's disk and network.
     Voter,
+    /// A controller's advertised listener, and the network to it.
+    VoterAddress,
     /// A broker's host, its disks, and its connection to the controller.
     Host,
     /// The same, for a fenced broker that must not be killed, because it may be the last replica.

@@ -57,7 +57,7 @@ pub(super) const OLD_REPLICAS_DOWN: &str = "the old replicas are down";
 
 impl ReassignmentState {
     /// Whether the partition is stuck because its new leader cannot be tested until an old replica
-    /// returns. If those replicas are lost, only a run without pacing can finish.
+    /// returns. If those replicas are lost, only a run that forces the new leader can finish.
     pub fn awaits_old_replicas(&self) -> bool {
         matches!(self, Self::Stuck(cause) if cause.ends_with(OLD_REPLICAS_DOWN))
     }

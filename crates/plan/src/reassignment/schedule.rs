@@ -15,6 +15,8 @@
 //! surviving replica leads until the hand-over. A broker that leads nothing else also needs a
 //! hand-over if only the order changes.
 //!
+//! A run without pacing takes these steps only for a new leader that is not known to work.
+//!
 //! Each partition's stage follows from the latest view and from its two replica lists. The journal
 //! has those lists from the first step to the last, so another run can continue or revert them.
 
@@ -47,8 +49,7 @@ type Obstacles = BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>;
 pub struct ScheduleOptions {
     /// The bytes per second that each broker sends, and that each receives.
     pub throttle: u64,
-    /// Whether to copy in windows, and to hand leadership over before a leader's replica is
-    /// removed.
+    /// Whether to copy in windows. Without it, only an untested leader gets a hand-over.
     pub pace: bool,
     /// The most copies in which one broker takes part at once.
     pub batch_size: Option<NonZeroUsize>,
@@ -71,6 +72,8 @@ pub struct ReassignmentSchedule {
     windows: Windows,
     /// The brokers that this run has admitted as leaders.
     admitted: BTreeSet<BrokerId>,
+    /// The brokers that the operator accepts as leaders without a trial.
+    forced: BTreeSet<BrokerId>,
     /// Whether the run has been [aborted](Self::abort).
     is_aborted: bool,
     /// Whether the run only reverts partitions, and must start no copy.
@@ -233,6 +236,12 @@ impl ReassignmentSchedule {
                 relocation.stage = Stage::Failed(cause.to_owned());
             }
         }
+    }
+
+    /// Lets these brokers lead without a trial, and so without an old replica to return to.
+    pub fn force(&mut self, view: &View, brokers: BTreeSet<BrokerId>) {
+        self.forced = brokers;
+        self.observe(view, self.now);
     }
 
     /// Reports further partitions, which are no targets, as deleted.

@@ -23,9 +23,8 @@
 //! verdict [unverified](crate::Verdict::Unverified). So does a successor that serves no follower,
 //! and has a stalled or unverified link to one.
 //!
-//! `klamm-client` also screens the successors. `check --stop` refuses an unfit one only with
-//! `--strict`, and never for a faulty leader. A roll refuses one with `--strict`, with `--expect`,
-//! or if its plan records a refusal.
+//! `check --stop` adds the rules of `reachability`, and `klamm-client` compares the successors with
+//! the present leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,10 @@
 use klamm_plan::advice::{
     Action, Condition, Effect, MinIsrChange, Shutdown, Situation, Step, Suspect,
 };
-use klamm_plan::{BrokerState, BrokerStatus, Controllers, LogDir, Quorum, StalledLink, View};
+use klamm_plan::policy::Overrides;
+use klamm_plan::{
+    Assessment, BrokerState, BrokerStatus, Cause, Controllers, LogDir, Quorum, StalledLink, View,
+};
 use klamm_protocol::ErrorCode;
 
 use super::*;
@@ -502,4 +505,69 @@ fn second_unchecked_stop_waits_for_the_next_check() {
     steps.retain(|step| step.action == Action::RestartLastReplica);
     let restarted: Vec<_> = steps.into_iter().flat_map(|step| step.nodes).collect();
     assert_eq!(restarted, [LEADER]);
+}
+
+fn refuse_connections(view: &mut View, id: i32) {
+    broker(view, id).status = BrokerStatus::Unreachable;
+    broker(view, id).is_refusing = true;
+}
+
+fn causes(assessment: &Assessment) -> Vec<Cause> {
+    let problems = assessment.problems.iter();
+    problems.map(|(cause, _)| cause.clone()).collect()
+}
+
+#[test]
+fn refusing_leader_is_a_problem_only_while_most_brokers_respond() {
+    for (brokers, refusing, is_problem) in [
+        (3, &[1][..], true),
+        (3, &[2], false),
+        (3, &[1, 2], false),
+        (2, &[1], false),
+    ] {
+        let mut view = View::new(cluster(brokers, &[&[1, 2]]));
+        for &id in refusing {
+            refuse_connections(&mut view, id);
+        }
+
+        let mut assessment = view.check_health();
+        assessment.add_broken_addresses(&view);
+        let expected = Vec::from_iter(is_problem.then_some(Cause::BrokenAddress(BrokerId(1))));
+        assert_eq!(causes(&assessment), expected, "{refusing:?} of {brokers}");
+    }
+}
+
+#[test]
+fn refusing_or_lagging_successor_fails_a_stop_unless_it_is_forced() {
+    let refuse: fn(&mut View) = |view| refuse_connections(view, 2);
+    let lag: fn(&mut View) = |view| {
+        broker(view, 2).lagging_replicas.insert(("t".into(), 0), 5);
+    };
+
+    for (fault, cause) in [
+        (refuse, Cause::BrokenAddress(BrokerId(2))),
+        (lag, Cause::ReplicasLagging(BrokerId(2))),
+    ] {
+        let mut view = View::new(cluster(3, &[&[1, 2, 3]]));
+        fault(&mut view);
+        let assess = |view: &View, stopped, forced: &[i32]| {
+            let mut overrides = Overrides::default();
+            overrides.brokers = ids(forced);
+
+            let stop = [BrokerId(stopped)].into();
+            let mut assessment = view.check_stop(&stop);
+            assessment.add_successors(view, &stop, &overrides);
+            assessment
+        };
+
+        assert_eq!(causes(&assess(&view, 1, &[3])), [cause]);
+        assert_eq!(causes(&assess(&view, 3, &[])), []);
+
+        let forced = assess(&view, 1, &[2]);
+        assert_eq!((forced.problems.len(), forced.accepted.len()), (0, 1));
+
+        // The stop of a leader that does not work is a repair.
+        broker(&mut view, 1).status = BrokerStatus::Stale;
+        assert_eq!(causes(&assess(&view, 1, &[])), []);
+    }
 }

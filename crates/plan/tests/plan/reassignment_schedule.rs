@@ -177,10 +177,6 @@ fn first_request_is_the_target_unless_a_hand_over_follows() {
     };
     assert_eq!(first(&[1, 2, 4], |_| {}), list(&[1, 2, 4]));
     assert_eq!(
-        first(&[4, 2, 3], |it| it.options.pace = false),
-        list(&[4, 2, 3])
-    );
-    assert_eq!(
         first(&[4, 2, 3], |it| it.dirs(1)[0].is_cordoned = true),
         list(&[2, 3, 4])
     );
@@ -242,8 +238,33 @@ fn untested_leader_keeps_old_replicas_that_are_down() {
     assert!(run.removals().is_empty());
     run.observe(1);
     assert!(run.state(0).awaits_old_replicas());
+
     run.options.pace = false;
-    assert_eq!(run.to(&[4]).removals(), [list(&[4])]);
+    run = run.to(&[4]);
+    assert!(run.removals().is_empty());
+
+    run.schedule.force(&run.view, [BrokerId(4)].into());
+    assert_eq!(run.removals(), [list(&[4])]);
+}
+
+#[test]
+fn unpaced_run_skips_the_hand_over_only_to_a_proven_or_forced_leader() {
+    let first_request = |change: fn(&mut Run)| {
+        let mut run = Run::new(1, &[1, 2, 3], 0);
+        run.options.pace = false;
+        run = run.to(&[4, 2, 3]);
+        change(&mut run);
+        run.start().remove(0)
+    };
+    let prove = |run: &mut Run| {
+        let led = cluster(5, &[&[4, 2, 3][..]; 3]).topics["t"].clone();
+        run.view.cluster.topics.insert("other".into(), led);
+    };
+    let force = |run: &mut Run| run.schedule.force(&run.view, [BrokerId(4)].into());
+
+    assert_eq!(first_request(|_| {}), list(&[1, 2, 3, 4]));
+    assert_eq!(first_request(prove), list(&[4, 2, 3]));
+    assert_eq!(first_request(force), list(&[4, 2, 3]));
 }
 
 #[test]

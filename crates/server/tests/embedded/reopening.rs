@@ -85,3 +85,26 @@ async fn start_on_a_busy_port_does_not_change_the_number_of_brokers() {
         cluster.stop().await.unwrap();
     }
 }
+
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_data_directory_becomes_private() {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    let existing = tempfile::tempdir().unwrap();
+    fs::set_permissions(&existing, Permissions::from_mode(0o750)).unwrap();
+    let parent = tempfile::tempdir().unwrap();
+
+    let builder = || EmbeddedCluster::builder().brokers(1).skip_fsync();
+    for (builder, mode) in [
+        (builder(), 0o700),
+        (builder().dir(parent.path().join("a/b")), 0o700),
+        (builder().dir(existing.path()), 0o750),
+    ] {
+        let cluster = builder.start().await.unwrap();
+        let permissions = fs::metadata(cluster.dir()).unwrap().permissions();
+        assert_eq!(permissions.mode() & 0o777, mode);
+        cluster.stop().await.unwrap();
+    }
+}

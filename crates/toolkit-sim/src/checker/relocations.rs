@@ -178,7 +178,7 @@ impl RelocationRules {
         let is_removed = |id: &BrokerId| from.contains(id) && !to.contains(id);
         let is_removal =
             to.iter().all(|id| from.contains(id)) && partition.assignment.iter().any(is_removed);
-        if !self.is_paced || !is_removal {
+        if !is_removal {
             return None;
         }
         to.iter().find_map(|&id| {

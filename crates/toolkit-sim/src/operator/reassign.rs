@@ -122,12 +122,10 @@ impl Operator {
         options.batch_size = Some(self.scenario.batch_size).filter(|&it| it < NonZeroUsize::MAX);
         options.clock = wall_clock;
         // No offset shows that a compacted log has been copied again, so the operator says so.
-        if matches!(self.scenario.cluster.defect, Some((_, BadChange::Compacts)))
+        if let Some((id, BadChange::Compacts)) = self.scenario.cluster.defect
             && self.world.cluster().defective_broker().is_none()
         {
-            options
-                .expected_keys
-                .insert("log.cleanup.policy".to_owned());
+            options.overrides.brokers.insert(id);
         }
         (options.goal, options.skip_deleted) = (goal, true);
         let mut reassigner = self.open_journal(admin).await?;

@@ -176,6 +176,16 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Head
             Some(id),
             Brokers("must not take over", "must not take over"),
         ),
+        Cause::BrokenAddress(id) => (
+            "broker_unreachable",
+            Some(id),
+            Brokers("is unreachable", "are unreachable"),
+        ),
+        Cause::BrokenVoter(id) => (
+            "voter_unreachable",
+            Some(id),
+            Voters("cannot vote", "cannot vote"),
+        ),
         Cause::Reassignment => general("reassignment", "reassignments have not finished"),
         Cause::MissingListener if view.uses_zookeeper => general(
             "missing_listener",

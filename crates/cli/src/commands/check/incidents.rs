@@ -215,6 +215,10 @@ const INCIDENTS: &[Incident] = &[
             "connection refused",
         );
     }),
+    ("a leader advertises a closed port", |site| {
+        site.fail(3, BrokerStatus::Unreachable, "connection refused")
+            .is_refusing = true;
+    }),
     ("a listener is at its connection limit", |site| {
         site.fail(3, BrokerStatus::Hung, "timed out").is_unconfirmed = true;
     }),
@@ -492,7 +496,8 @@ impl Site {
     }
 
     fn check(&self) -> Report {
-        let assessment = self.view.check_health();
+        let mut assessment = self.view.check_health();
+        assessment.add_broken_addresses(&self.view);
         let situation = Situation {
             view: &self.view,
             unfiltered: &self.view,

@@ -144,7 +144,7 @@ fn retention_procedure(action: &Action, view: &View) -> Option<Remedy> {
     let mut procedure =
         Procedure::new(broker, Fault::Retention, is_drained).without_record(&view.cluster);
     procedure.last_step = match is_drained {
-        true => "return its leadership only with --pace --strict, which compares its logs",
+        true => "return its leadership only with klamm, which compares its logs",
         false => "repeat this check",
     };
 

@@ -1,12 +1,16 @@
 //! The findings about the brokers that would take over after a stop.
 
-use klamm_client::leadership::CheckOutcome;
+use klamm_client::BrokerId;
+use klamm_client::leadership::{AdmissionStep, CheckOutcome};
 use klamm_plan::advice::Action;
 
+use super::CheckArgs;
 use crate::engines::leadership::{self, Procedure, caveats};
 use crate::engines::remedy::Remedy;
+use crate::ui::command;
+use crate::ui::overrides;
 
-/// Returns the next step for a successor that a strict check has refused.
+/// Returns the next step for a successor that the check has refused.
 pub(super) fn remedy(outcome: &CheckOutcome, action: &Action) -> Option<Remedy> {
     let &Action::RepairSuccessor(broker) = action else {
         return None;
@@ -16,6 +20,15 @@ pub(super) fn remedy(outcome: &CheckOutcome, action: &Action) -> Option<Remedy> 
         .successors
         .iter()
         .find(|admission| admission.broker == broker)?;
+    if refusal.step == Some(AdmissionStep::Listeners) {
+        return Some(format!("correct the listeners of broker {broker}, and restart it.").into());
+    }
+    if refusal.is_transient {
+        let advice =
+            "repeat this check with --wait 10m. On a healthy broker, this ends in minutes.";
+        return Some(advice.to_owned().into());
+    }
+
     let cluster = &outcome.unfiltered().cluster;
     let procedure = Procedure::of(refusal, cluster)?.without_record(cluster);
     Some(Remedy {
@@ -25,20 +38,32 @@ pub(super) fn remedy(outcome: &CheckOutcome, action: &Action) -> Option<Remedy> 
 }
 
 pub(super) fn warnings(outcome: &CheckOutcome) -> Vec<String> {
-    outcome
-        .successors
-        .iter()
-        .flat_map(leadership::warnings)
-        .collect()
+    let accepted = outcome.assessment.accepted.iter().map(ToString::to_string);
+    let compared = outcome.successors.iter().flat_map(leadership::warnings);
+    accepted.chain(compared).collect()
 }
 
-/// Returns a suffix for the closing line, if a successor would delete or reject records.
+/// Returns a suffix for the closing line, if a successor is accepted despite a fault.
 pub(super) fn caveat(outcome: &CheckOutcome) -> String {
-    caveats(&outcome.successors, &[].into())
+    let mut text = caveats(&outcome.successors, &[].into());
+    if !outcome.assessment.accepted.is_empty() {
+        text += "; warning: --force-broker has accepted a fault";
+    }
+    text
 }
 
-/// Whether a strict check would refuse a successor for its settings or its logs.
-pub(super) fn is_refusable(outcome: &CheckOutcome) -> bool {
-    let mut successors = outcome.successors.iter();
-    successors.any(|found| !found.settings.is_empty() || found.missing_records.is_some())
+/// Returns this check with the overrides that would accept its problems, if there are any.
+pub(super) fn alternative(outcome: &CheckOutcome, args: &CheckArgs) -> Option<Remedy> {
+    let needed = outcome.accepted_by.as_ref()?;
+
+    let nodes: Vec<_> = args.stop.iter().map(BrokerId::to_string).collect();
+    let mut words = vec![format!("check --stop {}", nodes.join(","))];
+    words.extend(args.evidence.strict.then(|| "--strict".to_owned()));
+    words.extend(overrides::flags(&args.overrides.overrides()));
+    words.extend(overrides::flags(needed));
+
+    Some(Remedy {
+        advice: format!("If you accept that {}:", overrides::losses(needed)),
+        commands: vec![command::klamm(&words.join(" "))],
+    })
 }

@@ -14,7 +14,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::NonEmptyStringValueParser;
 use klamm_client::Admin;
 use klamm_client::leadership::{ReassignOptions, ReassignReport, Reassigner};
 
@@ -33,7 +32,7 @@ use crate::ui::interrupt::Interrupt;
 use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::table::{abridged, plural};
-use crate::ui::{command, unverified};
+use crate::ui::{command, overrides, unverified};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 const NOT_STARTED: &str = "no reassignment was started";
@@ -42,30 +41,16 @@ const NOT_STARTED: &str = "no reassignment was started";
 #[command(next_help_heading = "Executing")]
 #[group(requires = "execute", conflicts_with_all = ["cancel", "generate", "ConfigArgs"])]
 pub(super) struct ExecuteArgs {
-    /// Start the whole file at once, and let the controller elect the new leaders without a test.
+    /// Start the whole file at once.
     ///
-    /// The new brokers are still compared with the present leaders.
+    /// The new brokers are still compared with the present leaders, and an untested one still has a
+    /// trial before it replaces a leader.
     #[arg(long)]
     no_pace: bool,
 
     /// Let each broker take part in at most this many copies at once.
     #[arg(long, value_name = "COUNT", value_parser = between(1, u32::MAX as usize))]
     batch_size: Option<usize>,
-
-    /// Accept that a new broker has another value of this setting; may be repeated.
-    #[arg(long, value_name = "KEY", value_parser = key)]
-    expect: Vec<String>,
-
-    /// Accept that this listener fails on a new broker; may be repeated.
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
-    exclude_listener: Vec<String>,
-}
-
-fn key(text: &str) -> Result<String, &'static str> {
-    if text.is_empty() || text.contains('=') {
-        return Err("must be the name of a setting, such as log.retention.ms, without a value");
-    }
-    Ok(text.to_owned())
 }
 
 fn options(args: &ReassignmentsArgs) -> ReassignOptions {
@@ -74,14 +59,12 @@ fn options(args: &ReassignmentsArgs) -> ReassignOptions {
     options.pace = !execution.no_pace;
     options.batch_size = execution.batch_size.and_then(NonZeroUsize::new);
     options.strict = args.strict.strict;
-    options.expected_keys.extend(execution.expect.clone());
-    options
-        .excluded_listeners
-        .extend(execution.exclude_listener.clone());
+    options.overrides = args.overrides.overrides();
     options
 }
 
 /// Returns the arguments of klamm that execute `file` on the terms of this run, in any directory.
+/// They omit `--force-broker`, which accepts only the present state of a broker.
 fn arguments(file: &str, args: &ReassignmentsArgs) -> Vec<String> {
     let execution = &args.execution;
     let mut words = Vec::from(["reassignments", "--execute", file].map(str::to_owned));
@@ -106,15 +89,29 @@ fn arguments(file: &str, args: &ReassignmentsArgs) -> Vec<String> {
             "--batch-size",
             &Vec::from_iter(execution.batch_size.map(|it| it.to_string())),
         ),
-        ("--expect", &execution.expect),
-        ("--exclude-listener", &execution.exclude_listener),
+        (
+            "--expect",
+            &Vec::from_iter(args.overrides.expect.iter().map(ToString::to_string)),
+        ),
+        ("--exclude-listener", &args.overrides.exclude_listener),
     ] {
         words.extend(values.iter().flat_map(|it| [flag.to_owned(), it.clone()]));
     }
     words
 }
 
+fn policy_flags(args: &ReassignmentsArgs) -> Vec<String> {
+    let mut kept = args.overrides.overrides();
+    kept.brokers.clear();
+
+    let mut flags = overrides::flags(&kept);
+    flags.extend(args.execution.no_pace.then(|| "--no-pace".to_owned()));
+    flags.extend(args.strict.strict.then(|| "--strict".to_owned()));
+    flags
+}
+
 pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
+    command::set_policy_flags(policy_flags(args));
     let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
     let targets = file.targets(path)?;
@@ -145,7 +142,8 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let rollback = rollback::keep(&reassigner, &targets, &journal)?;
         if let Some(path) = &rollback {
             let steps = rollback::prerequisites(&reassigner, &targets);
-            show_rollback(path, steps, args, out);
+            let loses_racks = rollback::loses_racks(path, reassigner.view(), &targets);
+            show_rollback(path, steps, loses_racks, args, out);
         }
         let wait = args.wait.unwrap_or(DEFAULT_WAIT);
         let known = [reassigner.unverified(), reassigner.inconclusive()].concat();
@@ -246,7 +244,6 @@ async fn confirm<'a>(
         let mut doubts = reassigner.unverified().to_vec();
         doubts.extend(unrecorded::unverified(&reassigner));
         args.strict.enforce(&doubts, out)?;
-        preview::check_racks(&reassigner, args.strict.strict, out)?;
         Volume::new(reassigner.view(), &reassigner.plan().pending).require_space(NOT_STARTED)?;
         Ok(reassigner)
     };
@@ -302,16 +299,26 @@ fn warn_of_deleted(report: &ReassignReport, earlier: &ReassignReport, out: &Outp
 }
 
 /// Prints the command that undoes the run, after the other `steps` that it needs.
-fn show_rollback(path: &Path, mut steps: Vec<String>, args: &ReassignmentsArgs, out: &Output) {
-    let line = format!(
+fn show_rollback(
+    path: &Path,
+    mut steps: Vec<String>,
+    loses_racks: bool,
+    args: &ReassignmentsArgs,
+    out: &Output,
+) {
+    let mut line = format!(
         "reassignments --execute {}{}",
         quoted(&path.to_string_lossy()),
         args.kept_flags()
     );
+    if loses_racks {
+        line += &format!(" --expect {}", Reassigner::RACK_KEY);
+    }
+
     steps.push("run".to_owned());
     let action = steps.join(", then ");
     out.talk(&format!("To undo this reassignment, {action}:"));
-    out.commands(&[command::klamm(&line)]);
+    out.commands(&[command::planned(&line)]);
 }
 
 fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem> {

@@ -168,7 +168,7 @@ async fn generate(
     let text = format!(
         "{table}\n{} to reassign; the cluster is unchanged. {}",
         plural(assignments.len(), "partition"),
-        next_step(args, &view, out.talk_look().width)
+        next_step(args, out.talk_look().width)
     );
     Ok((file, text))
 }
@@ -191,22 +191,9 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
     goal
 }
 
-/// Raising a factor and replacing a lost broker are also steps of an incident, in which evidence
-/// may be missing.
-fn is_planned_work(args: &ReassignmentsArgs, view: &View) -> bool {
-    let goal = &args.placement;
-    if !goal.remove_broker.is_empty() {
-        return goal.remove_broker.iter().all(|&id| view.is_usable(id));
-    }
-    goal.rebalance || goal.allow_lower || !goal.add_broker.is_empty()
-}
-
-fn next_step(args: &ReassignmentsArgs, view: &View, width: Option<usize>) -> String {
+fn next_step(args: &ReassignmentsArgs, width: Option<usize>) -> String {
     let throttle = args.throttle_or_default();
-    let mut flags = args.kept_flags();
-    if is_planned_work(args, view) && !args.strict.strict {
-        flags += " --strict";
-    }
+    let flags = args.kept_flags();
 
     let file = output_file();
     let advice = match file {

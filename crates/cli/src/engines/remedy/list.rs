@@ -17,7 +17,11 @@ const INDENT: &str = "     ";
 
 /// Steps with their wording.
 #[derive(Default)]
-pub(crate) struct StepList(Vec<Entry>);
+pub(crate) struct StepList {
+    entries: Vec<Entry>,
+    /// The override that makes the steps unnecessary.
+    alternative: Option<Remedy>,
+}
 
 struct Entry {
     step: Step,
@@ -38,24 +42,22 @@ impl Entry {
 
 impl StepList {
     pub(crate) fn new(view: &View, steps: Vec<Step>) -> Self {
-        Self(
-            steps
-                .into_iter()
-                .map(|step| Entry::new(view, step))
-                .collect(),
-        )
+        let entries = steps.into_iter().map(|step| Entry::new(view, step));
+        Self {
+            entries: entries.collect(),
+            alternative: None,
+        }
     }
 
-    /// Appends a step whose command repeats flags of this run.
-    pub(crate) fn push(&mut self, view: &View, step: Step, command: String) {
-        let mut entry = Entry::new(view, step);
-        entry.remedy.commands.push(command);
-        self.0.push(entry);
+    /// Ends the list with an alternative to all of its steps.
+    pub(crate) fn or_else(mut self, alternative: Option<Remedy>) -> Self {
+        self.alternative = alternative;
+        self
     }
 
     /// Builds each `recover` command from `args`, which have this run's journal and flags.
     pub(crate) fn recovering_with(mut self, args: &str) -> Self {
-        for Entry { step, remedy, .. } in &mut self.0 {
+        for Entry { step, remedy, .. } in &mut self.entries {
             if let Some(command) = recovery(&step.action, args) {
                 remedy.commands.pop();
                 remedy.commands.push(command);
@@ -68,7 +70,7 @@ impl StepList {
     pub(crate) fn continuing_with(mut self, command: Option<String>) -> Self {
         let is_continuation =
             |entry: &&mut Entry| entry.step.action == Action::ContinueReassignment;
-        if let Some(entry) = self.0.iter_mut().find(is_continuation) {
+        if let Some(entry) = self.entries.iter_mut().find(is_continuation) {
             entry.remedy.commands.extend(command);
         }
         self
@@ -80,7 +82,7 @@ impl StepList {
             step,
             remedy,
             full_advice,
-        } in &mut self.0
+        } in &mut self.entries
         {
             if let Some(procedure) = procedure(&step.action) {
                 *remedy = procedure;
@@ -111,7 +113,7 @@ impl StepList {
             remedy
         };
 
-        self.0
+        self.entries
             .iter()
             .filter(|entry| is_selected(&entry.step.causes))
             .map(quoting)
@@ -119,21 +121,22 @@ impl StepList {
     }
 
     pub(crate) fn render(&self, look: Look) -> Option<String> {
-        let first = self.0.first()?;
-        let mut text = closing("next steps", Style::Warn, look) + &self.render_steps(look);
-
-        // That step is the next check.
-        if first.step.action != Action::ConfirmStop {
-            text += &wrapped(&self.footer(), "  ", look.width);
+        if self.entries.is_empty() {
+            return None;
         }
-        Some(text)
+
+        let mut text = closing("next steps", Style::Warn, look) + &self.render_steps(look);
+        if let Some(alternative) = &self.alternative {
+            text += &indented(alternative, look);
+        }
+        Some(text + &wrapped(&self.footer(), "  ", look.width))
     }
 
     /// Renders the steps without a heading or a footer.
     pub(crate) fn render_steps(&self, look: Look) -> String {
         let mut text = String::new();
         let mut number = 0;
-        for Entry { step, remedy, .. } in &self.0 {
+        for Entry { step, remedy, .. } in &self.entries {
             let lines = indented(remedy, look);
             match step.place {
                 Place::Sequence => {
@@ -149,7 +152,7 @@ impl StepList {
 
     fn footer(&self) -> String {
         let mut headings = Vec::new();
-        for section in self.0.iter().filter_map(|entry| entry.step.section) {
+        for section in self.entries.iter().filter_map(|entry| entry.step.section) {
             let quoted = format!("\"{}\"", heading(section));
             if !headings.contains(&quoted) {
                 headings.push(quoted);

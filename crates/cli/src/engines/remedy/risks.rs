@@ -48,7 +48,7 @@ pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<Broker
              the key store or restart the brokers one at a time, because Kafka does not notice a \
              new file. Check the certificates of the other listeners too"
         }
-        Mitigation::RestoreDrain => "restore its plan file with --pace --strict once it is ready",
+        Mitigation::RestoreDrain => "restore it once it is ready",
         Mitigation::AwaitHealth => {
             "change leaders, throttles or min ISRs only once 'klamm check --strict --wait 10m' \
              passes. It then prints the commands"
@@ -110,9 +110,7 @@ fn rebalance() -> Remedy {
 fn correct(corrections: &[Correction]) -> Remedy {
     let advice = match corrections[0] {
         Correction::AlignRetention { .. } => "decide which retention is the intended one",
-        Correction::Elect => {
-            "preview a preferred election, and then replace --dry-run with --plan FILE"
-        }
+        Correction::Elect => "preview a preferred election, and then repeat it without --dry-run",
         Correction::Reorder => {
             "preview a balance, with --exclude-broker for brokers that are being retired or must \
              stay drained, and then replace --dry-run with --plan FILE. It undoes a placement by \
@@ -160,7 +158,7 @@ fn correct(corrections: &[Correction]) -> Remedy {
 /// as a leader, looks healthy while it only follows.
 fn command_for(correction: &Correction) -> Option<String> {
     Some(match correction {
-        Correction::Elect => command::planned("elect --all-topic-partitions --dry-run"),
+        Correction::Elect => command::planned("elect --all --dry-run"),
         Correction::Reorder => command::planned("balance --dry-run"),
         Correction::RemoveThrottle(id) => command::kafka(
             "kafka-configs.sh",

@@ -51,7 +51,7 @@ fn opening(step: &Step, context: Context) -> (String, Subject) {
         Action::StartVoter
         | Action::RestoreVoters
         | Action::ReplaceVoter
-        | Action::Repair(Suspect::Voter) => "controller",
+        | Action::Repair(Suspect::Voter | Suspect::VoterAddress) => "controller",
         Action::StartQuorum { .. } => "node",
         _ => "broker",
     };
@@ -226,15 +226,14 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
             repair(node, *suspect)
         ),
         Action::RepairLinks(links) => repair_links(links),
-        Action::RepairSuccessor(id) => format!("correct the settings or the logs of broker {id}"),
+        Action::RepairSuccessor(id) => format!(
+            "search the logs of broker {id} and of the node to stop for the failed request, and \
+             correct its cause"
+        ),
         Action::Wait => format!("wait for {node} to catch up"),
         Action::ListReassignments => "see what the reassignments wait for".into(),
         Action::WatchReassignments => "check that the reassignments make progress".into(),
         Action::ContinueReassignment => continue_reassignment(&step.nodes),
-        Action::ConfirmStop => {
-            "read the warnings. Unless you accept them, stop only once this check passes, and \
-             follow its steps until then".into()
-        }
         Action::CancelReassignments => "cancel the stuck reassignments".into(),
         Action::StopFewerNodes => "stop fewer nodes together, or one at a time".into(),
         Action::AddVoters => {
@@ -260,10 +259,10 @@ fn action(view: &View, step: &Step, node: &Subject) -> Remedy {
         }
     };
 
-    with_commands(advice, step)
+    with_commands(view, advice, step)
 }
 
-fn with_commands(mut advice: String, step: &Step) -> Remedy {
+fn with_commands(view: &View, mut advice: String, step: &Step) -> Remedy {
     if let Some(command) = recovery(&step.action, "recover") {
         let dump = (step.action == Action::CompareLogs)
             .then(|| command::kafka("kafka-dump-log.sh", ALL_SEGMENTS));
@@ -272,7 +271,7 @@ fn with_commands(mut advice: String, step: &Step) -> Remedy {
     }
 
     let own_args = match (&step.action, step.nodes.first()) {
-        (Action::Drain, Some(id)) => vec![format!("drain {id} --plan drain-{id}.json")],
+        (Action::Drain, Some(id)) => vec![format!("drain {id}")],
         (Action::StopIfSafe(_), Some(id)) => vec![format!("check --stop {id}")],
         (Action::ReplaceVoter, Some(id)) => vec![
             format!("quorum remove {id}"),
@@ -286,6 +285,10 @@ fn with_commands(mut advice: String, step: &Step) -> Remedy {
 
     let commands = match &step.action {
         Action::RestoreVoters => vec![command::klamm("check")],
+        // In ZooKeeper mode, only a strict check reads the min ISRs.
+        Action::CheckAllTopics if view.uses_zookeeper => {
+            vec![command::for_all_topics("check --strict")]
+        }
         Action::CheckAllTopics => vec![command::for_all_topics("check")],
         Action::WatchReassignments => vec![command::klamm("reassignments --wait 1m")],
         Action::Wait => vec![command::klamm("check --wait 2m")],
@@ -394,6 +397,10 @@ fn repair(node: &Subject, suspect: Suspect) -> String {
                 .into()
         }
         Suspect::Voter => format!("check {}", node.own("disk and network")),
+        Suspect::VoterAddress => format!(
+            "correct {}, or the DNS record or firewall that blocks that address",
+            node.own("controller listener in listeners and advertised.listeners")
+        ),
         Suspect::Host => format!("repair {host}"),
         Suspect::LastReplica => {
             format!("repair {host}. Avoid killing it: it may be the last in-sync replica")

@@ -19,13 +19,13 @@ async fn rebalance_repairs_the_racks_and_then_has_nothing_to_do() {
         "BROKER REPLICAS STORED RECEIVES FREE 1 5 -> 3 0 B -> 0 B 0 B",
         " 4 0 -> 2 0 B -> 0 B 0 B",
         "0 B to copy; the file repairs the racks of 4 partitions",
-        "--throttle 50000000 --strict",
+        "--throttle 50000000 --bootstrap-server",
     ] {
         assert!(words.join(" ").contains(text), "{text}\n{generated}");
     }
 
     fs::write(f.expand("@file"), generated.stdout).unwrap();
-    let balance = "klamm balance --weight bytes --plan balance.json --exclude-topic pinned --pace";
+    let balance = "klamm balance --weight bytes --plan balance.json --exclude-topic pinned --boot";
     f.expect(EXECUTE, 0, balance).await;
     f.wait(|cluster| {
         let in_b = |partition: &Partition| partition.replicas.iter().filter(|id| id.0 > 2).count();
@@ -41,7 +41,7 @@ async fn rebalance_repairs_the_racks_and_then_has_nothing_to_do() {
 
 /// A broker that leads nothing may only be new, so no printed command excludes it in silence.
 #[tokio::test(flavor = "multi_thread")]
-async fn rebalance_leaves_an_apparent_drain_to_the_strict_balance() {
+async fn rebalance_leaves_an_apparent_drain_to_the_balance() {
     let mut lists = [&[1, 2] as &[i32], &[2, 1]].repeat(3);
     lists.push(&[1, 3]);
     let f = Fixture::new(&lists).await;
@@ -50,8 +50,33 @@ async fn rebalance_leaves_an_apparent_drain_to_the_strict_balance() {
     let file = f.expect(&rebalance, 0, "no preferred leaders: 3.").await;
     fs::write(f.expand("@file"), file).unwrap();
 
-    let balance = "klamm balance --weight bytes --plan balance.json --pace --strict";
+    let balance = "klamm balance --weight bytes --plan balance.json --bootstrap-server";
     f.expect(EXECUTE, 0, balance).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fewer_racks_need_an_override_that_the_printed_undo_has() {
+    let builder = EmbeddedCluster::builder().brokers(3);
+    let cluster = builder.racks(["a", "a", "b"]).start().await.unwrap();
+    let f = Fixture::on(cluster, &[&[1, 2]]).await;
+    let replicas = async || f.partitions().await[0].replicas.clone();
+
+    f.write_file(1, &[1, 3]);
+    let spread = klamm(&f.line(EXECUTE)).await;
+    assert_eq!(spread.code, Some(0), "{spread}");
+    f.wait(|cluster| cluster.partition("t", 0).unwrap().replicas == ids(&[1, 3]))
+        .await;
+
+    f.write_file(1, &[1, 2]);
+    f.expect(EXECUTE, 1, "add --expect broker.rack").await;
+    assert_eq!(replicas().await, ids(&[1, 3]));
+
+    let mut printed = spread.stderr.lines().map(str::trim);
+    let undo = printed.find_map(|line| line.strip_prefix("klamm reassignments --execute"));
+    let undone = klamm(&format!("reassignments --execute{} --yes", undo.unwrap())).await;
+    assert_eq!(undone.code, Some(0), "{undone}");
+    f.wait(|cluster| cluster.partition("t", 0).unwrap().replicas == ids(&[1, 2]))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,6 +74,13 @@ async fn broker_with_a_shorter_retention_gets_no_replica() {
         .await;
         f.wait_for_replicas(&[1, 2]).await;
     }
+    f.expect(
+        &format!("{EXECUTE} --force-broker 3"),
+        1,
+        "--expect log.retention.ms",
+    )
+    .await;
+
     f.run(&format!("{EXECUTE} --expect log.retention.ms")).await;
     f.wait_for_replicas(&[1, 3]).await;
 }

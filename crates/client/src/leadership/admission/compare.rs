@@ -167,6 +167,17 @@ impl Comparison {
         self.findings.extend(boxed(found).await);
     }
 
+    /// Probes the listeners of the compared brokers, and of the present leaders.
+    pub(crate) async fn add_listeners(
+        &mut self,
+        admin: &Admin,
+        view: &View,
+        overrides: &Overrides,
+    ) {
+        let found = listeners::compare(admin, view, &self.pairs, overrides, None);
+        self.findings.extend(boxed(found).await);
+    }
+
     /// Defers `broker` if `rules` refuse one of its findings. The others become warnings.
     pub(crate) fn decide(&self, broker: BrokerId, rules: &Rules) -> Admission {
         let findings = self.findings_about(broker);
@@ -232,7 +243,7 @@ impl Comparison {
     }
 
     /// Returns the findings that concern `broker`. Those that prove a fault come first.
-    fn findings_about(&self, id: BrokerId) -> Vec<&Finding> {
+    pub(crate) fn findings_about(&self, id: BrokerId) -> Vec<&Finding> {
         let leaders = self.pairs.get(&id);
         let is_compared =
             |other| other == id || leaders.is_some_and(|all| all.contains_key(&other));

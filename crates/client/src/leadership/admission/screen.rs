@@ -48,7 +48,7 @@ pub(crate) async fn screen(
 
 /// Separates the partitions that [need a new leader](View::needs_new_leader), which come last.
 /// Omits an empty group.
-fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incoming, bool)> {
+pub(crate) fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incoming, bool)> {
     let is_urgent = |name: &TopicPartition| {
         find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
     };

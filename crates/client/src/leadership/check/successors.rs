@@ -1,88 +1,147 @@
-//! Applies the policy for records to the brokers that would take over after a stop.
+//! Applies the policy to the brokers that would take over after a stop.
 
-use klamm_plan::policy::Rules;
-use klamm_plan::{Refusals, Verdict};
+use klamm_plan::policy::{Evidence, Overrides, Rules};
+use klamm_plan::{Assessment, Cause, FindingKind, Refusals, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
-use crate::Admin;
-use crate::leadership::admission::logs::has_healthy_leader;
-use crate::leadership::admission::{Finding, Incoming, Part, Policy, Role, compare, successors};
-use crate::leadership::moves::find;
+use crate::leadership::AdmissionStep;
+use crate::leadership::admission::{
+    Comparison, Finding, Part, Policy, Role, compare, split_by_urgency, successors,
+};
 use crate::leadership::read::retention::TopicConfigs;
+use crate::{Admin, BrokerId};
 
-/// Adds the findings about the successors to `outcome`. They fail only a strict check.
+/// Adds the findings about the successors to `outcome`, and the overrides that would accept them.
 pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut CheckOutcome) {
     // Excluding a topic accepts its outage, but not the loss of its records.
-    let view = outcome.unfiltered.as_ref().unwrap_or(&outcome.view);
-    let mut planned = Incoming::new();
-    let mut repairs = Incoming::new();
-    for (broker, names) in successors(view, &options.stop) {
-        for name in names {
-            let partition = find(&view.cluster, &name);
-            let can_wait = partition.is_some_and(|partition| has_healthy_leader(view, partition));
-            let group = if can_wait { &mut planned } else { &mut repairs };
-            group.entry(broker).or_default().push(name);
-        }
-    }
-
-    // The stop of a faulty leader is a repair, which must not be blocked.
-    for (incoming, is_repair) in [(planned, false), (repairs, true)] {
+    let view = outcome.unfiltered();
+    let mut comparisons = Vec::new();
+    for (incoming, is_urgent) in split_by_urgency(view, &successors(view, &options.stop)) {
         let rules = Rules {
-            strict: options.strict,
-            is_urgent: is_repair,
-            ..Default::default()
+            strict: false,
+            overrides: options.overrides.clone(),
+            is_urgent,
         };
         let mut policy = Policy::new(rules, options.clock);
-        if options.topic_configs && options.zookeeper_topic_configs {
+        if options.reads_zookeeper_topic_configs() {
             policy.zookeeper_topic_configs = TopicConfigs::Always;
         }
+
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
+        if !is_urgent {
+            comparison
+                .add_listeners(admin, view, &options.overrides)
+                .await;
+        }
         comparison
             .add_logs(admin, view, &incoming, &policy, &mut Refusals::default())
             .await;
-        let needs_broker_configs = comparison.needs_broker_configs();
+        comparisons.push((incoming, comparison, policy.rules));
+    }
 
-        // The verdict is "unverified" for whatever a strict check would refuse.
-        let strict_form = Rules {
-            strict: true,
-            ..policy.rules.clone()
-        };
-        let unverified = &mut outcome.assessment.unverified;
-        comparison.findings.retain(|finding| {
-            let Finding::Unverified { part, item, .. } = finding else {
-                return true;
-            };
-
-            // The view already names a broker that cannot be read at all.
-            let is_reported = !matches!(part, Part::Logs { .. })
-                && unverified.iter().any(|other| other.broker == item.broker);
-            if !is_reported
-                && item
-                    .broker
-                    .is_none_or(|id| finding.refuses(id, &strict_form))
-            {
-                unverified.push(item.clone());
-            } else {
-                outcome.notes.push(item.clone());
-            }
-            false
-        });
+    let mut needed = Overrides::default();
+    for (incoming, mut comparison, rules) in comparisons {
+        let needs_broker_configs = options.strict && comparison.needs_broker_configs();
+        take_missing_evidence(&mut comparison, &rules, outcome);
 
         for broker in incoming.into_keys() {
-            let mut admission = comparison.decide(broker, &policy.rules);
-            admission.needs_broker_configs = needs_broker_configs;
-            if !admission.is_admitted() {
-                outcome
-                    .assessment
-                    .refuse_successor(broker, admission.detail.clone());
-            } else if admission.warnings.is_empty() {
-                continue;
+            for finding in comparison.findings_about(broker) {
+                if finding.refuses(broker, &rules) {
+                    finding.add_override(broker, &mut needed);
+                }
             }
-            admission.merge_into(&mut outcome.successors);
+            add_decision(&comparison, broker, &rules, needs_broker_configs, outcome);
         }
     }
 
-    if options.strict && outcome.assessment.verdict() != Verdict::Safe {
-        outcome.passed = false;
+    outcome.accepted_by = complete_overrides(outcome, needed);
+    outcome.passed &= match outcome.assessment.verdict() {
+        Verdict::Safe => true,
+        Verdict::Unverified => !options.strict,
+        _ => false,
+    };
+}
+
+/// Whether successors are refused only for reasons that may have ended at the next attempt.
+pub(super) fn may_pass_later(outcome: &CheckOutcome) -> bool {
+    let mut refusals = outcome
+        .successors
+        .iter()
+        .filter(|admission| !admission.is_admitted())
+        .peekable();
+    refusals.peek().is_some() && refusals.all(|refusal| refusal.may_pass_later)
+}
+
+/// Moves the reads that were ruled out to `outcome`. They make the verdict "unverified" if a strict
+/// run refuses them.
+fn take_missing_evidence(comparison: &mut Comparison, rules: &Rules, outcome: &mut CheckOutcome) {
+    comparison.findings.retain(|finding| {
+        let (part, item) = match finding {
+            Finding::Unverified {
+                part,
+                evidence: Evidence::DeniedSettings | Evidence::RuledOut,
+                item,
+            } => (part, item),
+            Finding::Inconclusive(item) => {
+                outcome.notes.push(item.clone());
+                return false;
+            }
+            _ => return true,
+        };
+
+        // The view already names a broker that cannot be read at all.
+        let unverified = &mut outcome.assessment.unverified;
+        let is_reported = !matches!(part, Part::Logs { .. })
+            && item.broker.is_some()
+            && unverified.iter().any(|other| other.broker == item.broker);
+        if is_reported || rules.is_urgent {
+            outcome.notes.push(item.clone());
+        } else {
+            unverified.push(item.clone());
+        }
+        false
+    });
+}
+
+fn add_decision(
+    comparison: &Comparison,
+    broker: BrokerId,
+    rules: &Rules,
+    needs_broker_configs: bool,
+    outcome: &mut CheckOutcome,
+) {
+    let mut admission = comparison.decide(broker, rules);
+    admission.needs_broker_configs = needs_broker_configs;
+
+    if !admission.is_admitted() {
+        let kind = match admission.step {
+            Some(AdmissionStep::Listeners) => FindingKind::BrokerUnreachable,
+            Some(_) => FindingKind::RecordLoss,
+            None => FindingKind::Unreadable,
+        };
+        let detail = admission.detail.clone();
+        outcome.assessment.refuse_successor(broker, kind, detail);
+    } else if admission.warnings.is_empty() {
+        return;
     }
+    admission.merge_into(&mut outcome.successors);
+}
+
+/// Adds the overrides for the view's problems to those that the successors' findings need. Returns
+/// `None` without a problem, or if one has no override.
+fn complete_overrides(outcome: &CheckOutcome, mut needed: Overrides) -> Option<Overrides> {
+    for problem in &outcome.assessment.problems {
+        match problem.0 {
+            Cause::UnfitSuccessor(_) => {}
+            Cause::BrokenVoter(id) => {
+                let fault = &outcome.view.broken_voters[&id];
+                needed.listeners.insert(fault.listener.clone());
+            }
+            _ => {
+                needed.brokers.insert(Assessment::broker_to_force(problem)?);
+            }
+        }
+    }
+
+    (needed != Overrides::default()).then_some(needed)
 }

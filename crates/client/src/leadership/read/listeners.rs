@@ -29,6 +29,9 @@ pub(crate) const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 /// limit.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A refusal takes one round trip. Behind a firewall, every health check waits for this long.
+const PORT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A load balancer in front of several brokers hardly ever picks the same one this many times.
 const RECONNECTIONS: usize = 12;
 
@@ -204,6 +207,26 @@ pub(super) async fn probe_voter(admin: &Admin, address: &ServerAddress) -> Liste
             );
             Err(describe(error))
         }
+    };
+
+    record(&mut listener, result);
+    listener
+}
+
+/// Only opens a connection to a controller listener. Unlike [`probe_voter`], this makes a secured
+/// controller log no failed authentication, so a scheduled check can repeat it.
+pub(super) async fn probe_port(admin: &Admin, address: &ServerAddress) -> Listener {
+    let mut listener = Listener::default();
+    listener.address = address.to_string();
+
+    let connector = admin.client.pool().unsecured();
+    let result = match timeout(PORT_TIMEOUT, connector.connect(address)).await {
+        Ok(Ok(_)) => Ok(None),
+        Ok(Err(cause)) => {
+            listener.has_no_controller = matches!(cause, Cause::Refused);
+            Err(cause.to_string())
+        }
+        Err(_) => Err("the connection timed out".to_owned()),
     };
 
     record(&mut listener, result);

@@ -8,12 +8,28 @@ use klamm_plan::{
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::task::JoinSet;
 
-use super::listeners::probe_voter;
+use super::listeners::{probe_port, probe_voter};
 use super::view::forwarder;
 use crate::{Admin, ClientError, QuorumDescription, ServerAddress};
 
 /// A controller's addresses by listener name.
 type Endpoints = BTreeMap<SmallString, ServerAddress>;
+
+/// How much of a controller listener is tested.
+#[derive(Clone, Copy)]
+enum Depth {
+    Port,
+    Protocol,
+}
+
+/// The evidence against the voters that remain after a stop.
+#[derive(Default)]
+pub(crate) struct RemainingVoters {
+    /// See [`unreachable_voters`].
+    pub(crate) doubtful: Vec<Unverified>,
+    /// See [`VoterProbes::broken`].
+    pub(crate) broken: BTreeMap<BrokerId, VoterFault>,
+}
 
 /// Returns the faults of the caught-up voters, and of a controller that is to be `added`.
 pub async fn voter_faults(
@@ -21,7 +37,12 @@ pub async fn voter_faults(
     described: &QuorumDescription,
     added: Option<(BrokerId, &Endpoints)>,
 ) -> BTreeMap<BrokerId, VoterFault> {
-    find_faults(admin, described, added, |_| true).await
+    let probes = VoterProbes {
+        quorum: &Quorum::from(described),
+        leader: described.leader,
+        listeners: &probe_quorum(admin, described, added, Depth::Protocol).await,
+    };
+    probes.faults()
 }
 
 /// Names the voters that may be unable to vote, if a majority depends on them once `stopping` are
@@ -31,36 +52,73 @@ pub async fn unreachable_voters(
     stopping: &BTreeSet<BrokerId>,
     is_checked: impl Fn(&str) -> bool,
 ) -> Vec<Unverified> {
-    let described = match forwarder(admin).describe_quorum().await {
-        Ok(described) => described,
-        // The view has met the same refusal, and reports it.
-        Err(ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. }) => {
-            return Vec::new();
-        }
-        Err(error) => {
-            let subject = "that the remaining controllers can vote";
-            return vec![Unverified::new(None, subject, error)];
+    remaining_voters(admin, stopping, is_checked).await.doubtful
+}
+
+/// Probes the voters on the listeners for which `is_checked` returns true.
+pub(crate) async fn remaining_voters(
+    admin: &Admin,
+    stopping: &BTreeSet<BrokerId>,
+    is_checked: impl Fn(&str) -> bool,
+) -> RemainingVoters {
+    let described = match describe(admin).await {
+        Ok(Some(described)) => described,
+        result => {
+            return RemainingVoters {
+                doubtful: result.err().into_iter().collect(),
+                ..Default::default()
+            };
         }
     };
 
-    let mut faults = find_faults(admin, &described, None, is_checked).await;
-    faults.retain(|id, fault| fault.kind != VoterFaultKind::Firewalled && !stopping.contains(id));
+    let mut listeners = probe_quorum(admin, &described, None, Depth::Protocol).await;
+    for listeners in listeners.values_mut() {
+        listeners.retain(|name, _| is_checked(name));
+    }
 
     let mut quorum = Quorum::from(&described);
+    let probes = VoterProbes {
+        quorum: &quorum,
+        leader: described.leader,
+        listeners: &listeners,
+    };
+    let broken = probes.broken();
+    let mut faults = probes.faults();
+    faults.retain(|id, fault| fault.kind != VoterFaultKind::Firewalled && !stopping.contains(id));
+
     quorum
         .caught_up
         .retain(|id| !stopping.contains(id) && !faults.contains_key(id));
     if quorum.require_majority().is_ok() {
-        return Vec::new();
+        faults.clear();
     }
 
-    faults
+    let doubtful = faults
         .into_iter()
         .map(|(id, fault)| {
             let subject = format!("that controller {id} can vote");
             Unverified::new(Some(id), subject, fault.reason)
         })
-        .collect()
+        .collect();
+    RemainingVoters { doubtful, broken }
+}
+
+/// Returns the caught-up voters that refuse connections, while most others accept them.
+pub(crate) async fn refusing_voters(
+    admin: &Admin,
+) -> Result<BTreeMap<BrokerId, VoterFault>, Unverified> {
+    let Some(described) = describe(admin).await? else {
+        return Ok(BTreeMap::new());
+    };
+
+    let probes = VoterProbes {
+        quorum: &Quorum::from(&described),
+        leader: described.leader,
+        listeners: &probe_quorum(admin, &described, None, Depth::Port).await,
+    };
+    let mut broken = probes.broken();
+    broken.retain(|_, fault| fault.kind == VoterFaultKind::BrokenListener);
+    Ok(broken)
 }
 
 /// Probes the endpoints that the quorum leader knows. It reports none before Kafka 3.9.
@@ -75,15 +133,28 @@ pub(crate) async fn probe_voters(
         .filter(|voter| ids.contains(&voter.id))
         .map(|voter| (voter.id, &voter.endpoints))
         .collect();
-    probe(admin, selected).await
+    probe(admin, selected, Depth::Protocol).await
 }
 
-async fn find_faults(
+async fn describe(admin: &Admin) -> Result<Option<QuorumDescription>, Unverified> {
+    match forwarder(admin).describe_quorum().await {
+        Ok(described) => Ok(Some(described)),
+        // The view has met the same refusal, and reports it.
+        Err(ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. }) => Ok(None),
+        Err(error) => Err(Unverified::new(
+            None,
+            "that the controllers can vote",
+            error,
+        )),
+    }
+}
+
+async fn probe_quorum(
     admin: &Admin,
     described: &QuorumDescription,
     added: Option<(BrokerId, &Endpoints)>,
-    is_checked: impl Fn(&str) -> bool,
-) -> BTreeMap<BrokerId, VoterFault> {
+    depth: Depth,
+) -> BTreeMap<BrokerId, Listeners> {
     let quorum = Quorum::from(described);
 
     // A lagging voter does not count anyway, so its probe would only cost a timeout.
@@ -94,25 +165,17 @@ async fn find_faults(
         .partition(|(id, _)| quorum.caught_up.contains(id));
     probed.extend(added.filter(|(id, _)| !quorum.voters.contains(id)));
 
-    let mut listeners = probe(admin, probed).await;
+    let mut listeners = probe(admin, probed, depth).await;
     for (id, endpoints) in lagging {
         listeners.insert(id, unprobed(endpoints));
     }
-    for listeners in listeners.values_mut() {
-        listeners.retain(|name, _| is_checked(name));
-    }
-
-    let probes = VoterProbes {
-        quorum: &quorum,
-        leader: described.leader,
-        listeners: &listeners,
-    };
-    probes.faults()
+    listeners
 }
 
 async fn probe(
     admin: &Admin,
     controllers: Vec<(BrokerId, &Endpoints)>,
+    depth: Depth,
 ) -> BTreeMap<BrokerId, Listeners> {
     let mut probes = JoinSet::new();
     for (id, endpoints) in controllers {
@@ -121,7 +184,11 @@ async fn probe(
         probes.spawn(async move {
             let mut listeners = Listeners::new();
             for (name, address) in endpoints {
-                listeners.insert(name.to_uppercase(), probe_voter(&admin, &address).await);
+                let listener = match depth {
+                    Depth::Port => probe_port(&admin, &address).await,
+                    Depth::Protocol => probe_voter(&admin, &address).await,
+                };
+                listeners.insert(name.to_uppercase(), listener);
             }
             (id, listeners)
         });

@@ -56,7 +56,7 @@ impl Reassigner<'_> {
         Ok(())
     }
 
-    /// Executes leader changes with pacing. Returns whether any leader has changed.
+    /// Executes leader changes. Returns whether any leader has changed.
     pub(super) async fn hand_over(
         &mut self,
         hand_over: HandOver,
@@ -88,7 +88,8 @@ impl Reassigner<'_> {
             .map_err(LeadershipError::Plan)?;
         let mut executor = Executor::with_view(self.admin, plan, self.view.clone(), read_at);
         let mut options = ExecuteOptions {
-            pace: true,
+            pace: self.options.pace,
+            overrides: self.options.overrides.clone(),
             // Missing evidence must not leave a partition with a broker that was refused.
             strict: self.options.strict && !is_take_back,
             ..Default::default()
@@ -97,6 +98,7 @@ impl Reassigner<'_> {
         // The brokers have just been compared, also with the topics' configs in ZooKeeper mode.
         let terms = Terms {
             admitted: returning,
+            forced: self.options.overrides.brokers.clone(),
             written: written.iter().map(topic_partition).collect(),
             is_take_back,
             ..Default::default()

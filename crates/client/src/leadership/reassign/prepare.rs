@@ -32,7 +32,7 @@ impl Reassigner<'_> {
     /// it continues the reassignments in the journal's topics.
     ///
     /// A failover can elect any replica, so each broker that gets one must have the present
-    /// leader's retention, limits and listeners.
+    /// leader's retention, limits and listeners. No partition may lose a rack.
     pub async fn prepare_with(
         &mut self,
         targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
@@ -58,6 +58,12 @@ impl Reassigner<'_> {
             ReassignmentSchedule::new(&self.view, journal, &targets, self.schedule_options())
                 .map_err(ReassignError::Refused)?;
         schedule.add_deleted(recreated.into_keys());
+        schedule.force(&self.view, self.options.overrides.brokers.clone());
+
+        let rack_losses = plan.rack_losses(&self.view);
+        if !rack_losses.is_empty() && !self.options.overrides.keys.covers_key(Self::RACK_KEY) {
+            return Err(ReassignError::FewerRacks(rack_losses));
+        }
 
         configs::require_visible_rates(self.admin).await?;
         let has_more_than_running_copies = schedule.open_count() > schedule.copying().count();

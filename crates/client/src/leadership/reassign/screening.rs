@@ -1,23 +1,45 @@
-//! Applies the policy for records to a reassignment. It has no unchecked form, so an expected key
-//! accepts missing records too.
+//! Applies the policy to the brokers that a reassignment gives replicas or leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Expectation, PartitionId, ReassignmentPlan, ReassignmentSchedule};
+use klamm_plan::policy::{Evidence, Rules};
+use klamm_plan::{PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
 
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
 use crate::leadership::admission::logs::{has_healthy_leader, read_gaps};
 use crate::leadership::admission::{
-    Finding, Incoming, Part, Policy, Role, compare, incoming, is_retention, replicas_of,
+    Finding, Incoming, Policy, Replicas, Role, compare, incoming, is_retention, replicas_of,
+    split_by_urgency,
 };
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{Admission, AdmissionStep, LeadershipError, topic_partition};
+use crate::leadership::{Admission, AdmissionStep, topic_partition};
 
-/// The key that accepts gaps.
-const RETENTION: &str = "log.retention.ms";
+/// The reasons for which a comparison refuses brokers.
+#[derive(Default)]
+struct Grounds {
+    differences: Vec<Incompatibility>,
+    uncompared: BTreeMap<BrokerId, Unverified>,
+    needs_broker_configs: bool,
+}
+
+impl Grounds {
+    fn into_result(mut self) -> Result<(), ReassignError> {
+        if !self.differences.is_empty() {
+            self.differences
+                .sort_by_key(|found| (found.step == AdmissionStep::Logs, found.broker));
+            self.differences.dedup();
+            return Err(ReassignError::Incompatible(self.differences));
+        }
+
+        let brokers = self.uncompared.keys().copied().collect();
+        match self.uncompared.pop_first() {
+            Some((_, item)) => Err(ReassignError::Uncompared(brokers, item)),
+            None => Ok(()),
+        }
+    }
+}
 
 impl Incompatibility {
     /// Whether this is a setting under which the broker deletes records even while it only follows.
@@ -95,140 +117,89 @@ impl Reassigner<'_> {
     }
 
     /// Compares the brokers, and journals those that delete records.
-    async fn screen(
-        &mut self,
-        mut incoming: Incoming,
-        role: Role<'_>,
-    ) -> Result<(), ReassignError> {
-        let policy = self.policy();
-        let view = &self.view;
-        let mut comparison = compare(self.admin, view, &incoming, &policy, role).await;
+    async fn screen(&mut self, incoming: Incoming, role: Role<'_>) -> Result<(), ReassignError> {
+        let mut grounds = Grounds::default();
+        let mut compared = Replicas::new();
+        for (group, is_urgent) in split_by_urgency(&self.view, &incoming) {
+            let mut policy = self.policy();
+            policy.rules.is_urgent = is_urgent;
 
-        // A broker without replicas has deleted nothing.
-        let mut journal = self.file.journal().clone();
-        incoming.retain(|id, _| {
-            let mut partitions = view.cluster.partitions();
-            journal.refusals.contains(*id)
-                || partitions.any(|(.., partition)| partition.replicas.contains(id))
-        });
-        comparison
-            .add_logs(self.admin, view, &incoming, &policy, &mut journal.refusals)
-            .await;
-        self.save(journal)?;
+            let view = &self.view;
+            let mut comparison = compare(self.admin, view, &group, &policy, role).await;
 
-        // A strict run checks its missing evidence only at the start, but compares at each hand-over.
-        let failure = comparison
-            .findings
-            .iter()
-            .find_map(|finding| match finding {
-                Finding::Unverified {
-                    evidence: Evidence::Unreadable,
-                    item,
-                    ..
-                } if item
-                    .broker
-                    .is_none_or(|id| finding.refuses(id, &policy.rules)) =>
-                {
-                    Some(item.clone())
-                }
-                _ => None,
+            // A broker without replicas has deleted nothing.
+            let mut journal = self.file.journal().clone();
+            let mut hosts = group.clone();
+            hosts.retain(|id, _| {
+                let mut partitions = view.cluster.partitions();
+                journal.refusals.contains(*id)
+                    || partitions.any(|(.., partition)| partition.replicas.contains(id))
             });
+            comparison
+                .add_logs(self.admin, view, &hosts, &policy, &mut journal.refusals)
+                .await;
+            self.save(journal)?;
+            compared.extend(replicas_of(&hosts));
 
-        let needs_broker_configs = comparison.needs_broker_configs();
-        let mut differences = Vec::new();
-        for finding in comparison.findings {
-            differences.extend(self.judge(finding, &policy, needs_broker_configs)?);
-        }
-        if !differences.is_empty() {
-            differences.sort_by_key(|found| (found.step == AdmissionStep::Logs, found.broker));
-            return Err(ReassignError::Incompatible(differences));
-        }
-        if let Some(item) = failure {
-            return Err(LeadershipError::unreadable(item.subject, item.reason).into());
+            grounds.needs_broker_configs |=
+                self.options.strict && comparison.needs_broker_configs();
+            for broker in group.into_keys() {
+                for finding in comparison.findings_about(broker) {
+                    self.judge(broker, finding.clone(), &policy.rules, &mut grounds);
+                }
+            }
         }
 
-        self.compared = replicas_of(&incoming);
+        grounds.into_result()?;
+        self.compared = compared;
         Ok(())
     }
 
-    /// Returns `finding` if it refuses its broker, and otherwise records it. Fails if it shows that
-    /// logs are unverified, and `policy` does not accept that.
-    fn judge(
-        &mut self,
-        finding: Finding,
-        policy: &Policy,
-        needs_broker_configs: bool,
-    ) -> Result<Option<Incompatibility>, LeadershipError> {
-        let is_refused = finding
-            .broker()
-            .is_none_or(|id| finding.refuses(id, &policy.rules));
-        let accepts = |key| policy.rules.overrides.keys.covers_key(key);
+    /// Adds `finding` to `grounds` if it refuses `broker`, and otherwise records it.
+    fn judge(&mut self, broker: BrokerId, finding: Finding, rules: &Rules, grounds: &mut Grounds) {
+        let is_refused = finding.refuses(broker, rules);
         let detail = finding.to_string();
 
-        let (broker, step, name, missing_records) = match finding {
-            Finding::Setting { broker, key, .. } => {
-                (broker, AdmissionStep::Settings, key.to_owned(), None)
-            }
-            Finding::Listener { broker, name, .. } => {
-                (broker, AdmissionStep::Listeners, name, None)
-            }
-            Finding::Gaps {
-                broker, missing, ..
-            } => {
-                let key = if missing.may_be_compacted {
-                    "log.cleanup.policy"
-                } else {
-                    RETENTION
-                };
-                if accepts(key) {
-                    return Ok(None);
-                }
-                (broker, AdmissionStep::Logs, key.to_owned(), Some(missing))
-            }
-            Finding::ExcusedGaps { broker, loss, .. } => {
-                self.warn(detail);
-
+        let (step, name, missing_records) = match finding {
+            Finding::Setting { key, .. } => (AdmissionStep::Settings, key.to_owned(), None),
+            Finding::Listener { name, .. } => (AdmissionStep::Listeners, name, None),
+            Finding::Gaps { missing, .. } => (AdmissionStep::Logs, String::new(), Some(missing)),
+            Finding::ExcusedGaps { loss, .. } => {
                 let mut admission = Admission::compared(broker);
                 admission.possible_loss = Some(loss);
                 admission.merge_into(&mut self.admissions);
-                return Ok(None);
+                return self.warn(detail);
             }
+            // A strict run fails for these when it starts.
             Finding::Unverified {
-                part,
-                evidence,
+                evidence: Evidence::DeniedSettings | Evidence::RuledOut,
                 item,
-            } => {
-                let is_accepted = evidence == Evidence::WideGap && accepts(RETENTION);
-                if let (Part::Logs { .. }, Some(broker)) = (part, item.broker)
-                    && is_refused
-                    && !is_accepted
-                {
-                    let subject = format!("the logs of broker {broker}");
-                    return Err(LeadershipError::unreadable(subject, item.reason));
-                }
-                self.add_unverified(vec![item]);
-                return Ok(None);
+                ..
+            } => return self.add_unverified(vec![item]),
+            Finding::Unverified { item, .. } if is_refused => {
+                grounds.uncompared.insert(broker, item);
+                return;
             }
+            Finding::Unverified { item, .. } => return self.add_unverified(vec![item]),
             Finding::Inconclusive(item) => {
                 if !self.inconclusive.contains(&item) {
                     self.inconclusive.push(item);
                 }
-                return Ok(None);
+                return;
             }
         };
 
         if !is_refused {
-            self.warn(detail);
-            return Ok(None);
+            return self.warn(detail);
         }
-        Ok(Some(Incompatibility {
+        grounds.differences.push(Incompatibility {
             broker,
             step,
             name,
             detail,
             missing_records,
-            needs_broker_configs,
-        }))
+            needs_broker_configs: grounds.needs_broker_configs,
+        });
     }
 
     fn warn(&mut self, warning: String) {
@@ -238,16 +209,10 @@ impl Reassigner<'_> {
     }
 
     fn policy(&self) -> Policy {
-        let keys = self.options.expected_keys.iter().cloned();
-        let mut overrides = Overrides::default();
-        overrides.keys = keys.map(Expectation::Key).collect();
-        overrides
-            .listeners
-            .clone_from(&self.options.excluded_listeners);
         Policy {
             rules: Rules {
                 strict: self.options.strict,
-                overrides,
+                overrides: self.options.overrides.clone(),
                 is_urgent: false,
             },
             clock: self.options.clock,

@@ -74,14 +74,20 @@ async fn hung_disk_blocks_few_handlers() {
     }
 }
 
-/// Returns the views of both forms of scheduled check and of an election, each with a new client.
-async fn scheduled_views(cluster: &Cluster) -> [View; 3] {
+/// Returns the views of each form of scheduled check and of an election, each with a new client.
+async fn scheduled_views(cluster: &Cluster) -> [View; 4] {
+    let plain = check(&cluster.admin().await, |_| {}).await;
     let checked = check(&cluster.admin().await, |it| it.topic_configs = false).await;
     let admin = cluster.admin().await;
-    let monitored = check(&admin, |it| it.zookeeper_topic_configs = false).await;
+    let monitored = check(&admin, |options| {
+        options.strict = true;
+        options.zookeeper_topic_configs = false;
+    })
+    .await;
     let admin = cluster.admin().await;
     let election = Election::new(&admin, ElectionType::Preferred);
     [
+        plain.view,
         checked.view,
         monitored.view,
         election.read_view().await.unwrap(),

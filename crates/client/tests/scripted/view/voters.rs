@@ -1,6 +1,7 @@
 //! Voters that cannot vote, separate quorums, and brokers that wait for a former controller.
 
 use klamm_client::ServerAddress;
+use klamm_client::leadership::plan::Cause;
 use klamm_client::leadership::plan::VoterFaultKind::{Firewalled, WrongAddress};
 use klamm_client::leadership::{separate_quorums, unreachable_voters, voter_faults};
 use klamm_net::testing::{FakeNetwork, FakeServer};
@@ -8,6 +9,7 @@ use klamm_protocol::Uuid;
 use klamm_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use klamm_protocol::messages::describe_quorum::Listener;
 
+use super::check::check;
 use super::*;
 use crate::support::connect_to_controllers;
 
@@ -72,6 +74,45 @@ async fn stop_names_the_voters_that_it_needs_and_that_may_not_vote() {
         faults.retain(|_, fault| fault.is_proven());
         assert_eq!(Vec::from_iter(faults.into_keys()), ids(proven), "{hosts:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_fails_for_a_refusing_voter_only_while_most_voters_work() {
+    for (hosts, fails) in [
+        (["a", "b", "c"], false),
+        (["a", "b", "closed"], true),
+        (["a", "b", "silent"], false),
+        (["a", "closed-2", "closed-3"], false),
+        (["closed-1", "closed-2", "closed-3"], false),
+    ] {
+        let admin = with_voters(hosts).admin().await;
+        let expected = Vec::from_iter(fails.then_some(Cause::BrokenVoter(BrokerId(9))));
+
+        for stop in [None, Some(BrokerId(7))] {
+            let outcome = check(&admin, |options| options.stop.extend(stop)).await;
+            assert_eq!(outcome.passed, !fails, "{hosts:?} {stop:?}");
+
+            let problems = outcome.assessment.problems.into_iter();
+            assert_eq!(Vec::from_iter(problems.map(|(cause, _)| cause)), expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusing_voter_may_stop_and_its_listener_can_be_excluded() {
+    let admin = with_voters(["a", "b", "closed"]).admin().await;
+    let repair = check(&admin, |options| options.stop.extend([BrokerId(9)])).await;
+    assert!(repair.passed);
+
+    let refused = check(&admin, |options| options.stop.extend([BrokerId(7)])).await;
+    let overrides = refused.accepted_by.unwrap();
+    assert_eq!(overrides.listeners, ["CONTROLLER".to_owned()].into());
+
+    let accepted = check(&admin, |options| {
+        options.stop.insert(BrokerId(7));
+        options.overrides = overrides;
+    });
+    assert!(accepted.await.passed);
 }
 
 #[tokio::test(start_paused = true)]

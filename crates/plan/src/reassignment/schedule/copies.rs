@@ -60,6 +60,8 @@ impl ReassignmentSchedule {
             .filter(|name| !may_lower_min_isr(view, journal, name))
             .collect();
 
+        let direct = self.direct_successors(view);
+
         let mut waiting: Vec<_> = self
             .relocations
             .values_mut()
@@ -80,8 +82,9 @@ impl ReassignmentSchedule {
                 continue;
             };
 
+            let is_direct = direct.contains(&relocation.target[0]);
             relocation.obstacle =
-                start_obstacle(view, relocation, now, is_paced, &unwritable_topics);
+                start_obstacle(view, relocation, now, is_direct, &unwritable_topics);
             if relocation.obstacle.is_some() {
                 continue;
             }
@@ -109,7 +112,7 @@ impl ReassignmentSchedule {
             self.meter
                 .record_remaining(&relocation.id, demand.remaining_bytes());
 
-            let list = if is_paced {
+            let list = if is_paced || !is_direct {
                 first_list(view, relocation, now, untested.contains(&relocation.id))
             } else {
                 relocation.target.clone()
@@ -282,7 +285,7 @@ fn start_obstacle(
     view: &View,
     relocation: &Relocation,
     now: &Partition,
-    is_paced: bool,
+    is_direct: bool,
     unwritable_topics: &BTreeSet<&SmallString>,
 ) -> Option<String> {
     // The cluster may have changed since the plan was validated.
@@ -291,7 +294,7 @@ fn start_obstacle(
         return Some(obstacle.to_string());
     }
 
-    if is_paced && let Some(id) = relocation.awaited_stand_in(view, now) {
+    if !is_direct && let Some(id) = relocation.awaited_stand_in(view, now) {
         return Some(format!("replica {id} is not in sync"));
     }
     if unwritable_topics.contains(&relocation.id.0) {
@@ -300,7 +303,7 @@ fn start_obstacle(
     None
 }
 
-/// Returns the list that starts a paced copy, for a preferred leader that may be untested.
+/// Returns the list that starts a copy, for a preferred leader that may be untested.
 fn first_list(
     view: &View,
     relocation: &Relocation,

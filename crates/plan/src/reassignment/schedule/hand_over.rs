@@ -234,11 +234,11 @@ impl ReassignmentSchedule {
     /// Returns the waiting and misordered partitions whose new preferred leader leads nothing
     /// outside this run. An interrupted trial may have left it the partitions that it has.
     pub(super) fn untested_promotions(&self, view: &View) -> BTreeSet<PartitionId> {
-        if !self.options.pace || self.is_overruled() {
+        if self.is_overruled() {
             return BTreeSet::new();
         }
 
-        let trusted = self.leaders_except(view, |_| true);
+        let trusted = &self.forced | &self.leaders_except(view, |_| true);
         let is_untested = |relocation: &&Relocation| {
             let first = relocation.target[0];
             let is_promotion = |now: &Partition| {
@@ -299,7 +299,7 @@ impl ReassignmentSchedule {
         }
 
         // An election needs a new order, and Kafka rejects a list with a cordoned broker.
-        let can_elect = self.options.pace && view.first_cordoned(&now.replicas).is_none();
+        let can_elect = view.first_cordoned(&now.replicas).is_none();
         let unadmitted_leader = now.leader.filter(|id| {
             let is_new = !relocation.old_replicas().contains(id);
             is_new && (relocation.is_undo || !trusted.contains(id))
@@ -333,8 +333,8 @@ impl ReassignmentSchedule {
         }
 
         // A broker that was cordoned since the copy began must leave before any hand-over.
-        let keeps_survivor = self.options.pace
-            && !relocation.is_undo
+        let keeps_survivor = !relocation.is_undo
+            && !self.forced.contains(&first)
             && (needs_hand_over || unadmitted_leader.is_some());
         if keeps_survivor && let Some(list) = relocation.copy_list(view, now) {
             return Action::Remove(list);
@@ -342,10 +342,21 @@ impl ReassignmentSchedule {
         Action::Remove(relocation.target.clone())
     }
 
-    /// Returns the brokers that this run has admitted, and those that are proven leaders of
-    /// partitions which are not underway.
+    /// Returns the brokers that the controller may elect without a hand-over.
+    pub(super) fn direct_successors(&self, view: &View) -> BTreeSet<BrokerId> {
+        if self.options.pace {
+            self.forced.clone()
+        } else {
+            self.trusted_leaders(view)
+        }
+    }
+
+    /// Returns the admitted and the forced brokers, and those that are proven leaders of partitions
+    /// which are not underway.
     pub(super) fn trusted_leaders(&self, view: &View) -> BTreeSet<BrokerId> {
-        &self.admitted | &self.leaders_except(view, Relocation::is_underway)
+        let mut trusted = self.leaders_except(view, Relocation::is_underway);
+        trusted.extend(self.admitted.union(&self.forced));
+        trusted
     }
 
     /// Returns the proven leaders, without the evidence of the excluded partitions.

@@ -37,9 +37,7 @@ impl ReassignmentSchedule {
                 || now.is_some_and(|now| relocation.needs_hand_over(now));
             if changes_leader {
                 brokers.extend(target.first());
-                if self.options.pace
-                    && let Some(now) = now
-                {
+                if let Some(now) = now {
                     brokers.extend(relocation.stand_ins(view, now));
                 }
             }
@@ -88,13 +86,12 @@ impl ReassignmentSchedule {
     /// Lists the cordoned brokers that rule out a hand-over, because no other replica could lead
     /// until then.
     pub fn unverified_hand_overs(&self, view: &View) -> Vec<Unverified> {
-        if !self.options.pace {
-            return Vec::new();
-        }
+        let direct = self.direct_successors(view);
 
         let mut cordoned = BTreeSet::new();
         for relocation in self.advancing() {
             if let Some(now) = relocation.partition(view)
+                && !direct.contains(&relocation.target[0])
                 && relocation.needs_hand_over(now)
                 && relocation.copy_list(view, now).is_none()
                 && relocation.awaited_stand_in(view, now).is_none()
@@ -156,22 +153,27 @@ impl ReassignmentSchedule {
     }
 }
 
-impl ReassignmentPlan {
-    /// Returns the pending partitions that would be in fewer racks, although they keep enough
-    /// replicas for more. The brokers without a rack share one.
-    pub fn rack_losses(&self, view: &View) -> Vec<PartitionId> {
+impl View {
+    /// Whether the `new` replicas are in fewer racks than the `old` ones, although they are enough
+    /// for more. The brokers without a rack share one, and a broker that is down counts for none.
+    pub fn loses_racks(&self, old: &[BrokerId], new: &[BrokerId]) -> bool {
         let rack_count = |list: &[BrokerId]| {
             let racks: BTreeSet<_> = list
                 .iter()
-                .filter_map(|id| view.cluster.brokers.get(id))
+                .filter_map(|id| self.cluster.brokers.get(id))
                 .collect();
             racks.len()
         };
 
+        rack_count(new) < rack_count(old).min(new.len())
+    }
+}
+
+impl ReassignmentPlan {
+    /// Returns the pending partitions that would [lose racks](View::loses_racks).
+    pub fn rack_losses(&self, view: &View) -> Vec<PartitionId> {
         self.changes(view)
-            .filter(|(new, old)| {
-                rack_count(&new.replicas) < rack_count(old).min(new.replicas.len())
-            })
+            .filter(|(new, old)| view.loses_racks(old, &new.replicas))
             .map(|(new, _)| new.partition.clone())
             .collect()
     }

@@ -135,8 +135,8 @@ fn generate_again(goal: &ReassignmentGoal, args: &ReassignmentsArgs) -> String {
     format!("{generate} > {NEXT_FILE}")
 }
 
-/// Builds a balance that leaves the goal's excluded topics alone. It is strict, so it keeps a
-/// drain, and says how to end it.
+/// Builds a balance that leaves the goal's excluded topics alone. It keeps a drain, and says how
+/// to end it.
 fn balance_by_bytes(goal: &ReassignmentGoal) -> String {
     let mut words = vec!["balance --weight bytes --plan balance.json".to_owned()];
     for pattern in &goal.excluded_topics {

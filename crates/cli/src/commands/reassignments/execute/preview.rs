@@ -6,11 +6,9 @@ use std::path::Path;
 use klamm_client::leadership::Reassigner;
 use klamm_plan::{Assignment, View};
 
-use super::NOT_STARTED;
 use crate::commands::reassignments::MAX_NAMED;
 use crate::commands::reassignments::report::list;
 use crate::commands::reassignments::volume::Volume;
-use crate::ui::errors::Problem;
 use crate::ui::number::size;
 use crate::ui::output::Output;
 use crate::ui::table::{Align, Look, Table, abridged, first_rows, plural, printable, wrapped};
@@ -45,32 +43,6 @@ pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) ->
     text
 }
 
-/// Warns of partitions that would be in fewer racks, and then fails if `strict` is set.
-pub(super) fn check_racks(
-    reassigner: &Reassigner<'_>,
-    strict: bool,
-    out: &Output,
-) -> Result<(), Problem> {
-    let losses = reassigner.plan().rack_losses(reassigner.view());
-    if losses.is_empty() {
-        return Ok(());
-    }
-    let names = losses.iter().map(|(name, index)| format!("{name}-{index}"));
-    let cause = format!(
-        "the file puts partitions into fewer racks: {}",
-        abridged(names, MAX_NAMED)
-    );
-    if strict {
-        return Err(Problem::failure(NOT_STARTED).because(cause).next(
-            "correct the file. To accept that the failure of one rack can stop these \
-                 partitions, omit --strict; klamm may then also elect a broker that it could not \
-                 compare, and that deletes records",
-        ));
-    }
-    out.warn(&cause);
-    Ok(())
-}
-
 /// Warns of whatever weakens durability, overrides the throttle, or misplaces the leaders.
 pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
     let view = reassigner.view();
@@ -101,6 +73,13 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
     warn(
         "the file lowers the replication factor",
         shrinking.collect(),
+    );
+    let rack_losses = plan.rack_losses(view).into_iter();
+    warn(
+        "the file puts partitions into fewer racks",
+        rack_losses
+            .map(|(name, index)| format!("{name}-{index}"))
+            .collect(),
     );
     let rates = reassigner.foreign_rates().iter();
     warn(

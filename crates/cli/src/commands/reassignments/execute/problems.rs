@@ -5,20 +5,25 @@ use std::time::Duration;
 
 use klamm_client::leadership::{
     AdmissionStep, Incompatibility, LeadershipError, PlanFileError, ReassignError, ReassignReport,
+    Reassigner,
 };
 use klamm_client::{ElectLeadersError, ErrorCode};
-use klamm_plan::{Cluster, ReassignmentState, View};
+use klamm_plan::policy::Overrides;
+use klamm_plan::{
+    BrokerId, Cluster, Expectation, PartitionId, ReassignmentState, Unverified, View,
+};
 
 use super::NOT_STARTED;
 use crate::commands::reassignments::generate::refusal;
-use crate::commands::reassignments::{by_cause, explain_stuck};
+use crate::commands::reassignments::{MAX_NAMED, by_cause, explain_stuck};
 use crate::connect::{add_fallback_server, read_problem};
 use crate::engines::leadership::{
     Fault, Procedure, not_serving_advice, refusal_problem, stall_advice,
 };
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
+use crate::ui::overrides;
+use crate::ui::table::abridged;
 
 pub(super) const UNFINISHED: &str =
     "the reassignment is unfinished, and its throttles and any lowered min ISR may remain";
@@ -37,6 +42,8 @@ pub(super) fn of_preparation(error: ReassignError, view: &View) -> Problem {
             refusal(NOT_STARTED, &obstacles, "or generate the file again")
         }
         ReassignError::Incompatible(differences) => incompatible(NOT_STARTED, &differences, view),
+        ReassignError::FewerRacks(partitions) => fewer_racks(&partitions),
+        ReassignError::Uncompared(brokers, item) => uncompared(brokers, &item),
         ReassignError::Leadership(LeadershipError::Election(
             ElectLeadersError::NotAuthorized { code, .. },
         )) => Problem::failure(NOT_STARTED)
@@ -133,13 +140,17 @@ fn incompatible(what: &str, differences: &[Incompatibility], view: &View) -> Pro
         .iter()
         .map(|found| found.detail.as_str())
         .collect();
-    let flags: BTreeSet<_> = differences
-        .iter()
-        .map(|found| match found.step {
-            AdmissionStep::Listeners => format!("--exclude-listener {}", quoted(&found.name)),
-            _ => format!("--expect {}", quoted(&found.name)),
-        })
-        .collect();
+
+    let mut needed = Overrides::default();
+    let mut keys = Vec::new();
+    for found in differences {
+        match found.step {
+            AdmissionStep::Settings => keys.push(Expectation::Key(found.name.clone())),
+            AdmissionStep::Listeners => needed.listeners.extend([found.name.clone()]),
+            _ => needed.brokers.extend([found.broker]),
+        }
+    }
+    needed.keys = keys.into_iter().collect();
 
     let procedures = procedures(differences, &view.cluster);
     let next = match procedures.first() {
@@ -148,15 +159,48 @@ fn incompatible(what: &str, differences: &[Incompatibility], view: &View) -> Pro
     };
     let mut lines: Vec<_> = procedures.iter().flat_map(Procedure::steps).collect();
     lines.extend(procedures.iter().flat_map(Procedure::alternatives));
-    let flags = Vec::from_iter(flags).join(" ");
-    lines.push(format!(
-        "# alternative: only if you accept this effect, add {flags}"
-    ));
+    lines.push(alternative(&needed));
 
     Problem::failure(what)
         .because(details.join("\n"))
         .next(next)
         .commands(lines)
+}
+
+fn fewer_racks(partitions: &[PartitionId]) -> Problem {
+    let names = partitions
+        .iter()
+        .map(|(name, index)| format!("{name}-{index}"));
+
+    Problem::failure(NOT_STARTED)
+        .because(format!(
+            "the file puts partitions into fewer racks: {}",
+            abridged(names, MAX_NAMED)
+        ))
+        .next("correct the file, or the brokers' racks, and repeat this command")
+        .commands(vec![format!(
+            "# alternative: to accept that the failure of one rack can stop these partitions, add \
+             --expect {}",
+            Reassigner::RACK_KEY
+        )])
+}
+
+fn uncompared(brokers: BTreeSet<BrokerId>, item: &Unverified) -> Problem {
+    let mut needed = Overrides::default();
+    needed.brokers = brokers;
+
+    Problem::failure(NOT_STARTED)
+        .because(format!("not verified: {item}"))
+        .next("correct that cause, or wait if it is temporary, and repeat this command")
+        .commands(vec![alternative(&needed)])
+}
+
+fn alternative(needed: &Overrides) -> String {
+    format!(
+        "# alternative: to accept that {}, add {}",
+        overrides::losses(needed),
+        overrides::flags(needed).join(" ")
+    )
 }
 
 /// Returns one procedure for each broker whose settings or logs differ.

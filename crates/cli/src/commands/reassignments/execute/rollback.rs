@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use klamm_client::leadership::Reassigner;
-use klamm_plan::Assignment;
+use klamm_plan::{Assignment, View};
 
 use super::NOT_STARTED;
 use crate::commands::reassignments::MAX_NAMED;
@@ -84,6 +84,19 @@ pub(super) fn prerequisites(prepared: &Reassigner<'_>, targets: &Targets) -> Vec
         ));
     }
     steps
+}
+
+/// Whether the rollback file at `path` returns a partition from its target to fewer racks.
+pub(super) fn loses_racks(path: &Path, view: &View, targets: &Targets) -> bool {
+    // The undo itself reports a file that cannot be read.
+    let Ok(originals) = File::read(path).and_then(|file| file.targets(path)) else {
+        return false;
+    };
+
+    targets.iter().any(|(id, target)| {
+        let original = originals.get(id);
+        original.is_some_and(|original| view.loses_racks(target, original))
+    })
 }
 
 /// Whether the file has the same replicas as `originals`. A drain may have changed their order,

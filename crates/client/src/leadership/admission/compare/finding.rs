@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use klamm_plan::Unverified;
-use klamm_plan::policy::{Evidence, Rules};
+use klamm_plan::policy::{Evidence, Overrides, Rules};
+use klamm_plan::{Expectation, Unverified};
 
 use super::is_retention;
 use crate::BrokerId;
@@ -77,14 +77,15 @@ impl Finding {
         rules.refuses(evidence, broker)
     }
 
-    /// Returns the broker that this finding names. That can be a leader which was not read.
-    pub(crate) fn broker(&self) -> Option<BrokerId> {
+    /// Adds the narrowest override that accepts this refusal of `broker`.
+    pub(crate) fn add_override(&self, broker: BrokerId, overrides: &mut Overrides) {
         match self {
-            Self::Setting { broker, .. }
-            | Self::Listener { broker, .. }
-            | Self::Gaps { broker, .. }
-            | Self::ExcusedGaps { broker, .. } => Some(*broker),
-            Self::Unverified { item, .. } | Self::Inconclusive(item) => item.broker,
+            Self::Setting { key, .. } => {
+                let known = overrides.keys.iter().cloned();
+                overrides.keys = known.chain([Expectation::Key((*key).to_owned())]).collect();
+            }
+            Self::Listener { name, .. } => overrides.listeners.extend([name.clone()]),
+            _ => overrides.brokers.extend([broker]),
         }
     }
 
