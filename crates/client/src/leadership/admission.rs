@@ -24,7 +24,7 @@
 //! | Logs | It lacks records that the present leaders have | `compare` |
 //! | Listeners | A listener that works on the present leaders stays broken | `compare` |
 //! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
-//! | Producers | That partition was written steadily, and receives no record | `trial`, `judge` |
+//! | Producers | Neither that partition nor a steady one receives a record | `examine`, `steady` |
 //!
 //! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle.
 //! `search` chooses the partition of the trial, and `examine` elects and watches it. Unless the
@@ -42,6 +42,7 @@ mod sample;
 mod screen;
 mod search;
 pub(super) mod standing;
+mod steady;
 mod take_back;
 mod terms;
 mod transactions;
@@ -70,8 +71,6 @@ pub(super) use self::watch::TrafficWatch;
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId, TopicPartition};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
 /// A broker that is to be given leadership, and the terms of its admission.
 pub(super) struct Candidate {
     pub(super) broker: BrokerId,
@@ -80,15 +79,13 @@ pub(super) struct Candidate {
     /// The policy for its listeners, unless the command has compared those itself.
     pub(super) policy: Option<Policy>,
     pub(super) traffic: TrafficWatch,
-    /// Whether the trial waits for a steady partition. The caller must have started `traffic` then.
+    /// Whether a silent trial is followed by that of a steady partition.
     pub(super) tests_producers: bool,
     /// The time after which its partitions are idle, unless one has grown or a read has failed.
     pub(super) min_silence: Duration,
     /// The longest time for which an idle partition is tested, if one is.
     pub(super) idle_test: Option<Duration>,
     pub(super) doubt: Option<Doubt>,
-    /// Whether a take-back may change a replica order.
-    pub(super) may_reorder: bool,
 }
 
 /// A reason to distrust a broker. With one, only a passed trial admits it.
@@ -125,6 +122,8 @@ pub(super) enum Progress<'a> {
     Watching(&'a TopicPartition),
     /// The partition is being taken back to this state, or may have it because that has failed.
     TakingBack(&'a TopicPartition, &'a Partition),
+    /// The trial of this partition has ended without a decision, so its election is open again.
+    Reopened(&'a TopicPartition),
 }
 
 /// Decides whether `candidate` may be given leadership. An admitted broker keeps the partitions of

@@ -80,13 +80,6 @@ pub enum Event {
     },
     /// A broker has been admitted or refused, and the run can be cancelled safely.
     TrialEnded,
-    /// A broker keeps a [stranded](super::Admission::stranded) partition. It must be drained within
-    /// `replica.lag.time.max.ms` of its election, so the caller should report this at once.
-    #[non_exhaustive]
-    Stranded {
-        /// The broker.
-        broker: BrokerId,
-    },
     /// The settings or the logs of a new leader cannot be verified yet, and execution waits to
     /// compare them again.
     #[non_exhaustive]

@@ -62,20 +62,11 @@ impl<'a> Trials<'a> {
         Self { out, is_running }
     }
 
-    /// Shows an event of the run. An urgent drain cannot wait for the final report.
+    /// Shows an event of the run.
     pub(crate) fn show(&self, event: Event, progress: &mut Progress<'a>) {
         match event {
             Event::Trial { .. } | Event::TrialEnded => {
                 self.set_running(event != Event::TrialEnded);
-            }
-            Event::Stranded { broker, .. } => {
-                // This erases the progress line.
-                *progress = Progress::new(self.out);
-                self.out.warn(&format!(
-                    "urgent: a partition that broker {broker} now leads may accept no acks=all \
-                     writes; run 'klamm {}' before its ISR shrinks",
-                    drain_args(broker)
-                ));
             }
             _ => {}
         }

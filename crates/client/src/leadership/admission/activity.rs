@@ -3,7 +3,7 @@
 //! A broker may be admitted without a trial if they are, so that takes proof: equal readings of
 //! every partition, far enough apart. Anything less is [`State::Unknown`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{PartitionError, TopicPartition};
 
 /// The silence that proves a partition idle once it has grown, or may have grown unseen because a
 /// read has failed. A shorter one could be the pause of a producer.
-const LONG_SILENCE: Duration = Duration::from_secs(20);
+pub(super) const LONG_SILENCE: Duration = Duration::from_secs(20);
 
 /// The result of one read, for each requested partition.
 pub(super) type Offsets = BTreeMap<TopicPartition, Result<Offset, PartitionError>>;
@@ -84,15 +84,6 @@ impl Activity {
     /// Records that the command has seen a partition grow by other means.
     pub(super) fn record_write(&mut self, name: TopicPartition) {
         self.logs.entry(name).or_default().has_grown = true;
-    }
-
-    /// Returns the partitions that have ever grown.
-    pub(super) fn grown(&self) -> BTreeSet<TopicPartition> {
-        self.logs
-            .iter()
-            .filter(|(_, log)| log.has_grown)
-            .map(|(name, _)| name.clone())
-            .collect()
     }
 
     /// Returns the state of `names`. A partition that has neither grown nor failed is idle after

@@ -3,38 +3,37 @@
 //!
 //! | Observation | Result |
 //! | --- | --- |
-//! | The high watermark rises, and the ISR is unchanged | Passed |
+//! | The broker accepts a record and commits it, and the ISR is unchanged | Passed |
 //! | In a roll, the ISR of an idle partition holds for long enough | Passed |
 //! | Otherwise, nothing is being written, or this client cannot connect to the broker | Untested |
 //! | No follower fetches, or the broker does not respond as the leader | Failed |
 //! | Some followers stall, and resume under another leader | Failed |
-//! | A steady partition receives no record | Failed |
+//! | The first partition receives no record, and neither does a second, steady one | Failed |
+//! | The first partition receives no record, and none is steady | Untested |
 //! | The stalled followers do not resume, a follower fails, or the leader changes | Deferred |
-//! | A read that the trial depends on keeps failing before the election | Deferred |
+//! | A read that the trial depends on keeps failing | Deferred |
 //!
-//! If a steady partition falls silent, a command that may reorder replicas also elects a second
-//! partition of its topic.
-
-use std::time::Duration;
+//! The first partition has only just grown, so its silence proves nothing. While it lasts, the
+//! search proves that another partition is steady under its present leader. There may be none: the
+//! broker may have only one written partition, or the silent one may block its producer. The first
+//! partition then returns to its previous leader, and is the second one if it is steady there.
 
 use klamm_plan::{DrainReason, Plan, View};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::judge::MAX_SILENCE;
-use super::search::Search;
+use super::activity::LONG_SILENCE;
+use super::search::{PERIOD, Search};
+use super::steady::SteadyProof;
 use super::take_back::{TakeBack, take_back};
-use super::trial::{Limits, Trial, TrialResult};
+use super::trial::{Limits, Trial, TrialResult, pause};
 use super::untested::{NoTrial, Untested};
 use super::{
-    Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, POLL_INTERVAL, Progress,
-    Traffic,
+    Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, Progress, Traffic,
 };
 use crate::leadership::LeadershipError;
 use crate::{Admin, TopicPartition};
 
-/// The silence after which a second partition is elected, because a sticky producer may have moved
-/// on. The last election leaves the producers as long again.
-const SECOND_TRIAL_DELAY: Duration = Duration::from_secs(10);
+const NO_RECORD: TrialResult = TrialResult::Untested(Untested::NoRecord);
 
 /// Runs the trial of `candidate`, and returns as [`admit`](super::admit) does.
 pub(super) async fn examine<C: Command>(
@@ -61,13 +60,7 @@ pub(super) async fn examine<C: Command>(
         limits,
         trials: Vec::new(),
     };
-    let result = match examination.begin_trial(name, traffic).await {
-        Ok(None) => examination.watch().await,
-        Ok(Some(result)) => Ok(result),
-        Err(error) => Err(error),
-    };
-
-    match result {
+    match examination.run(name, traffic).await {
         Ok(result) => examination.conclude(result).await,
         Err(error) => {
             // The command must not leave a partition with an untested leader, or fail to say so.
@@ -133,6 +126,29 @@ struct Examination<'a, C> {
 }
 
 impl<C: Command> Examination<'_, C> {
+    async fn run(
+        &mut self,
+        first: TopicPartition,
+        traffic: Traffic,
+    ) -> Result<TrialResult, C::Error> {
+        let tests_producers = self.candidate.tests_producers && traffic == Traffic::Written;
+        let others = if tests_producers {
+            self.search.second_partitions(self.command.view(), &first)
+        } else {
+            SteadyProof::default()
+        };
+
+        if let Some(result) = self.begin_trial(first, traffic).await? {
+            return Ok(result);
+        }
+        let result = self.watch(others).await?;
+
+        if result == NO_RECORD && tests_producers && self.trials[0].needs_election() {
+            return self.repeat_if_steady().await;
+        }
+        Ok(result)
+    }
+
     /// Elects the candidate for `name`. Returns a result if that leaves nothing to watch.
     async fn begin_trial(
         &mut self,
@@ -155,46 +171,106 @@ impl<C: Command> Examination<'_, C> {
         Ok(None)
     }
 
-    /// Returns the first result of either trial.
-    async fn watch(&mut self) -> Result<TrialResult, C::Error> {
+    /// Returns the first result of either trial. While the first partition is silent, this elects
+    /// the candidate for one of the `others` that proves to be steady.
+    async fn watch(&mut self, mut others: SteadyProof) -> Result<TrialResult, C::Error> {
+        let started = Instant::now();
+        let mut read_at = started;
         loop {
+            let may_have_second = self.trials.len() > 1 || !others.has_failed();
             for index in 0..self.trials.len() {
-                if let Some(result) = self.trials[index].poll().await {
-                    self.trials.swap(0, index);
+                match self.trials[index].poll().await {
+                    Some(NO_RECORD) if may_have_second => {}
+                    Some(result) => {
+                        self.trials.swap(0, index);
+                        return Ok(result);
+                    }
+                    None => {}
+                }
+            }
+
+            let needs_second = matches!(&self.trials[..], [first] if first.is_silent());
+            if needs_second && !others.has_failed() && read_at.elapsed() >= PERIOD {
+                read_at = Instant::now();
+                if let Some(result) = self.begin_steady_trial(&mut others).await? {
                     return Ok(result);
                 }
             }
 
-            if let Some(name) = self.find_second_partition().await?
-                && let Some(result) = self.begin_trial(name, Traffic::Steady).await?
-            {
-                return Ok(result);
-            }
-
             self.command
                 .report(Progress::Watching(&self.trials[0].name));
-            sleep(POLL_INTERVAL).await;
+            pause(started).await;
         }
     }
 
-    /// Returns a partition of the same topic that is being written while the first one is silent.
-    async fn find_second_partition(&mut self) -> Result<Option<TopicPartition>, C::Error> {
-        let [first] = &self.trials[..] else {
-            return Ok(None);
+    /// Adds a reading to `proof`, and elects the candidate for a partition that is now steady.
+    /// Returns a result if the trial cannot continue.
+    async fn begin_steady_trial(
+        &mut self,
+        proof: &mut SteadyProof,
+    ) -> Result<Option<TrialResult>, C::Error> {
+        let undecided = |cause| {
+            let detail = format!("its first partition has received no record, and {cause}");
+            TrialResult::Undecided(detail)
         };
-        let due = SECOND_TRIAL_DELAY..MAX_SILENCE - SECOND_TRIAL_DELAY;
-        if !self.candidate.may_reorder || !due.contains(&first.silence()) {
-            return Ok(None);
-        }
-        let Some(name) = self.search.written_sibling(&first.name).await else {
-            return Ok(None);
+        let view = self.command.view();
+        let name = match self.search.prove(self.admin, view, proof).await {
+            Ok(Some(name)) => name,
+            Ok(None) => return Ok(None),
+            Err(cause) => return Ok(Some(undecided(cause))),
         };
 
         // The first trial must not go unwatched while the command waits for a lagging replica.
-        match timeout(self.limits.max_stall, self.command.may_elect(&name)).await {
-            Ok(may_elect) => Ok(may_elect?.then_some(name)),
-            Err(_elapsed) => Ok(None),
+        let may_elect = timeout(self.limits.max_stall, self.command.may_elect(&name)).await;
+        if may_elect.unwrap_or(Ok(false))? {
+            return self.begin_trial(name, Traffic::Steady).await;
         }
+
+        // Without a running trial, no other partition can take the place of this one.
+        let cause = format!("it cannot be elected for {name}");
+        if self.trials.is_empty() {
+            return Ok(Some(undecided(cause)));
+        }
+        Ok(self.search.hinder(&cause).err().map(undecided))
+    }
+
+    /// Returns the silent first partition to its previous leader, and repeats its trial if it is
+    /// steady there.
+    async fn repeat_if_steady(&mut self) -> Result<TrialResult, C::Error> {
+        let earlier_drains = self.recorded_drains();
+        let first = &self.trials[0];
+        let name = first.name.clone();
+        let reason = DrainReason::Maintenance;
+        let outcome = take_back(self.admin, self.command, first, &NO_RECORD, reason).await;
+        if !matches!(
+            outcome,
+            TakeBack::Moved(_) | TakeBack::Rejected(_) | TakeBack::NoSuccessor
+        ) {
+            let detail = format!("{name} has received no record, and its trial was not repeated");
+            return Ok(TrialResult::Undecided(detail));
+        }
+
+        self.command.report(Progress::Reopened(&name));
+        self.reset_drains(earlier_drains)?;
+        if !matches!(outcome, TakeBack::Moved(_)) {
+            return Ok(NO_RECORD);
+        }
+
+        // The producers may take a while to find the previous leader again.
+        self.trials.clear();
+        let mut proof = SteadyProof::new([name.clone()], LONG_SILENCE);
+        while self.trials.is_empty() {
+            if proof.has_failed() {
+                return Ok(NO_RECORD);
+            }
+
+            self.command.report(Progress::Watching(&name));
+            sleep(PERIOD).await;
+            if let Some(result) = self.begin_steady_trial(&mut proof).await? {
+                return Ok(result);
+            }
+        }
+        self.watch(SteadyProof::default()).await
     }
 
     /// Decides about the candidate, and takes its partitions back unless it is admitted.
@@ -204,28 +280,16 @@ impl<C: Command> Examination<'_, C> {
             return Ok(Some(admission));
         }
 
-        let earlier_drains = self
-            .command
-            .drains()
-            .and_then(|record| record.plan().cloned());
+        let earlier_drains = self.recorded_drains();
         let reason = match admission.result {
             AdmissionResult::Failed => DrainReason::FailedTrial,
             _ => DrainReason::Maintenance,
         };
-        let may_reorder = self.candidate.may_reorder;
         let mut take_backs = Vec::new();
         for trial in &self.trials {
             // Without evidence against it, a broker keeps a partition that it led before the trial.
             let outcome = if result.is_evidence() || trial.needs_election() {
-                take_back(
-                    self.admin,
-                    self.command,
-                    trial,
-                    &result,
-                    may_reorder,
-                    reason,
-                )
-                .await
+                take_back(self.admin, self.command, trial, &result, reason).await
             } else {
                 TakeBack::Unnecessary
             };
@@ -246,13 +310,18 @@ impl<C: Command> Examination<'_, C> {
         }
 
         // The deletion of the topic explains any result but a failure.
-        let is_deleted = take_backs
-            .iter()
-            .all(|outcome| *outcome == TakeBack::Deleted);
+        let is_deleted = !take_backs.is_empty()
+            && take_backs
+                .iter()
+                .all(|outcome| *outcome == TakeBack::Deleted);
         if is_deleted && !has_failed {
             return Ok(None);
         }
         Ok(Some(admission))
+    }
+
+    fn recorded_drains(&mut self) -> Option<Plan> {
+        self.command.drains()?.plan().cloned()
     }
 
     fn reset_drains(&mut self, earlier: Option<Plan>) -> Result<(), LeadershipError> {
@@ -276,6 +345,10 @@ impl<C: Command> Examination<'_, C> {
                 passed
             }
             TrialResult::Untested(reason) => untested(&self.candidate, reason),
+            TrialResult::Failed(AdmissionStep::Producers, evidence) if self.trials.len() > 1 => {
+                let detail = format!("{evidence}; neither has {}", self.trials[1].name);
+                Admission::new(broker, AdmissionResult::Failed, detail).at(AdmissionStep::Producers)
+            }
             TrialResult::Failed(step, evidence) => {
                 Admission::new(broker, AdmissionResult::Failed, evidence).at(*step)
             }
@@ -310,9 +383,10 @@ async fn reconsider(
             return;
         }
         // The followers have confirmed that it was the leader.
-        (TrialResult::NotLeading(_), TakeBack::Moved(_) | TakeBack::Failed(_)) => {
-            AdmissionStep::Listeners
-        }
+        (
+            TrialResult::NotLeading(_),
+            TakeBack::Moved(_) | TakeBack::Rejected(_) | TakeBack::Failed(_),
+        ) => AdmissionStep::Listeners,
         // A broker that has failed again may still lead the partition, so its drain is urgent.
         (TrialResult::Untested(_), _) if admission.result == AdmissionResult::Failed => {
             AdmissionStep::Replication
@@ -327,7 +401,7 @@ async fn reconsider(
 /// Notes in `admission` that the refused broker still leads `name`, if `take_back` says so.
 fn note_kept_partition(admission: &mut Admission, name: &TopicPartition, take_back: &TakeBack) {
     let (cause, is_stranded) = match take_back {
-        TakeBack::Failed(cause) => (cause.as_str(), true),
+        TakeBack::Rejected(cause) | TakeBack::Failed(cause) => (cause.as_str(), true),
         // Without evidence against the broker, it is the best leader that the partition has.
         TakeBack::NoSuccessor => (
             "no other replica may lead it",

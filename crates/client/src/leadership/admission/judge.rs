@@ -65,14 +65,14 @@ impl Judge {
         !self.stalled_since.is_empty()
     }
 
-    /// Whether a steady partition has received no record since its election.
-    pub(super) fn is_silent(&self) -> bool {
-        self.conditions.traffic == Traffic::Steady && self.log_end() == self.first_log_end
+    pub(super) fn has_sample(&self) -> bool {
+        self.latest.is_some()
     }
 
     /// Whether the leader's log has grown since its election.
     pub(super) fn has_grown(&self) -> bool {
-        self.log_end() > self.first_log_end
+        let high_watermark = self.latest.as_ref().and_then(|now| now.high_watermark);
+        self.log_end().max(high_watermark) > self.first_log_end
     }
 
     fn log_end(&self) -> Option<Offset> {
@@ -114,21 +114,21 @@ impl Judge {
             return Some(Observation::FollowerLeft);
         }
 
-        let has_committed = now.high_watermark > previous.high_watermark;
-        let is_working = match self.conditions.traffic {
+        let is_working = if self.conditions.traffic == Traffic::Idle {
             // By then, the leader would have removed a follower that does not fetch.
-            Traffic::Idle => {
-                let has_isr_held = elapsed >= self.conditions.isr_hold;
-                has_committed || (is_committed(now) && has_isr_held)
-            }
-            Traffic::Written => has_committed,
-            // The first rise may commit only the records that the previous leader accepted.
-            Traffic::Steady => has_committed && self.has_grown(),
+            let has_isr_held = elapsed >= self.conditions.isr_hold;
+            let has_committed = now.high_watermark > previous.high_watermark;
+            has_committed || (is_committed(now) && has_isr_held)
+        } else {
+            // A lower high watermark commits only the records that the previous leader accepted.
+            now.high_watermark > self.first_log_end
         };
         if is_working {
             return Some(Observation::Working);
         }
-        if self.is_silent() && elapsed >= MAX_SILENCE {
+
+        let is_steady = self.conditions.traffic == Traffic::Steady;
+        if is_steady && !self.has_grown() && elapsed >= MAX_SILENCE {
             return Some(Observation::Silent);
         }
 
@@ -325,6 +325,20 @@ mod tests {
             judge(|_| (3, Some(5), vec![5; 3])),
             Some((45, Observation::Working))
         );
+    }
+
+    #[test]
+    fn written_partition_passes_once_a_new_record_is_committed() {
+        // The records of the previous leader are committed first, and the new one at 5 s.
+        let verdict = judge_with(
+            |conditions| conditions.traffic = Traffic::Written,
+            |at| {
+                let end = 5 + i64::from(at >= 4);
+                let high_watermark = (at > 0).then_some(5 + i64::from(at >= 5));
+                (3, high_watermark, vec![end; 3])
+            },
+        );
+        assert_eq!(verdict, Some((5, Observation::Working)));
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! Chooses the partitions of a trial. klamm writes no records, so it needs the applications'
 //! traffic.
 //!
-//! The search reads the candidate's log ends until its [`State`] is known. Only a steady partition
-//! can show that a leader rejects producers, and any producer can pause, for example after a leader
-//! change. So if partitions are being written, the choice is repeated for up to [`STEADY_SEARCH`],
-//! until it falls on a steady one.
+//! The search reads the candidate's log ends until its [`State`] is known. The first partition is
+//! one that has just grown. Only an application's topic without transactions shows that a leader
+//! accepts producers, so the search waits while such a topic may only be pausing. The second
+//! partition must be [steady](super::steady).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,24 +14,26 @@ use tokio::time::{Instant, sleep};
 
 use super::activity::{Growth, Offsets, State, growth};
 use super::sample::Replica;
+use super::steady::{MAX_GAP, SteadyProof};
 use super::transactions::InspectedTopics;
 use super::untested::{NoTrial, Untested};
-use super::watch::PERIOD;
 use super::{Candidate, TrafficWatch, find};
-use crate::ReplicaOffsetKind::LogEnd;
 use crate::client::Route;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::forwarder;
 use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
 
 /// How a partition was written just before its election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Traffic {
     Idle,
     Written,
-    /// It was written without a pause, so silence after the election counts against the leader.
+    /// It was proven steady, so silence after the election counts against the leader.
     Steady,
 }
+
+/// The time between two readings of the log ends, after the first quick ones.
+pub(super) const PERIOD: Duration = Duration::from_secs(1);
 
 /// The longest time for which the search polls quickly for a write.
 const MAX_POLLING: Duration = Duration::from_secs(3);
@@ -39,9 +41,8 @@ const MAX_POLLING: Duration = Duration::from_secs(3);
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
 
-/// How much longer the search lasts if it has found no steady partition. This covers the rest of a
-/// pause, and the ten seconds after which a partition is steady again.
-const STEADY_SEARCH: Duration = Duration::from_secs(20);
+/// The longest wait for a write to an application's topic, while other topics are being written.
+const APPLICATION_SEARCH: Duration = Duration::from_secs(20);
 
 /// The time after which the search gives up on partitions whose state is unknown.
 const MAX_UNKNOWN: Duration = Duration::from_secs(30);
@@ -53,16 +54,12 @@ struct Rank {
     is_written: bool,
     may_lead: bool,
     is_isr_complete: bool,
-    is_conclusive_for_producers: bool,
-    may_be_conclusive_for_producers: bool,
-    is_conclusive_application_topic: bool,
-    has_two_followers: bool,
-    needs_no_election: bool,
+    shows_producers: bool,
+    may_show_producers: bool,
     /// A failure on an internal topic would affect the most applications.
     is_application_topic: bool,
-    traffic: Traffic,
-    /// Whether the topic has a partition for a second trial.
-    has_sibling: bool,
+    has_two_followers: bool,
+    needs_no_election: bool,
     growth: Option<i64>,
 }
 
@@ -78,8 +75,8 @@ pub(super) struct Search {
     /// The latest error of a partition.
     failure: Option<String>,
     topics: InspectedTopics,
-    /// The log ends at the last call of [`Self::written_sibling`].
-    sibling_ends: Offsets,
+    /// When the search for a steady partition was first hindered.
+    hindered_at: Option<Instant>,
 }
 
 impl Search {
@@ -108,7 +105,7 @@ impl Search {
             written: Growth::new(),
             failure: None,
             topics: InspectedTopics::default(),
-            sibling_ends: Offsets::new(),
+            hindered_at: None,
         };
         search.find_written(admin).await?;
         Ok(search)
@@ -129,36 +126,29 @@ impl Search {
         let mut deadline = None;
         let mut ends = Offsets::new();
         loop {
-            // This can take ten seconds, so the state is decided afterwards.
-            let steady = if candidate.tests_producers && matches!(self.state(), State::Written(_)) {
-                self.find_steady(admin).await?
-            } else {
-                BTreeSet::new()
-            };
-
             match self.state() {
                 State::Idle(silence) if candidate.idle_test.is_none() => {
                     return Err(Untested::Idle(silence).into());
                 }
                 State::Idle(_) => {
                     self.written.clear();
-                    return Ok(self.best(view, &BTreeSet::new()));
+                    return Ok(self.best(view));
                 }
-                State::Written(written) => {
-                    // Between two records of a light producer, an earlier write still allows a test
-                    // of replication.
-                    if !self.has_traffic() {
-                        self.written = written;
-                    }
-                    self.inspect_topics(admin, view, &steady).await;
-                    let choice = self.best(view, &steady);
+                // Between two records of a light producer, an earlier write still allows a test of
+                // replication.
+                State::Written(earlier) if !candidate.tests_producers && !self.has_traffic() => {
+                    self.written = earlier;
+                    continue;
+                }
+                State::Written(_) if !self.has_traffic() => {}
+                State::Written(_) => {
+                    let names = self.written.keys();
+                    self.topics.inspect(admin, view, &self.broker, names).await;
 
-                    let may_improve = candidate.tests_producers
-                        && self.may_become_steady()
-                        && !self.tests_producers(&choice);
-                    let deadline = *deadline.get_or_insert(Instant::now() + STEADY_SEARCH);
-                    if !may_improve || Instant::now() >= deadline {
-                        return Ok(choice);
+                    let deadline = *deadline.get_or_insert(Instant::now() + APPLICATION_SEARCH);
+                    let may_wait = candidate.tests_producers && Instant::now() < deadline;
+                    if !may_wait || !self.awaits_application() {
+                        return Ok(self.best(view));
                     }
                 }
                 State::Unknown if started.elapsed() >= MAX_UNKNOWN => {
@@ -167,10 +157,71 @@ impl Search {
                 State::Unknown => deadline = None,
             }
 
+            if ends.is_empty() {
+                ends = self.read(admin, self.names()).await?;
+            }
             sleep(PERIOD).await;
-            let previous = std::mem::replace(&mut ends, self.read(admin).await?);
+            let previous = std::mem::replace(&mut ends, self.read(admin, self.names()).await?);
             self.written = growth(&previous, &ends);
         }
+    }
+
+    /// Returns the partitions that could follow the silent trial of `first`.
+    pub(super) fn second_partitions(&self, view: &View, first: &TopicPartition) -> SteadyProof {
+        let id = self.broker.id;
+        let others = self.suitable.iter().filter(|&(name, partition)| {
+            name != first
+                && partition.leader != Some(id)
+                && self.may_be_application(name)
+                && view.may_lead(&name.topic, partition, id).is_ok()
+        });
+        SteadyProof::new(others.map(|(name, _)| name.clone()), MAX_GAP)
+    }
+
+    /// Adds one reading to `proof`, and returns a partition once it is steady.
+    pub(super) async fn prove(
+        &mut self,
+        admin: &Admin,
+        view: &View,
+        proof: &mut SteadyProof,
+    ) -> Result<Option<TopicPartition>, String> {
+        let sent_at = Instant::now();
+        let ends = self.read(admin, proof.names()).await;
+        proof.retain(|name| self.suitable.contains_key(name));
+
+        let failure = match &ends {
+            Ok(ends) if ends.values().all(Result::is_ok) => None,
+            Ok(_) => self.failure.take(),
+            Err(NoTrial::Unread(detail)) => Some(format!("it {detail}")),
+            Err(NoTrial::Untested(reason)) => Some(reason.to_string()),
+        };
+        if let Some(failure) = failure {
+            self.hinder(&failure)?;
+        }
+
+        let steady = proof.record(sent_at..Instant::now(), &ends.unwrap_or_default());
+        if let Some(name) = proof.chosen()
+            && !self.topics.is_inspected(&name.topic)
+        {
+            let (name, broker) = (name.clone(), &self.broker);
+            self.topics
+                .inspect(admin, view, broker, [name].iter())
+                .await;
+
+            // A marker would pass the trial of a broker that rejects the first partition's records.
+            proof.retain(|name| self.may_be_application(name));
+        }
+        Ok(steady)
+    }
+
+    /// Notes why the search for a steady partition cannot advance. That proves nothing about the
+    /// traffic, so it becomes an error after [`MAX_UNKNOWN`].
+    pub(super) fn hinder(&mut self, cause: &str) -> Result<(), String> {
+        let since = self.hindered_at.get_or_insert_with(Instant::now);
+        if since.elapsed() < MAX_UNKNOWN {
+            return Ok(());
+        }
+        Err(cause.to_owned())
     }
 
     fn state(&self) -> State {
@@ -181,103 +232,56 @@ impl Search {
         self.suitable.keys().cloned().collect()
     }
 
-    /// Waits until the steady partitions are known.
-    async fn find_steady(&mut self, admin: &Admin) -> Result<BTreeSet<TopicPartition>, NoTrial> {
-        let Some(mut steady) = self.watch.steady().await else {
-            return Err(NoTrial::unread_offsets(None));
-        };
-
-        // A producer that has finished since the last sample would fail a healthy broker.
-        if !steady.is_empty() {
-            self.find_written(admin).await?;
-            if !self.has_traffic() {
-                steady.clear();
-            }
-        }
-        Ok(steady)
-    }
-
-    /// Whether a write has been seen on a partition that the broker does not lead yet.
-    fn may_become_steady(&self) -> bool {
-        let grown = self.watch.activity().grown();
-        let needs_election = |name| self.suitable.contains_key(name) && !self.is_leader(name);
-        grown.iter().any(needs_election)
-    }
-
-    /// Whether the trial of a partition would show if the broker accepts the producers' records.
-    fn tests_producers(&self, (name, traffic): &(TopicPartition, Traffic)) -> bool {
-        if self.topics.is_pending(&name.topic) {
+    /// Whether only other topics are being written, while an application may be pausing. Offset
+    /// commits and transaction markers continue then, even on a broker that rejects its records.
+    fn awaits_application(&self) -> bool {
+        if self.written.keys().any(|name| self.shows_producers(name)) {
             return false;
         }
 
-        // Offset commits and transaction markers continue while a producer pauses, and a broker
-        // that rejects its records still accepts those.
-        let may_show_producers = |name: &TopicPartition| self.topics.may_be_plain(&name.topic);
-        if !may_show_producers(name) && self.suitable.keys().any(may_show_producers) {
-            return false;
-        }
-
-        match traffic {
-            Traffic::Idle => false,
-            Traffic::Written => self.is_leader(name),
-            Traffic::Steady => true,
-        }
+        let mut names = self.names();
+        names.retain(|name| self.may_be_application(name));
+        let state = self.watch.activity().state(&names, MAX_GAP);
+        !names.is_empty() && !matches!(state, State::Idle(_))
     }
 
-    fn is_leader(&self, name: &TopicPartition) -> bool {
-        self.suitable[name].leader == Some(self.broker.id)
+    /// Whether a partition is neither internal, nor known to be transactional.
+    fn may_be_application(&self, name: &TopicPartition) -> bool {
+        !has_internal_prefix(&name.topic) && !self.topics.is_transactional(&name.topic)
     }
 
     /// Returns the partition with the greatest [`Rank`], and its traffic.
-    fn best(&self, view: &View, steady: &BTreeSet<TopicPartition>) -> (TopicPartition, Traffic) {
-        let traffic = |name| {
-            if steady.contains(name) {
-                Traffic::Steady
-            } else if self.written.contains_key(name) {
-                Traffic::Written
-            } else {
-                Traffic::Idle
-            }
-        };
+    fn best(&self, view: &View) -> (TopicPartition, Traffic) {
         let (name, _) = self
             .suitable
             .iter()
-            .max_by_key(|&(name, partition)| self.rank(view, name, partition, traffic(name)))
+            .max_by_key(|&(name, partition)| self.rank(view, name, partition))
             .expect("a partition is suitable");
-
-        // A broker that already leads the partition has just accepted those writes.
-        let limit = if self.is_leader(name) {
+        let traffic = if self.written.contains_key(name) {
             Traffic::Written
         } else {
-            Traffic::Steady
+            Traffic::Idle
         };
-        (name.clone(), traffic(name).min(limit))
+        (name.clone(), traffic)
     }
 
-    fn rank(
-        &self,
-        view: &View,
-        name: &TopicPartition,
-        partition: &Partition,
-        traffic: Traffic,
-    ) -> Rank {
+    fn rank(&self, view: &View, name: &TopicPartition, partition: &Partition) -> Rank {
         let id = self.broker.id;
+        let growth = self.written.get(name).copied();
         let (is_isr_complete, has_two_followers) = quality(partition);
-        let is_conclusive = has_two_followers || traffic == Traffic::Steady;
-        let is_application_topic = !has_internal_prefix(&name.topic);
+
+        // An idle partition can only test replication, which one follower does not show clearly.
+        let is_conclusive = has_two_followers || growth.is_some();
         Rank {
-            is_written: traffic > Traffic::Idle,
+            is_written: growth.is_some(),
             may_lead: view.may_lead(&name.topic, partition, id).is_ok(),
             is_isr_complete,
-            is_conclusive_for_producers: is_conclusive && self.shows_producers(name),
-            may_be_conclusive_for_producers: is_conclusive && self.topics.may_be_plain(&name.topic),
-            is_conclusive_application_topic: is_conclusive && is_application_topic,
+            shows_producers: is_conclusive && self.shows_producers(name),
+            may_show_producers: is_conclusive && self.may_be_application(name),
+            is_application_topic: is_conclusive && !has_internal_prefix(&name.topic),
             has_two_followers,
             needs_no_election: partition.leader == Some(id),
-            is_application_topic,
-            traffic,
-            has_sibling: self.siblings(name).next().is_some(),
-            growth: self.written.get(name).copied(),
+            growth,
         }
     }
 
@@ -286,49 +290,14 @@ impl Search {
         self.topics.is_plain(&name.topic)
     }
 
-    /// Inspects the topics of the partitions that have grown, beginning with the likeliest choices.
-    async fn inspect_topics(
+    /// Reads the log ends of suitable partitions. A failed request ends the search for the first
+    /// one, because the broker may have restarted.
+    async fn read(
         &mut self,
         admin: &Admin,
-        view: &View,
-        steady: &BTreeSet<TopicPartition>,
-    ) {
-        let grown = self.watch.activity().grown();
-        let names = steady.iter().chain(self.written.keys()).chain(&grown);
-        self.topics.inspect(admin, view, &self.broker, names).await;
-    }
-
-    /// Returns another partition of the topic of `first` that has grown since the last call.
-    pub(super) async fn written_sibling(
-        &mut self,
-        first: &TopicPartition,
-    ) -> Option<TopicPartition> {
-        let names: Vec<_> = self.siblings(first).cloned().collect();
-        if names.is_empty() {
-            return None;
-        }
-
-        let latest = self.broker.offsets(&names, LogEnd).await.ok()?;
-        let previous = std::mem::replace(&mut self.sibling_ends, latest);
-        let written = growth(&previous, &self.sibling_ends).into_iter();
-        written
-            .max_by_key(|&(_, count)| count)
-            .map(|(name, _)| name)
-    }
-
-    fn siblings(&self, name: &TopicPartition) -> impl Iterator<Item = &TopicPartition> {
-        let first = TopicPartition::new(name.topic.clone(), 0);
-        self.suitable
-            .range(first..)
-            .map(|(other, _)| other)
-            .take_while(|other| other.topic == name.topic)
-            .filter(move |other| *other != name)
-    }
-
-    /// Reads the log ends of the suitable partitions. A failed request ends the search, because the
-    /// broker may have restarted.
-    async fn read(&mut self, admin: &Admin) -> Result<Offsets, NoTrial> {
-        let result = self.watch.read(&self.broker, &self.names()).await;
+        names: Vec<TopicPartition>,
+    ) -> Result<Offsets, NoTrial> {
+        let result = self.watch.read(&self.broker, &names).await;
         let mut ends = result.map_err(NoTrial::failed_request)?;
 
         let mut failed = Vec::new();
@@ -352,7 +321,7 @@ impl Search {
     /// Polls until a partition has grown, or all are idle. The first one that grows may be a poor
     /// test, so a better one gets a little more time.
     async fn find_written(&mut self, admin: &Admin) -> Result<(), NoTrial> {
-        let first = self.read(admin).await?;
+        let first = self.read(admin, self.names()).await?;
 
         let timeout = self.min_silence.min(MAX_POLLING);
         let best_quality = self.suitable.values().map(quality).max();

@@ -15,9 +15,14 @@ use crate::leadership::read::view::{evidence_timeout, forwarder};
 use crate::leadership::reorder::reorder;
 use crate::leadership::request::{Outcome, avoiding, elect};
 use crate::leadership::{LeadershipError, Poller};
-use crate::{Admin, BrokerId, ElectionType, TopicPartition, TopicSelection};
+use crate::{Admin, BrokerId, ClientError, ElectionType, TopicPartition, TopicSelection};
 
 type Failure = Box<dyn Error + Send + Sync>;
+
+/// The reason why a replica order cannot be set. A repeated request would fail too.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Rejection(String);
 
 /// The result of [`take_back`].
 #[derive(Debug, PartialEq, Eq)]
@@ -29,6 +34,8 @@ pub(super) enum TakeBack {
     Deleted,
     /// No follower that responds [may lead](klamm_plan::View::may_lead).
     NoSuccessor,
+    /// The partition is unchanged, because it cannot be reordered for this reason.
+    Rejected(String),
     /// The candidate may still lead the partition, for this reason.
     Failed(String),
 }
@@ -40,7 +47,6 @@ pub(super) async fn take_back(
     command: &mut impl Command,
     trial: &Trial,
     result: &TrialResult,
-    may_reorder: bool,
     reason: DrainReason,
 ) -> TakeBack {
     let admin = avoiding(&forwarder(admin), [trial.broker()].into());
@@ -49,12 +55,21 @@ pub(super) async fn take_back(
         successors.retain(|id| !stalled.contains(id));
     }
 
-    let attempt = move_to_successor(&admin, command, trial, &successors, may_reorder, reason);
+    let attempt = move_to_successor(&admin, command, trial, &successors, reason);
     match attempt.await {
         Ok(take_back) => take_back,
         Err(_) if successors.is_empty() => TakeBack::NoSuccessor,
+        Err(cause) if is_rejection(&cause) => TakeBack::Rejected(cause.to_string()),
         Err(cause) => TakeBack::Failed(cause.to_string()),
     }
+}
+
+fn is_rejection(cause: &Failure) -> bool {
+    let is_denied = matches!(
+        cause.downcast_ref(),
+        Some(ClientError::Unsupported { .. } | ClientError::NotAuthorized { .. })
+    );
+    is_denied || cause.is::<Rejection>()
 }
 
 /// Elects the first of `successors` that is still in the ISR.
@@ -63,7 +78,6 @@ async fn move_to_successor(
     command: &mut impl Command,
     trial: &Trial,
     successors: &[BrokerId],
-    may_reorder: bool,
     reason: DrainReason,
 ) -> Result<TakeBack, Failure> {
     let source = successors.iter().copied().find(|&id| trial.reaches(id));
@@ -89,9 +103,6 @@ async fn move_to_successor(
     // A preferred election can choose only the first replica.
     let mut order = restored.replicas.clone();
     if order[0] != successor {
-        if !may_reorder {
-            return Err("the election has no plan file".into());
-        }
         order.sort_by_key(|&id| id != successor);
         order = record_order(command, trial, &topic, successor, reason)?.unwrap_or(order);
     }
@@ -155,7 +166,8 @@ async fn require_same_replicas(
     };
     let was_reassigned = replicas(latest) != replicas(&trial.before);
     if !running.is_empty() || was_reassigned {
-        return Err("a new replica order would replace its reassignment".into());
+        let cause = "a new replica order would replace its reassignment";
+        return Err(Rejection(cause.to_owned()).into());
     }
     Ok(())
 }
@@ -175,7 +187,8 @@ async fn elect_first(
 
     // The previous order returns even if the election has failed.
     if order != previous {
-        set_order(admin, name, previous).await?;
+        let restored = set_order(admin, name, previous).await;
+        restored.map_err(|cause| format!("its replica order was not put back: {cause}"))?;
     }
     elected?;
     if let Some(Outcome::Failed(error)) = outcomes.remove(name) {
@@ -207,7 +220,9 @@ async fn set_order(
     let outcomes = &mut BTreeMap::new();
     reorder(admin, &orders, false, outcomes).await?;
     match outcomes.remove(name) {
-        Some(Outcome::Failed(error)) => Err(format!("reordering it failed with {error}").into()),
+        Some(Outcome::Failed(error)) => {
+            Err(Rejection(format!("reordering it failed with {error}")).into())
+        }
         _ => Ok(()),
     }
 }

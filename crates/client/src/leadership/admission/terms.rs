@@ -30,8 +30,6 @@ pub(crate) struct Terms {
     pub(crate) firewalled: BTreeSet<BrokerId>,
     /// Whether the run undoes the election of a refused broker, which no stalled link may prevent.
     pub(crate) is_take_back: bool,
-    /// Whether a take-back may change a replica order.
-    pub(crate) may_reorder: bool,
     /// Whether the run ends with a view of the whole cluster.
     pub(crate) checks_result: bool,
 }
@@ -68,7 +66,6 @@ impl Default for Terms {
             written: BTreeSet::new(),
             firewalled: BTreeSet::new(),
             is_take_back: false,
-            may_reorder: true,
             checks_result: true,
         }
     }

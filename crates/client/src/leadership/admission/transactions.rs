@@ -46,15 +46,16 @@ impl InspectedTopics {
         )
     }
 
-    /// Like [`Self::is_plain`], but also for a topic whose inspection has failed.
-    pub(super) fn may_be_plain(&self, topic: &str) -> bool {
-        self.0
-            .get(topic)
-            .is_some_and(|&kind| kind != Kind::Transactional)
+    pub(super) fn is_transactional(&self, topic: &str) -> bool {
+        self.0.get(topic) == Some(&Kind::Transactional)
+    }
+
+    pub(super) fn is_inspected(&self, topic: &str) -> bool {
+        self.0.get(topic).is_some_and(|&kind| kind != Kind::Pending)
     }
 
     /// Whether another inspection may still read the producer state of `topic`.
-    pub(super) fn is_pending(&self, topic: &str) -> bool {
+    fn is_pending(&self, topic: &str) -> bool {
         self.0.get(topic) == Some(&Kind::Pending)
     }
 
@@ -203,16 +204,16 @@ mod tests {
     #[test]
     fn later_inspection_forgets_no_transaction() {
         let mut topics = InspectedTopics::default();
-        for (kind, is_plain, may_be_plain) in [
-            (Kind::Pending, false, true),
-            (Kind::Undescribed, false, true),
-            (Kind::NoOpenTransaction, true, true),
-            (Kind::Transactional, false, false),
-            (Kind::NoOpenTransaction, false, false),
+        for (kind, is_plain, is_transactional) in [
+            (Kind::Pending, false, false),
+            (Kind::Undescribed, false, false),
+            (Kind::NoOpenTransaction, true, false),
+            (Kind::Transactional, false, true),
+            (Kind::NoOpenTransaction, false, true),
         ] {
             topics.learn([("t".into(), kind)]);
             assert_eq!(topics.is_plain("t"), is_plain, "{kind:?}");
-            assert_eq!(topics.may_be_plain("t"), may_be_plain, "{kind:?}");
+            assert_eq!(topics.is_transactional("t"), is_transactional, "{kind:?}");
         }
     }
 }

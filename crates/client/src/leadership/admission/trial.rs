@@ -12,18 +12,27 @@ use klamm_plan::{BrokerStatus, Obstacle, Partition, View};
 use tokio::time::{Instant, sleep};
 
 use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
-use super::sample::{READ_TIMEOUT, Replica, follower_ends};
+use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
 use super::untested::{NoTrial, Untested};
-use super::{AdmissionStep, POLL_INTERVAL, Traffic};
+use super::{AdmissionStep, Traffic};
 use crate::leadership::Pacing;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The longest time for which a follower with the default backoff may fetch nothing.
 const MAX_STALL: Duration = Duration::from_secs(10);
 
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 const MAX_LAG: &str = "replica.lag.time.max.ms";
 /// Kafka's default of that setting.
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
+
+/// Pauses a wait that began at `started`. Most trials end within one backoff of a follower, so the
+/// first polls are quick.
+pub(super) async fn pause(started: Instant) {
+    sleep((started.elapsed() / 16).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
+}
 
 /// The result of a trial. The texts have the evidence.
 #[derive(Debug, PartialEq, Eq)]
@@ -214,8 +223,9 @@ impl Trial {
     }
 
     pub(crate) async fn wait_until_elected(&self) {
+        let started = Instant::now();
         while !self.is_elected().await {
-            sleep(POLL_INTERVAL).await;
+            pause(started).await;
         }
     }
 
@@ -224,20 +234,16 @@ impl Trial {
         self.judge.has_grown()
     }
 
-    /// Returns for how long a steady partition has received no record.
-    pub(super) fn silence(&self) -> Duration {
-        if self.judge.is_silent() {
-            self.sampled_after
-        } else {
-            Duration::ZERO
-        }
+    /// Whether the partition has received no record, and no stall of a follower explains that.
+    pub(super) fn is_silent(&self) -> bool {
+        self.judge.has_sample() && !self.judge.has_grown() && !self.judge.is_stalled()
     }
 
     /// Samples the partition, and returns the result once there is one.
     pub(super) async fn poll(&mut self) -> Option<TrialResult> {
         let elapsed = self.started.get_or_insert_with(Instant::now).elapsed();
         let max_stall = self.judge.conditions.max_stall;
-        let Some(sample) = self.leader.sample(&self.name, &self.followers).await else {
+        let Some(sample) = self.sample().await else {
             let is_overdue = elapsed >= self.sampled_after + max_stall;
             return is_overdue.then(|| self.not_leading());
         };
@@ -245,8 +251,14 @@ impl Trial {
         self.sampled_after = elapsed;
         self.elected_order
             .get_or_insert_with(|| sample.replicas.clone());
+        let had_grown = self.judge.has_grown();
         if let Some(observation) = self.judge.observe(elapsed, sample) {
             return Some(self.interpret(observation));
+        }
+
+        // A late first record gets the time to be committed.
+        if !had_grown && self.judge.has_grown() {
+            self.duration = self.duration.max(elapsed + max_stall);
         }
 
         // A stall that has begun gets the time to become a failure.
@@ -255,6 +267,15 @@ impl Trial {
             duration += 2 * max_stall;
         }
         (elapsed >= duration).then(|| self.without_result())
+    }
+
+    async fn sample(&self) -> Option<Sample> {
+        // The first log end must be a leader's, or a record that the broker has fetched from the
+        // previous one would count as accepted.
+        if !self.judge.has_sample() && !self.is_elected().await {
+            return None;
+        }
+        self.leader.sample(&self.name, &self.followers).await
     }
 
     /// Returns the followers that can take over now. The previous leader comes first, because it is
@@ -298,7 +319,7 @@ impl Trial {
                     return sample.isr.is_superset(stalled);
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            pause(started).await;
         }
         false
     }
@@ -364,9 +385,11 @@ impl Trial {
             ));
         }
 
-        TrialResult::Untested(match self.judge.conditions.traffic {
-            Traffic::Idle => Untested::NoCommit,
-            Traffic::Written | Traffic::Steady => Untested::NoCommitAfterWrites,
+        let was_written = self.judge.conditions.traffic != Traffic::Idle;
+        TrialResult::Untested(if was_written && self.is_silent() {
+            Untested::NoRecord
+        } else {
+            Untested::NoCommit
         })
     }
 }

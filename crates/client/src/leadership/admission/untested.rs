@@ -25,10 +25,11 @@ pub(super) enum Untested {
     NoPartition,
     /// A healthy follower could back off for as long as a trial may last.
     LongBackoff,
-    /// The trial of an idle partition has ended before its ISR would have shrunk.
+    /// Nothing was committed, and no follower is to blame. The trial of an idle partition has ended
+    /// before its ISR would have shrunk.
     NoCommit,
-    /// A partition that was written, but not steadily, has committed nothing in its trial.
-    NoCommitAfterWrites,
+    /// A partition that had just grown has received no record in its trial.
+    NoRecord,
 }
 
 impl NoTrial {
@@ -63,8 +64,8 @@ impl fmt::Display for Untested {
             Self::NoPartition => "it has no replicated partition to lead",
             Self::LongBackoff => "replica.fetch.backoff.ms is too close to replica.lag.time.max.ms",
             Self::NoCommit => "no record was committed to its first partition",
-            Self::NoCommitAfterWrites => {
-                "its first partition was being written, but has committed no record since; check \
+            Self::NoRecord => {
+                "its first partition was being written, but has received no record since; check \
                  that producers can write to the broker"
             }
         })

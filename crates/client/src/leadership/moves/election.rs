@@ -309,7 +309,6 @@ impl<'a> Election<'a> {
         let terms = Terms {
             policy: Some(options.policy()),
             forced: self.forced.clone(),
-            may_reorder: self.plan_file.is_some(),
             ..Default::default()
         };
         run_paced(self, partitions, speed, gate, terms, notify).await

@@ -111,11 +111,6 @@ pub(super) async fn run_paced<W: PacedWork>(
         if let Some(broker) = run.find_untested() {
             Box::pin(run.admit(broker)).await?;
             (run.notify)(Event::TrialEnded);
-
-            // The drain of a broker with a stranded partition cannot wait for two more views.
-            if run.queue.is_empty() && run.has_stranded_partition() {
-                return Ok(());
-            }
             continue;
         }
 
@@ -217,13 +212,6 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
             .await?;
         self.queue.form_wave(self.work, &self.pacer, ready, open);
         Ok(())
-    }
-
-    fn has_stranded_partition(&mut self) -> bool {
-        let admissions = self.work.admissions();
-        admissions
-            .iter()
-            .any(|admission| admission.stranded.is_some())
     }
 
     /// Either all changes of the wave replace working leaders, or none.

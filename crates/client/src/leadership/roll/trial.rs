@@ -8,7 +8,6 @@
 //! and has not restarted since its last failure.
 
 use std::collections::BTreeSet;
-use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use klamm_plan::{
@@ -43,15 +42,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
 
         for id in roll.select(|node| node.is_broker && node.phase() == RollPhase::Starting) {
-            // After a failed request, only the admission starts the sampling again.
-            if let Entry::Vacant(entry) = self.traffic.entry(id) {
-                let watch = entry.insert(TrafficWatch::default());
-                watch.start(
-                    roll.admin,
-                    &self.view,
-                    id,
-                    roll.partitions_of(&self.view, id),
-                );
+            if !self.traffic.contains_key(&id) {
+                let partitions = roll.partitions_of(&self.view, id);
+                let watch = self.traffic.entry(id).or_default();
+                watch.start(roll.admin, &self.view, id, partitions);
             }
         }
     }
@@ -154,9 +148,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         };
 
         let tests_producers = !options.is_hurried();
-        let watch = self.traffic.entry(id).or_default();
         let min_silence = if tests_producers {
-            watch.start(self.roll.admin, &self.view, id, partitions.clone());
             MIN_SILENCE
         } else {
             options
@@ -168,12 +160,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             broker: id,
             partitions,
             policy: None,
-            traffic: watch.clone(),
+            traffic: self.traffic.entry(id).or_default().clone(),
             tests_producers,
             min_silence,
             idle_test,
             doubt: must_pass.then_some(Doubt::FailedTrial),
-            may_reorder: true,
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use klamm_plan::{Effect, Obstacle};
 use tokio::time::Instant;
 
-use super::refusal::{drain_refused, is_refused, refusal_of};
+use super::refusal::{drain_refused, is_refused};
 use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
@@ -158,9 +158,6 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
 
         self.skip_refused(broker);
         drain_refused(self.work, &self.terms, broker).await;
-        if refusal_of(self.work, broker).stranded.is_some() {
-            (self.notify)(Event::Stranded { broker });
-        }
         Ok(())
     }
 
@@ -203,7 +200,6 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             idle_test: None,
             doubt: has_failed_before
                 .then(|| Doubt::Suspicion("it has failed a trial or a check".to_owned())),
-            may_reorder: self.terms.may_reorder,
         };
 
         (self.notify)(Event::Admitting { broker });
@@ -244,7 +240,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         untested
     }
 
-    /// The brokers are admitted in turn, but share the time that finding steady traffic takes.
+    /// The brokers are admitted in turn, but share the time that proves them idle.
     fn watch_traffic(&mut self, untested: &BTreeMap<BrokerId, Elections<'c, W::Change>>) {
         for (&broker, elections) in untested {
             let names: Vec<_> = elections.keys().cloned().collect();

@@ -106,6 +106,11 @@ impl<'c, C> Queue<'c, C> {
         self.wave_len = 0;
     }
 
+    /// Undoes [`Self::remove`].
+    pub(super) fn reopen(&mut self, change: &'c C) {
+        self.changes.push(change);
+    }
+
     /// Removes the changes for which `find_obstacle` returns one, and records them as skipped. This
     /// dissolves the wave.
     pub(super) fn skip<W: PacedWork<Change = C>>(

@@ -114,7 +114,7 @@ pub(super) fn is_refused(work: &mut impl PacedWork, broker: BrokerId) -> bool {
         .any(|admission| admission.broker == broker && !admission.is_admitted())
 }
 
-pub(super) fn refusal_of(work: &mut impl PacedWork, broker: BrokerId) -> &mut Admission {
+fn refusal_of(work: &mut impl PacedWork, broker: BrokerId) -> &mut Admission {
     work.admissions()
         .iter_mut()
         .find(|admission| admission.broker == broker)

@@ -92,6 +92,13 @@ impl<W: PacedWork, N: FnMut(Event)> Command for TrialRun<'_, '_, '_, W, N> {
         let broker = self.broker;
         match progress {
             Progress::Watching(_) => {}
+            Progress::Reopened(name) => {
+                self.run.queue.reopen(self.elections[name]);
+
+                // The run can be cancelled without leaving that partition behind.
+                let admissions = self.run.work.admissions();
+                admissions.retain(|known| known.broker != broker || known.is_admitted());
+            }
             Progress::TakingBack(name, state) => {
                 let work = &mut *self.run.work;
                 work.skip(self.elections[name], Obstacle::NotAdmitted(broker));
