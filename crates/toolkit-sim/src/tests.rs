@@ -1,6 +1,7 @@
 mod admissions;
 mod drains;
 mod incidents;
+mod light_traffic;
 mod lost_reorders;
 mod pairs;
 mod pauses;

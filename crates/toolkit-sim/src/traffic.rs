@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
+
+use crate::cluster::TICK;
+
 /// The schedule of a topic's producers. While they write, each partition gets a record in each tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
@@ -21,6 +25,11 @@ pub(crate) enum Traffic {
     },
     /// A job writes until this time.
     Ending(Duration),
+    /// The records arrive independently of each other, with this mean `interval`.
+    Random {
+        interval: Duration,
+        seed: u64,
+    },
 }
 
 impl Traffic {
@@ -34,6 +43,10 @@ impl Traffic {
                 phase,
             } => (now + phase).as_millis() % (burst + pause).as_millis() < burst.as_millis(),
             Self::Ending(end) => now < end,
+            Self::Random { interval, seed } => {
+                let tick = Rng::with_seed(now.as_millis() as u64).u64(..);
+                Rng::with_seed(seed ^ tick).f64() < TICK.div_duration_f64(interval)
+            }
         }
     }
 
@@ -44,6 +57,9 @@ impl Traffic {
 
     /// Whether the producers can stop writing just when a new leader is elected.
     pub(crate) fn is_intermittent(self) -> bool {
-        matches!(self, Self::Bursty { .. } | Self::Ending(_))
+        matches!(
+            self,
+            Self::Bursty { .. } | Self::Ending(_) | Self::Random { .. }
+        )
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct ElectionRules {
     pub(crate) address_wait: Duration,
     /// Whether it must test a new leader with one partition.
     pub(crate) is_paced: bool,
-    /// Whether it must take the partition of a failed trial back, which needs a plan file.
+    /// Whether it must take the partition of a failed trial back.
     pub(crate) takes_back: bool,
     /// Whether all its moves must avoid the brokers that another command has drained. Those of a
     /// drain always must.

@@ -66,7 +66,6 @@ impl Operator {
 
     pub(super) async fn elect_once(&self, spec: ElectSpec) -> Exit {
         self.set_election_rules(BTreeSet::new());
-        self.world.checker().election_rules.takes_back &= spec.has_plan;
         self.execute("elect", async |admin| {
             self.elect_preferred(admin, spec, self.wave_options()).await
         })

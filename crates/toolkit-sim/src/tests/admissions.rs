@@ -158,7 +158,7 @@ fn scheduled_elections_drain_an_unreachable_leader() {
 }
 
 #[test]
-fn elections_without_a_plan_risk_one_partition() {
+fn elections_without_a_plan_take_their_trials_back() {
     for fault in [Fault::FollowerCut, Fault::LinkCut] {
         for seed in 0..2 {
             let report = elect_beside(
@@ -169,7 +169,13 @@ fn elections_without_a_plan_risk_one_partition() {
                 },
                 seed,
             );
-            assert_eq!(report.time_of("AlterPartitionReassignments"), None);
+            assert_eq!(report.count(Admission("failed")), 4);
+            assert_eq!(report.count(Admission("drained")), 0);
+
+            // The partition has its first order again, and none of its followers has left the ISR.
+            let last = before_repair(&report).filter(|line| line.contains("-0 (leader"));
+            let state = "(leader 2, replicas [1, 2, 3], ISR [1, 2, 3]";
+            assert!(last.last().unwrap().contains(state), "{:#?}", report.trace);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{Report, simulate};
 
 const SECOND: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(5);
-/// How long klamm watches the traffic before the election of a trial.
+/// How long klamm watches the traffic before it elects the broker for a steady partition.
 const WATCH: Duration = Duration::from_secs(10);
 const VERDICT: &str = "producers do not write to broker";
 
@@ -23,7 +23,8 @@ const VERDICT: &str = "producers do not write to broker";
 fn pause_before_the_election_admits_no_rejecting_broker() {
     // The pause begins at the end of the watch, at its start, or in between.
     let offsets = [SECOND, WATCH, WATCH / 2].into_iter().cycle();
-    for (scenario, before) in rejecting_brokers(1).iter().zip(offsets) {
+    let scenarios = [1, 4].map(rejecting_brokers);
+    for (scenario, before) in scenarios.as_flattened().iter().zip(offsets) {
         assert_refusal(scenario, Timeline::of(scenario).election - before);
     }
 }
@@ -31,15 +32,13 @@ fn pause_before_the_election_admits_no_rejecting_broker() {
 #[test]
 #[ignore = "slow; `.ci/full toolkit_sim` runs it"]
 fn pause_at_any_second_admits_no_rejecting_leader_of_one_partition() {
-    // From its election on, the partition receives no record with or without a pause.
-    pause_at_each_second(1, SECOND);
+    pause_at_each_second(1);
 }
 
 #[test]
 #[ignore = "slow; `.ci/full toolkit_sim` runs it"]
 fn pause_at_any_second_admits_no_rejecting_leader_of_two_partitions() {
-    // The same holds for the broker's second partition, which is elected 10 s after the first.
-    pause_at_each_second(4, 13 * SECOND);
+    pause_at_each_second(4);
 }
 
 #[test]
@@ -81,9 +80,9 @@ fn pause_after_an_interruption_admits_no_rejecting_broker() {
 #[test]
 fn pause_after_an_interrupted_search_of_a_roll_admits_no_rejecting_broker() {
     let [_, _, _, mut roll, ..] = rejecting_brokers(1);
-    let after_settling = Timeline::of(&roll).election - SECOND;
-    close_port(&mut roll, after_settling, 13);
-    assert_refusal(&roll, Timeline::of(&roll).election - WATCH - SECOND);
+    let search = Timeline::of(&roll).first_election - SECOND;
+    close_port(&mut roll, search, 13);
+    assert_refusal(&roll, Timeline::of(&roll).first_election - SECOND);
 }
 
 #[test]
@@ -105,9 +104,11 @@ fn interrupted_search_elects_no_unreachable_broker() {
 
 #[test]
 fn interrupted_search_is_repeated_for_a_healthy_broker() {
+    // The search lasts until the port closes, because the producer pauses.
     let mut scenario = election(true);
-    let start = Timeline::of(&scenario).election - WATCH / 2;
+    let start = START + SECOND;
     scenario.cluster.defect = None;
+    scenario.cluster.producer_pause = START - SECOND..start + SECOND;
     scenario.inject(Fault::ClosedPort, 1, start, 3);
 
     let report = scenario.pass(0);
@@ -123,7 +124,7 @@ fn write_seen_during_a_copy_counts() {
     let scenario = reassignment(Placement::Replace(BrokerId(1)));
     assert_refusal(
         &scenario,
-        Timeline::of(&scenario).election - WATCH - 2 * SECOND,
+        Timeline::of(&scenario).first_election - 2 * SECOND,
     );
 }
 
@@ -132,14 +133,14 @@ fn write_seen_beside_an_idle_leader_counts() {
     let scenario = idle_leader();
     assert_refusal(
         &scenario,
-        Timeline::of(&scenario).election - WATCH - 2 * SECOND,
+        Timeline::of(&scenario).first_election - 2 * SECOND,
     );
 }
 
 #[test]
 fn failed_read_does_not_spare_an_idle_leader_its_trial() {
     let scenario = idle_leader();
-    let before_search = Timeline::of(&scenario).election - WATCH - 2 * SECOND;
+    let before_search = Timeline::of(&scenario).first_election - 2 * SECOND;
     assert_no_admission(&scenario, before_search, 13);
 }
 
@@ -147,8 +148,8 @@ fn failed_read_does_not_spare_an_idle_leader_its_trial() {
 fn steady_offset_commits_do_not_replace_a_paused_producer() {
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    // The pause includes the end of the watch, or has ended before it.
-    for (factor, offset) in [(3, 7 * SECOND), (2, 2 * SECOND)] {
+    // The pause covers the search for the first partition, or begins during its trial.
+    for (factor, pause_start) in [(3, START - SECOND), (2, START + 2 * SECOND)] {
         let mut scenario = election(true);
         let mut offsets = scenario.cluster.topics[0].clone();
         offsets.name = OFFSETS_TOPIC.to_owned();
@@ -160,7 +161,7 @@ fn steady_offset_commits_do_not_replace_a_paused_producer() {
         topic.traffic = Traffic::Bursty {
             burst: HOUR,
             pause: PAUSE,
-            phase: HOUR - START - offset,
+            phase: HOUR - pause_start,
         };
 
         let report = simulate(0, |_| scenario);
@@ -172,16 +173,16 @@ fn steady_offset_commits_do_not_replace_a_paused_producer() {
 }
 
 #[test]
-fn only_unsteady_traffic_delays_a_healthy_broker() {
+fn healthy_broker_is_elected_at_the_first_write() {
     let light = Traffic::Bursty {
         burst: 2 * SECOND,
         pause: 4 * SECOND,
         phase: Duration::ZERO,
     };
     for (traffic, result, max_seconds) in [
-        (Traffic::Idle, "untested", 4),
-        (Traffic::Steady, "passed", 12),
-        (light, "passed", 28),
+        (Traffic::Idle, "untested", 3),
+        (Traffic::Steady, "passed", 1),
+        (light, "passed", 1),
     ] {
         let mut scenario = election(true);
         scenario.cluster.defect = None;
@@ -198,6 +199,8 @@ fn only_unsteady_traffic_delays_a_healthy_broker() {
 struct Timeline {
     /// By this time, klamm has seen a partition grow.
     first_write: Duration,
+    first_election: Duration,
+    /// The election for the steady partition.
     election: Duration,
 }
 
@@ -211,14 +214,16 @@ impl Timeline {
             .rfind(|step| step.kind == StepKind::Start && step.at + WATCH < verdict)
             .expect("a command has started");
 
-        let election = election_after(&report, command.at, scenario);
+        let first_election = election_after(&report, command.at, scenario);
+        let election = election_after(&report, first_election + WATCH, scenario);
         let first_write = match scenario.command {
             // A reassignment compares the log sizes from its first round on.
             Command::Reassign(_) => command.at + SECOND,
-            _ => election - WATCH,
+            _ => first_election,
         };
         Self {
             first_write,
+            first_election,
             election,
         }
     }
@@ -235,12 +240,13 @@ fn election_after(report: &Report, start: Duration, scenario: &Scenario) -> Dura
         .at
 }
 
-/// Tries each second from the first write that klamm sees, until some time `after_election`.
-fn pause_at_each_second(partitions: i32, after_election: Duration) {
+/// Tries each second from the first write that klamm sees, until the last election. From then on,
+/// the partitions receive no record with or without a pause.
+fn pause_at_each_second(partitions: i32) {
     for scenario in rejecting_brokers(partitions) {
         let times = Timeline::of(&scenario);
         let mut start = times.first_write;
-        while start < times.election + after_election {
+        while start < times.election + SECOND {
             assert_refusal(&scenario, start);
             start += SECOND;
         }

@@ -1,0 +1,112 @@
+//! Light traffic must fail no healthy broker, and hide no broker that rejects its producers.
+
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use crate::fault::BadChange;
+use crate::report::Milestone::Admission;
+use crate::scenario::{Command, ElectSpec, START, Scenario};
+use crate::traffic::Traffic;
+use crate::{Report, simulate};
+
+const SECOND: Duration = Duration::from_secs(1);
+const PARTITIONS: usize = 1_000;
+
+/// Returns an election without a plan file, in which broker 1 is to lead a partition for each
+/// element of `traffic`.
+fn election(traffic: impl IntoIterator<Item = Traffic>) -> Scenario {
+    let spec = ElectSpec {
+        runs: 1,
+        has_plan: false,
+    };
+    let mut scenario = Scenario::new(Command::Elect(spec), &[1], &[]);
+    scenario.cluster.returned = Some(BrokerId(1));
+    for traffic in traffic {
+        scenario.cluster.add_partitions(&[1], traffic);
+    }
+    scenario
+}
+
+/// Runs the election of a healthy broker. Each partition receives a record every `seconds` on
+/// average.
+fn elect_under_random_traffic(seconds: u32, seed: u64) -> Report {
+    simulate(seed, |rng| {
+        let random = || Traffic::Random {
+            interval: seconds * SECOND,
+            seed: rng.u64(..),
+        };
+        election(std::iter::repeat_with(random).take(PARTITIONS))
+    })
+}
+
+/// One record every `seconds`, of which one comes just after the command has started.
+fn periodic(seconds: u32) -> Traffic {
+    let burst = SECOND / 10;
+    let period = seconds * SECOND;
+    Traffic::Bursty {
+        burst,
+        pause: period - burst,
+        phase: 60 * period - START - SECOND,
+    }
+}
+
+#[test]
+fn random_traffic_fails_no_healthy_broker() {
+    for (seconds, result) in [(5, "passed"), (600, "untested")] {
+        let report = elect_under_random_traffic(seconds, 0);
+        assert!(report.has_passed(), "{report}");
+        assert_eq!(report.count(Admission(result)), 1, "{report}");
+    }
+}
+
+#[test]
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn random_traffic_fails_under_one_percent_of_the_trials_at_any_rate() {
+    const RUNS: u64 = 200;
+
+    // A shorter interval leaves no minute of silence, and a longer one no steady partition.
+    for seconds in [5, 10, 20, 30, 45, 60, 120, 600] {
+        let mut total = Report::default();
+        for seed in 0..RUNS {
+            total.add(elect_under_random_traffic(seconds, seed));
+        }
+
+        let [passed, untested] = ["passed", "untested"].map(|name| total.count(Admission(name)));
+        let refused = total.count(Admission("failed")) + total.count(Admission("deferred"));
+        println!("every {seconds} s: {passed} passed, {untested} untested, {refused} refused");
+        assert!(passed + untested >= RUNS - refused, "{total}");
+        assert!(100 * refused < RUNS, "every {seconds} s: {total}");
+    }
+}
+
+#[test]
+fn producer_that_writes_every_ten_seconds_fails_a_rejecting_broker() {
+    for (partitions, evidence) in [(1, "for 60 s"), (3, "; neither has t2-0")] {
+        let mut scenario = election(vec![periodic(10); partitions]);
+        scenario.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+
+        let report = simulate(0, |_| scenario);
+        let trace = report.trace.join("\n");
+        assert!(report.has_passed(), "{trace}\n{report}");
+        assert_eq!(report.count(Admission("failed")), 1, "{trace}");
+        assert!(report.time_of(evidence).is_some(), "{trace}");
+    }
+}
+
+#[test]
+fn late_record_passes_while_another_partition_is_proven() {
+    // The first partition is the last of those that grow together.
+    let report = election([periodic(8), periodic(25)]).pass(0);
+    assert!(report.time_of("its followers replicate t1-0").is_some());
+    assert_eq!(report.time_of("AlterPartitionReassignments"), None);
+}
+
+#[test]
+fn finished_job_fails_no_broker() {
+    for partitions in [1, 3] {
+        let mut scenario = election(vec![Traffic::Ending(START + SECOND); partitions]);
+        scenario.cluster.discovery_time = 2 * SECOND;
+        assert_eq!(scenario.pass(0).count(Admission("untested")), 1);
+    }
+}
