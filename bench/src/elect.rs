@@ -4,17 +4,21 @@
 //! Each size and backoff has its own cluster, on which the methods take turns. Only the return is
 //! measured: on the way out, two brokers share the work, and neither has other traffic.
 //!
-//! With the default backoff, `--check` allows `--pace` 1.5 times the peer's slow sends. Under the
+//! With the default backoff, `--check` allows `klamm elect` 1.5 times the peer's slow sends. Under the
 //! large load, it also allows half the longest send, a third of the delay, and 45 s. With 50 ms,
 //! the longest send must be under 0.5 s, and under the large load a tenth of the peer's. No move
 //! may skip a partition.
 //!
-//! With 50 ms and the large load, `roll --drain` may have a third of the longest send of
-//! `--no-pace`, apart from the starts. On evenly loaded brokers with 50 ms, it may have a fifth of
+//! With 50 ms and the large load, `klamm roll` may have a third of the longest send of
+//! `--no-drain --no-pace`, apart from the starts. On evenly loaded brokers with 50 ms, it may have a fifth of
 //! a script's, and take 200 s.
 //!
 //! The `drain` and `skewed` scenarios measure both directions, as a drain and its restore. In
 //! `skewed` with 50 ms, their longest send may be a fifth of the unpaced commands'.
+//!
+//! In `restart`, the broker needs a trial. With 50 ms, `--no-pace` must be faster than Apache
+//! Kafka's tool. With the default backoff, it may take twice as long as the prototype, and the bare
+//! command four times.
 
 mod clients;
 mod cluster;
@@ -28,6 +32,7 @@ mod method;
 mod namespace;
 pub(crate) mod reassign;
 pub(crate) mod rebalance;
+mod restart;
 mod roll;
 mod secured;
 mod setup;
@@ -98,18 +103,21 @@ pub(crate) struct Options {
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Scenario {
-    /// `klamm elect --pace`; the peer is `klamm elect`
+    /// `klamm elect`; the peer is `klamm elect --no-pace`
     Tools,
-    /// A whole `klamm roll`, with and without `--drain`; the peer is `klamm roll --no-pace`
+    /// `klamm elect` with the trial of a broker that leads nothing; the peer is the prototype, or
+    /// Apache Kafka's tool with a backoff of 50 ms
+    Restart,
+    /// A whole `klamm roll`, with and without `--no-drain`; the peer also has `--no-pace`
     Roll,
-    /// `klamm roll --drain` on evenly loaded brokers; the peer is a plain restart script
+    /// `klamm roll` on evenly loaded brokers; the peer is a plain restart script
     EvenRoll,
     /// A paced drain and restore of 200 written leaders; the peer is --baseline
     Drain,
     /// A paced drain and restore of mostly quiet partitions; the peers are the unpaced commands
     /// for the sends, and --baseline for the time
     Skewed,
-    /// The CPU time of `klamm elect --pace` on klamm's brokers, without clients
+    /// The CPU time of `klamm elect` on klamm's brokers, without clients
     Cpu,
     /// The time and memory of `klamm elect` and Apache Kafka's tool over SASL_SSL, without clients
     Secured,
@@ -119,12 +127,13 @@ impl Options {
     /// Returns the methods to measure, and their peer.
     fn methods(&self) -> Result<(Vec<Method>, Method)> {
         use Method::{
-            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Script,
-            Unpaced, UnpacedDrain, UnpacedRoll,
+            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Prototype,
+            Script, Unpaced, UnpacedDrain, UnpacedRoll,
         };
 
         let (peer, defaults, others): (_, &[Method], &[Method]) = match self.scenario {
             Scenario::Tools => (Unpaced, &[Unpaced, Paced], &[Apache, Idle]),
+            Scenario::Restart => (Prototype, &[Apache, Prototype, Unpaced, Paced], &[]),
             Scenario::Roll => (UnpacedRoll, &[UnpacedRoll, PacedRoll, DrainedRoll], &[]),
             Scenario::EvenRoll => (Script, &[Script, DrainedRoll], &[PacedRoll, UnpacedRoll]),
             Scenario::Drain => (BaselineDrain, &[PacedDrain], &[Idle, UnpacedDrain]),
@@ -158,9 +167,12 @@ impl Options {
         }
         let leaders = self.leaders.unwrap_or(1_000);
         match self.scenario {
-            Scenario::EvenRoll | Scenario::Drain | Scenario::Skewed if !self.size.is_empty() => {
+            Scenario::Restart | Scenario::EvenRoll | Scenario::Drain | Scenario::Skewed
+                if !self.size.is_empty() =>
+            {
                 Err("--size: this scenario has its own load".into())
             }
+            Scenario::Restart => Ok(vec![Size::Restarted]),
             Scenario::EvenRoll => Ok(vec![Size::Even]),
             Scenario::Drain => {
                 let delays: &[u16] = match &self.fsync[..] {
@@ -190,6 +202,9 @@ fn parse_leaders(text: &str) -> std::result::Result<u16, &'static str> {
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     let (sizes, (methods, peer)) = (options.sizes()?, options.methods()?);
+    if options.kill && options.scenario == Scenario::Restart {
+        return Err("--kill is not part of the `restart` scenario".into());
+    }
     if let Some(path) = options.baseline.as_ref().filter(|it| !it.is_file()) {
         return Err(format!("--baseline: {} is not a file", path.display()).into());
     }
@@ -206,6 +221,10 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
                 backoff,
                 fetch_wait_ms: options.fetch_wait,
                 real_disk: options.real_disk,
+            };
+            let peer = match (size, backoff) {
+                (Size::Restarted, Backoff::Short) => Method::Apache,
+                _ => peer,
             };
             compare(options, setup, &methods, peer, report)?;
         }
@@ -224,7 +243,9 @@ fn compare(
     let start = Instant::now();
     let log = |text: &str| eprintln!("[{:4} s] {text}", start.elapsed().as_secs());
     log(&format!("{setup}: starting"));
-    let mut testbed = Testbed::start(setup, options.java_only, options.baseline.clone())?;
+    // A transaction coordinator would be a partition that the restarted broker leads.
+    let java_only = options.java_only || setup.size == Size::Restarted;
+    let mut testbed = Testbed::start(setup, java_only, options.baseline.clone())?;
     if setup.size != Size::Even {
         log("warming up");
         testbed.warm_up()?;
@@ -252,5 +273,10 @@ fn compare(
         "read back {records} records; no acks=all record failed or was lost"
     ));
     figures::add_rows(setup, &samples, peer, report);
+
+    if setup.size == Size::Restarted {
+        drop(testbed.clients);
+        restart::measure_idle(&testbed.cluster, setup, options.samples.get(), report)?;
+    }
     Ok(())
 }

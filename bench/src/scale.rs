@@ -60,7 +60,7 @@ enum Scenario {
     Check,
     /// `drain` of one broker, at the same sizes
     Drain,
-    /// `elect --pace` of one broker's partitions, at the same sizes
+    /// `elect` of one broker's partitions, at the same sizes
     Elect,
     /// Like `elect`, with a fetch backoff of 50 ms, and 3,000 and 30,000 partitions
     ElectShort,
@@ -162,7 +162,7 @@ impl Runner<'_> {
         let result = command.measure(binary, spec, arguments).and_then(|cost| {
             // A baseline may be a release that compares no logs.
             if binary == klamm_harness::binary() {
-                command.verify_lookups(cost.lookups, arguments)?;
+                command.verify_lookups(cost.lookups)?;
             }
             Ok(cost)
         });

@@ -24,7 +24,7 @@ const BROKERS: u32 = 3;
 const SAMPLES: usize = 5;
 /// The time until the first segments have expired.
 const WARM_UP: Duration = Duration::from_secs(12);
-const BALANCE: [&str; 5] = ["--weight", "bytes", "--sample=10s", "--pace", "--strict"];
+const BALANCE: [&str; 4] = ["--weight", "bytes", "--sample=10s", "--strict"];
 
 pub(crate) fn run(report: &mut Report) -> Result<()> {
     let testbed = Testbed::start()?;

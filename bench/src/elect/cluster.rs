@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use klamm_client::{Admin, Bootstrap, ClientConfig, ServerAddress, TopicPartition};
-use klamm_harness::{Nodes, Spec, create_topics, new_topic, reassign};
+use klamm_client::{Admin, Bootstrap, ClientConfig, ElectionType, ServerAddress, TopicPartition};
+use klamm_harness::{Nodes, Spec, create_topics, elect_all, new_topic, reassign};
 use klamm_protocol::messages::metadata::{
     MetadataResponse, MetadataResponsePartition as Partition,
 };
@@ -34,7 +34,7 @@ pub(super) enum Direction {
 pub(super) struct Cluster {
     pub(super) nodes: Nodes,
     pub(super) partitions: u16,
-    runtime: Runtime,
+    pub(super) runtime: Runtime,
 }
 
 impl Direction {
@@ -95,6 +95,22 @@ impl Cluster {
         })
     }
 
+    /// Sends the raw election of all preferred leaders.
+    pub(super) fn elect_all(&self) -> Result<()> {
+        let admin = self.admin()?;
+        self.runtime
+            .block_on(elect_all(&admin, ElectionType::Preferred))?;
+        Ok(())
+    }
+
+    /// Leaves every partition in need of an election.
+    pub(super) fn move_leaders_away(&self) -> Result<()> {
+        self.reorder(Direction::Away)?;
+        self.elect_all()?;
+        self.wait_for_preferred_leaders()?;
+        self.reorder(Direction::Back)
+    }
+
     pub(super) fn wait_for_preferred_leaders(&self) -> Result<()> {
         self.wait_for_partitions("preferred leaders and full ISRs", |it| {
             it.isr_nodes.len() == BROKERS.len() && it.leader_id == it.replica_nodes[0]
@@ -130,7 +146,7 @@ impl Cluster {
         }
     }
 
-    fn admin(&self) -> Result<Admin> {
+    pub(super) fn admin(&self) -> Result<Admin> {
         let brokers = ServerAddress::parse_list(&self.nodes.bootstrap())?;
         let mut config = ClientConfig::new(Bootstrap::Brokers(brokers));
         config.default_api_timeout = TIMEOUT;

@@ -18,7 +18,7 @@ pub(super) fn run(sizes: &[NonZeroU16], report: &mut Report) -> Result<()> {
         let spec = BROKERS.iter().fold(spec, |it, &id| it.broker(id, klamm()));
         let cluster = Cluster::start(spec, moves, Direction::Back, &[])?;
         cluster.reorder(Direction::Away)?;
-        let sample = elect(&cluster.nodes, &process::klamm_tool("elect"), &["--pace"])?;
+        let sample = elect(&cluster.nodes, &process::klamm_tool("elect"), &[])?;
         cluster.wait_for_preferred_leaders()?;
 
         let cost = sample.cpu_milliseconds * 1e3 / f64::from(moves);

@@ -86,12 +86,16 @@ impl Figure {
     fn target(self, method: Method, setup: Setup) -> Target {
         use Backoff::{Default, Short};
         use Method::{DrainedRoll, Paced, PacedDrain, Unpaced};
-        use Size::{Even, Large, Skewed};
+        use Size::{Even, Large, Restarted, Skewed};
 
         match (method, self, setup.backoff, setup.size) {
             (_, Self::Skipped, ..) => Target::most(0.0),
             (Unpaced, Self::Memory, ..) => Target::most(32.0),
             _ if setup.real_disk => Target::NONE,
+            (Unpaced, Self::Time, Short, Restarted) => Target::ratio(1.0),
+            (Unpaced, Self::Time, Default, Restarted) => Target::ratio(1.0 / 2.0),
+            (Paced, Self::Time, Default, Restarted) => Target::ratio(1.0 / 4.0),
+            (.., Restarted) => Target::NONE,
             (Paced, Self::Slow, Default, _) => Target::ratio(1.0 / 1.5),
             (Paced, Self::Longest, Default, Large) => Target::ratio(2.0),
             (Paced, Self::Delay, Default, Large) => Target::ratio(3.0),

@@ -9,25 +9,27 @@ use crate::process::{self, Sample};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(super) enum Method {
-    /// `klamm elect --pace`
-    Paced,
     /// `klamm elect`
+    Paced,
+    /// `klamm elect --no-pace`
     Unpaced,
     /// Apache Kafka's tool
     Apache,
-    /// `klamm roll --drain`
-    DrainedRoll,
+    /// klamm's comparison and a minimal trial, without pacing, listener probe or postcondition
+    Prototype,
     /// `klamm roll`
+    DrainedRoll,
+    /// `klamm roll --no-drain`
     PacedRoll,
-    /// `klamm roll --no-pace`
+    /// `klamm roll --no-drain --no-pace`
     UnpacedRoll,
     /// Restart each broker, wait for the ISRs, and elect all its leaders at once
     Script,
-    /// `klamm drain --pace` and `klamm restore --pace`
+    /// `klamm drain` and `klamm restore`
     PacedDrain,
     /// The same commands of the binary that --baseline names
     BaselineDrain,
-    /// `klamm drain` and `klamm restore`
+    /// `klamm drain --no-pace` and `klamm restore --no-pace`
     UnpacedDrain,
     /// No election
     Idle,
@@ -36,19 +38,23 @@ pub(super) enum Method {
 impl Method {
     /// Whether the method needs the leaders to be away from their preferred broker.
     pub(super) fn is_election(self) -> bool {
-        matches!(self, Self::Paced | Self::Unpaced | Self::Apache)
+        matches!(
+            self,
+            Self::Paced | Self::Unpaced | Self::Apache | Self::Prototype
+        )
     }
 }
 
 impl fmt::Display for Method {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Paced => "`klamm elect --pace`",
-            Self::Unpaced => "`klamm elect`",
+            Self::Paced => "`klamm elect`",
+            Self::Unpaced => "`klamm elect --no-pace`",
             Self::Apache => "Apache Kafka's tool",
-            Self::DrainedRoll => "`klamm roll --drain`",
-            Self::PacedRoll => "`klamm roll`",
-            Self::UnpacedRoll => "`klamm roll --no-pace`",
+            Self::Prototype => "the prototype",
+            Self::DrainedRoll => "`klamm roll`",
+            Self::PacedRoll => "`klamm roll --no-drain`",
+            Self::UnpacedRoll => "`klamm roll --no-drain --no-pace`",
             Self::Script => "restart script",
             Self::PacedDrain => "paced drain and restore",
             Self::BaselineDrain => "the baseline's paced drain and restore",

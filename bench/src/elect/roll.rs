@@ -8,7 +8,6 @@ use klamm_harness::Nodes;
 
 use super::clients::Clients;
 use super::cluster::{BROKERS, Cluster};
-use super::method::elect;
 use crate::Result;
 use crate::events::now_ms;
 use crate::process::{self, Sample, klamm_tool};
@@ -40,7 +39,7 @@ pub(super) fn run_script(cluster: &Cluster) -> Result<()> {
         cluster.nodes.stop(id);
         cluster.nodes.restart(id);
         cluster.wait_for_full_isrs()?;
-        elect(&cluster.nodes, &klamm_tool("elect"), &[])?;
+        cluster.elect_all()?;
         thread::sleep(SCRIPT_PAUSE);
     }
     Ok(())

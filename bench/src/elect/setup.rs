@@ -38,6 +38,9 @@ pub(super) enum Size {
     Small,
     /// 400 leaders, 800 records/s, 5 ms per fsync
     Large,
+    /// Like `Small`, but the preferred broker leads no other partition
+    #[value(skip)]
+    Restarted,
     /// 200 leaders on each broker, 600 records/s, 5 ms per fsync, and no background application
     #[value(skip)]
     Even,
@@ -88,6 +91,9 @@ impl Setup {
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} leaders", self.size.leaders())?;
+        if self.size == Size::Restarted {
+            f.write_str(" of a restarted broker")?;
+        }
         if let Size::Skewed { leaders, quiet } = self.size {
             let traffic = match quiet {
                 Quiet::Idle => "idle",
@@ -112,7 +118,7 @@ impl fmt::Display for Setup {
 impl Size {
     pub(super) fn leaders(self) -> u16 {
         match self {
-            Self::Small => 100,
+            Self::Small | Self::Restarted => 100,
             Self::Large => 400,
             Self::Even => 600,
             Self::Skewed { leaders, .. } => leaders,
@@ -141,7 +147,7 @@ impl Size {
 
     pub(super) fn records_per_second(self) -> u16 {
         match self {
-            Self::Small => 500,
+            Self::Small | Self::Restarted => 500,
             Self::Large => 800,
             Self::Even | Self::Written { .. } => 600,
             Self::Skewed { .. } => self.written(),
@@ -153,14 +159,14 @@ impl Size {
     pub(super) fn background_load(self) -> Option<[u16; 2]> {
         match self {
             Self::Small | Self::Large => Some([1, 250]),
-            Self::Even => None,
+            Self::Even | Self::Restarted => None,
             Self::Skewed { .. } | Self::Written { .. } => Some([3, 3]),
         }
     }
 
     pub(super) fn fsync_delay(self) -> Duration {
         Duration::from_millis(match self {
-            Self::Small => 2,
+            Self::Small | Self::Restarted => 2,
             Self::Large | Self::Even | Self::Skewed { .. } => 5,
             Self::Written { fsync_ms } => fsync_ms.into(),
         })

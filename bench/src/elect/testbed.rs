@@ -13,6 +13,7 @@ use super::figures::{Figure, Sample, TOLERATED_MS};
 use super::ledger::{ACKS_ONE, CLIENT_NAMES};
 use super::logs::{Logs, count_backoffs};
 use super::method::{Method, elect};
+use super::restart;
 use super::roll::{self, Phase};
 use super::setup::{Setup, Size};
 use crate::Result;
@@ -37,13 +38,14 @@ impl Testbed {
     pub(super) fn start(setup: Setup, java_only: bool, baseline: Option<PathBuf>) -> Result<Self> {
         let [background, _] = setup.size.background_load().unwrap_or([1, 0]);
         let fixed_topics = [(BACKGROUND_TOPIC, background), ("__transaction_state", 1)];
-        let layout = match setup.size {
+        let (layout, fixed_topics) = match setup.size {
             Size::Small | Size::Large | Size::Skewed { .. } | Size::Written { .. } => {
-                Direction::Back
+                (Direction::Back, &fixed_topics[..])
             }
-            Size::Even => Direction::Spread,
+            Size::Even => (Direction::Spread, &fixed_topics[..]),
+            Size::Restarted => (Direction::Away, &[][..]),
         };
-        let cluster = Cluster::start(setup.spec(), setup.size.leaders(), layout, &fixed_topics)?;
+        let cluster = Cluster::start(setup.spec(), setup.size.leaders(), layout, fixed_topics)?;
         let mut clients = Clients::start(&cluster.nodes, setup.size, java_only)?;
         clients.recover()?;
         Ok(Self {
@@ -58,7 +60,12 @@ impl Testbed {
     pub(super) fn warm_up(&mut self) -> Result<()> {
         for _ in 0..WARM_UP_ROUNDS {
             self.move_leaders_away()?;
-            self.elect_preferred_leaders()?;
+            if self.setup.size == Size::Restarted {
+                restart::require_trial(&self.cluster)?;
+            } else {
+                self.cluster.elect_all()?;
+            }
+            self.cluster.wait_for_preferred_leaders()?;
             self.clients.recover()?;
         }
         Ok(())
@@ -122,12 +129,13 @@ impl Testbed {
             _ => roll::run_in_phases(cluster, &mut self.clients, flags, phases),
         };
         let command = match method {
-            Method::Paced => elect(nodes, &klamm_tool("elect"), &["--pace"])?,
-            Method::Unpaced => elect(nodes, &klamm_tool("elect"), &[])?,
+            Method::Paced => elect(nodes, &klamm_tool("elect"), &[])?,
+            Method::Unpaced => elect(nodes, &klamm_tool("elect"), &["--no-pace"])?,
             Method::Apache => elect(nodes, &apache_tool(), &[])?,
-            Method::DrainedRoll => roll(&["--drain"])?,
-            Method::PacedRoll => roll(&[])?,
-            Method::UnpacedRoll => roll(&["--no-pace"])?,
+            Method::Prototype => return Ok(vec![(Figure::Time, restart::run_prototype(cluster)?)]),
+            Method::DrainedRoll => roll(&[])?,
+            Method::PacedRoll => roll(&["--no-drain"])?,
+            Method::UnpacedRoll => roll(&["--no-drain", "--no-pace"])?,
             Method::Script => {
                 let start = now_ms();
                 roll::run_script(cluster)?;
@@ -158,15 +166,8 @@ impl Testbed {
     /// Leaves every partition in need of an election. To save time, fsyncs are not delayed.
     fn move_leaders_away(&mut self) -> Result<()> {
         self.delay_fsyncs(Duration::ZERO);
-        self.cluster.reorder(Direction::Away)?;
-        self.elect_preferred_leaders()?;
-        self.cluster.reorder(Direction::Back)?;
+        self.cluster.move_leaders_away()?;
         self.clients.recover().map(drop)
-    }
-
-    fn elect_preferred_leaders(&self) -> Result<()> {
-        elect(&self.cluster.nodes, &klamm_tool("elect"), &[])?;
-        self.cluster.wait_for_preferred_leaders()
     }
 
     fn delay_fsyncs(&self, delay: Duration) {

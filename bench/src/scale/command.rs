@@ -99,6 +99,10 @@ impl Command {
         words.extend(self.arguments(spec, &plan, &restarts));
         words.extend(["--bootstrap-server".to_owned(), mock.address(spec.brokers)]);
         words.extend_from_slice(extra);
+        // `drain` has its own scenario. A baseline may be a release that drains only on request.
+        if matches!(self, Self::Roll(_)) && binary == klamm_harness::binary() {
+            words.push("--no-drain".to_owned());
+        }
 
         let cpu_before = usage::cpu_time(std::process::id())?;
         let (process, phases) = thread::scope(|scope| {
@@ -196,14 +200,11 @@ impl Command {
     }
 
     /// Checks the number of `lookups` by timestamp, each of which reads a segment on a real broker.
-    /// A check must send none, and a paced or strict move needs them to compare the logs.
-    pub(super) fn verify_lookups(self, lookups: usize, extra: &[String]) -> Result<()> {
+    /// A check must send none, and a move needs them to compare the logs.
+    pub(super) fn verify_lookups(self, lookups: usize) -> Result<()> {
         let compares_logs = match self {
             Self::Check | Self::Ready | Self::Generate | Self::Rebalance | Self::Traffic => false,
-            Self::Drain | Self::Balance => extra
-                .iter()
-                .any(|flag| flag == "--pace" || flag == "--strict"),
-            Self::Elect | Self::Roll(_) => true,
+            Self::Drain | Self::Balance | Self::Elect | Self::Roll(_) => true,
         };
 
         match (compares_logs, lookups) {

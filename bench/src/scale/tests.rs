@@ -61,17 +61,15 @@ fn balance_without_an_effect_fails() {
 }
 
 #[test]
-fn only_paced_or_strict_moves_look_up_timestamps() {
-    let strict = ["--strict".to_owned()];
-    for (command, extra, compares_logs) in [
-        (Command::Check, &[][..], false),
-        (Command::Ready, &[], false),
-        (Command::Drain, &[], false),
-        (Command::Drain, &strict, true),
-        (Command::Elect, &[], true),
+fn only_moves_look_up_timestamps() {
+    for (command, compares_logs) in [
+        (Command::Check, false),
+        (Command::Ready, false),
+        (Command::Drain, true),
+        (Command::Elect, true),
     ] {
-        assert_eq!(command.verify_lookups(1, extra).is_ok(), compares_logs);
-        assert_eq!(command.verify_lookups(0, extra).is_err(), compares_logs);
+        assert_eq!(command.verify_lookups(1).is_ok(), compares_logs);
+        assert_eq!(command.verify_lookups(0).is_err(), compares_logs);
     }
 }
 
