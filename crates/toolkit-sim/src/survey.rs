@@ -25,6 +25,8 @@ pub enum Producers {
     LongPauses,
     /// They end within the roll's first 100 s.
     Ending,
+    /// They write at random, on average every 1 to 60 s.
+    Random,
 }
 
 /// The rolls with one kind of producers.
@@ -38,11 +40,12 @@ pub struct Survey {
 
 impl Producers {
     /// All kinds.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::Steady,
         Self::ShortPauses,
         Self::LongPauses,
         Self::Ending,
+        Self::Random,
     ];
 
     /// Runs one roll for each seed.
@@ -69,6 +72,10 @@ impl Producers {
             Self::ShortPauses => bursts(rng, 1..50),
             Self::LongPauses => bursts(rng, 60..300),
             Self::Ending => Traffic::Ending(START + seconds(rng, 0..100)),
+            Self::Random => Traffic::Random {
+                interval: seconds(rng, 1..60),
+                seed: rng.u64(..),
+            },
         };
         roll
     }

@@ -22,7 +22,7 @@ use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
 use crate::leadership::AdmissionResult;
 use crate::leadership::admission::{
-    Candidate, Command, Doubt, DrainRecord, Progress, TrafficWatch, Trial, admit, incoming,
+    Candidate, Command, Doubt, DrainRecord, Progress, Trial, admit, incoming,
 };
 
 /// The limits of the silence after which a hurried roll takes partitions for idle.
