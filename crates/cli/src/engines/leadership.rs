@@ -19,8 +19,8 @@ use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
 pub(crate) use admission::{
-    AdmissionRow, Trials, caveats, harm, note_untested, proven_leaders, refusal_problem, repair,
-    untested, warn_about_preview, warnings,
+    AdmissionRow, Trials, caveats, drain_args, harm, note_untested, proven_leaders,
+    refusal_problem, repair, untested, warn_about_preview, warnings,
 };
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
 pub(crate) use journal::{Journal, open_problem, overwrite_problem, save_problem};

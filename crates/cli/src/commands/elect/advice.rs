@@ -1,6 +1,8 @@
 use std::path::Path;
 
-use klamm_client::leadership::{Admission, LeadershipError, Outcome};
+use klamm_client::leadership::{
+    Admission, AdmissionResult, AdmissionStep, LeadershipError, Outcome,
+};
 use klamm_client::{ClientError, ElectLeadersError};
 use klamm_plan::{BrokerId, Cluster, Obstacle, Partition, Plan};
 
@@ -8,7 +10,8 @@ use super::args::ElectionType;
 use super::failure::Failure;
 use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{
-    Drain, Procedure, not_serving_advice, obstacle_advice, refusal_problem, repair, stall_advice,
+    Drain, Procedure, drain_args, not_serving_advice, obstacle_advice, refusal_problem, repair,
+    stall_advice,
 };
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -139,6 +142,26 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
         }
         _ => problem,
     }
+}
+
+/// Explains a refusal by an election without a plan file, which drains no broker itself.
+pub(crate) fn unrecorded_problem(refusal: &Admission, cluster: &Cluster) -> Problem {
+    let problem = refusal_problem(refusal, cluster);
+    if refusal.result != AdmissionResult::Failed || refusal.stranded.is_some() {
+        return problem;
+    }
+
+    let loss = match refusal.step {
+        Some(AdmissionStep::Replication) => ", which loses the acks=1 records that it accepted",
+        _ => "",
+    };
+    let next = format!(
+        "klamm has taken the broker's trial back{loss}. Drain the broker, or Kafka's automatic \
+         rebalancer can elect it. Then {}, and restore it",
+        repair(refusal)
+    );
+    let drain = command::klamm(&drain_args(refusal.broker));
+    problem.next(next).commands(vec![drain])
 }
 
 /// Explains a refusal by an election that has `plan` in its file at `path`.

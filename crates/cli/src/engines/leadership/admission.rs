@@ -64,11 +64,8 @@ impl<'a> Trials<'a> {
 
     /// Shows an event of the run.
     pub(crate) fn show(&self, event: Event, progress: &mut Progress<'a>) {
-        match event {
-            Event::Trial { .. } | Event::TrialEnded => {
-                self.set_running(event != Event::TrialEnded);
-            }
-            _ => {}
+        if matches!(event, Event::Trial { .. } | Event::TrialEnded) {
+            self.set_running(event != Event::TrialEnded);
         }
         progress.update(event);
     }
@@ -315,6 +312,6 @@ pub(crate) fn repair(admission: &Admission) -> &'static str {
     }
 }
 
-fn drain_args(broker: BrokerId) -> String {
+pub(crate) fn drain_args(broker: BrokerId) -> String {
     format!("drain {broker} --plan drain-{broker}.json")
 }

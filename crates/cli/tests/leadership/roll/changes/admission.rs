@@ -72,7 +72,7 @@ async fn failed_broker_stays_drained_until_its_repair() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn election_without_a_plan_prints_the_drain() {
+async fn election_without_a_plan_takes_its_trial_back_and_prints_the_drain() {
     let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
     let (admin, servers) = (c.create_topic().await, c.servers());
     let orders =
@@ -81,8 +81,12 @@ async fn election_without_a_plan_prints_the_drain() {
     c.restart_first(&admin, Change::ClosedPort).await;
     let commands = async {
         let elect = format!("{ELECT} --bootstrap-server {servers}");
-        let text = c.expect(&elect, 1, "urgent: drain the broker").await;
+        let text = c
+            .expect(&elect, 1, "has taken the broker's trial back")
+            .await;
         assert_eq!(orders().await, before);
+        let leaders = usable_cluster(&admin).await.leader_counts();
+        assert_eq!(leaders[&BrokerId(1)], 0);
         c.expect(text.lines().last().unwrap(), 0, "").await;
     };
     let ((), failed_writes) = under_load(config(&servers), 3, commands).await;

@@ -69,6 +69,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             .filter_map(|change| screened_leader(self.work, change))
             .collect();
         brokers.retain(|&id| !is_refused(self.work, id));
+        self.watch_traffic();
 
         let Some(policy) = &self.terms.policy else {
             return Ok(true);
@@ -186,7 +187,6 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             );
             return Ok(Some(admission.await));
         }
-        self.watch_traffic(&untested);
 
         let elections = untested.remove(&broker).unwrap_or_default();
         let has_failed_before = self.terms.failed.contains(&broker);
@@ -240,10 +240,15 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         untested
     }
 
-    /// The brokers are admitted in turn, but share the time that proves them idle.
-    fn watch_traffic(&mut self, untested: &BTreeMap<BrokerId, Elections<'c, W::Change>>) {
-        for (&broker, elections) in untested {
-            let names: Vec<_> = elections.keys().cloned().collect();
+    /// The brokers are admitted in turn, but share the time that proves them idle. It begins before
+    /// their comparison, so that no write is missed meanwhile.
+    fn watch_traffic(&mut self) {
+        for (broker, elections) in self.untested_elections() {
+            if self.terms.forced.contains(&broker) || is_refused(self.work, broker) {
+                continue;
+            }
+
+            let names: Vec<_> = elections.into_keys().collect();
             let watch = self.traffic.entry(broker).or_default();
             for name in names
                 .iter()
