@@ -169,7 +169,7 @@ fn elections_without_a_plan_take_their_trials_back() {
                 },
                 seed,
             );
-            assert_eq!(report.count(Admission("failed")), 4);
+            assert_eq!(report.count(Admission("failed")), 3);
             assert_eq!(report.count(Admission("drained")), 0);
 
             // The partition has its first order again, and none of its followers has left the ISR.

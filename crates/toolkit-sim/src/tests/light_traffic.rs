@@ -13,12 +13,12 @@ use crate::{Report, simulate};
 const SECOND: Duration = Duration::from_secs(1);
 const PARTITIONS: usize = 1_000;
 
-/// Returns an election without a plan file, in which broker 1 is to lead a partition for each
+/// Returns an election in which broker 1 is to lead a partition for each
 /// element of `traffic`.
 fn election(traffic: impl IntoIterator<Item = Traffic>) -> Scenario {
     let spec = ElectSpec {
         runs: 1,
-        has_plan: false,
+        has_plan: true,
     };
     let mut scenario = Scenario::new(Command::Elect(spec), &[1], &[]);
     scenario.cluster.returned = Some(BrokerId(1));
@@ -53,11 +53,10 @@ fn periodic(seconds: u32) -> Traffic {
 
 #[test]
 fn random_traffic_fails_no_healthy_broker() {
-    for (seconds, result) in [(5, "passed"), (600, "untested")] {
-        let report = elect_under_random_traffic(seconds, 0);
-        assert!(report.has_passed(), "{report}");
-        assert_eq!(report.count(Admission(result)), 1, "{report}");
-    }
+    // The first partition stays silent, while hundreds of others are written.
+    let report = elect_under_random_traffic(120, 0);
+    assert!(report.has_passed(), "{report}");
+    assert_eq!(report.count(Admission("untested")), 1, "{report}");
 }
 
 #[test]

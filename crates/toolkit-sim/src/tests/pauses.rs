@@ -23,9 +23,12 @@ const VERDICT: &str = "producers do not write to broker";
 fn pause_before_the_election_admits_no_rejecting_broker() {
     // The pause begins at the end of the watch, at its start, or in between.
     let offsets = [SECOND, WATCH, WATCH / 2].into_iter().cycle();
-    let scenarios = [1, 4].map(rejecting_brokers);
-    for (scenario, before) in scenarios.as_flattened().iter().zip(offsets) {
-        assert_refusal(scenario, Timeline::of(scenario).election - before);
+
+    // An election and a restore also get a second partition.
+    let [_, elect, restore, ..] = rejecting_brokers(4);
+    let scenarios = rejecting_brokers(1).into_iter().chain([elect, restore]);
+    for (scenario, before) in scenarios.zip(offsets) {
+        assert_refusal(&scenario, Timeline::of(&scenario).election - before);
     }
 }
 
@@ -181,8 +184,8 @@ fn healthy_broker_is_elected_at_the_first_write() {
     };
     for (traffic, result, max_seconds) in [
         (Traffic::Idle, "untested", 3),
-        (Traffic::Steady, "passed", 1),
-        (light, "passed", 1),
+        (Traffic::Steady, "passed", 2),
+        (light, "passed", 2),
     ] {
         let mut scenario = election(true);
         scenario.cluster.defect = None;

@@ -11,8 +11,13 @@ use crate::sweep::unread::{admissions, with_rejecting_broker};
 use crate::traffic::Traffic;
 use crate::{Report, simulate};
 
-/// How long klamm watches steady traffic before the election of a trial.
-const WATCH: Duration = Duration::from_secs(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// How long before its election klamm looks for a written partition.
+const SEARCH: Duration = Duration::from_millis(700);
+
+/// How long the reads must work again before klamm chooses a partition.
+const RECOVERY: Duration = Duration::from_secs(20);
 
 /// Fails ListOffsets for the first partition, from the last read that is `search_time` before the
 /// broker's election.
@@ -45,7 +50,7 @@ fn run(scenario: &Scenario) -> (Report, String) {
 fn passing_read_fault_admits_no_rejecting_broker() {
     for (_, healthy) in admissions() {
         let mut scenario = with_rejecting_broker(healthy);
-        fail_search(&mut scenario, WATCH, 3);
+        fail_search(&mut scenario, SEARCH, 3);
 
         let (report, trace) = run(&scenario);
         let verdict = report.time_of("producers do not write to broker");
@@ -56,10 +61,13 @@ fn passing_read_fault_admits_no_rejecting_broker() {
 #[test]
 fn passing_read_fault_refuses_no_healthy_broker() {
     for (_, mut scenario) in admissions() {
-        fail_search(&mut scenario, WATCH, 3);
+        let start = fail_search(&mut scenario, SEARCH, 3);
 
         let (report, trace) = run(&scenario);
         assert_eq!(report.time_of("klamm fails"), None, "{trace}");
+        let mut elections = report.times_of("klamm sends ElectLeaders");
+        let election = elections.find(|&time| time > start).expect(&trace);
+        assert!(election > start + RECOVERY, "{trace}");
     }
 }
 
@@ -67,7 +75,7 @@ fn passing_read_fault_refuses_no_healthy_broker() {
 fn lasting_read_fault_defers_the_broker() {
     let [(_, mut scenario), ..] = admissions();
     scenario.strict = false;
-    fail_search(&mut scenario, WATCH, 90);
+    fail_search(&mut scenario, SEARCH, 90);
 
     let (report, trace) = run(&scenario);
     report.assert_order(
@@ -81,15 +89,31 @@ fn lasting_read_fault_defers_the_broker() {
 }
 
 #[test]
+fn failed_proof_of_steady_traffic_admits_no_rejecting_broker() {
+    for (seconds, result) in [(3, "failed"), (45, "deferred")] {
+        let [(_, healthy), ..] = admissions();
+        let mut scenario = with_rejecting_broker(healthy);
+
+        // By then, the first partition has been taken back.
+        let start = scenario.command.start() + 15 * SECOND;
+        let fault = Fault::Unreadable(Read::Offsets, ReadScope::Partition);
+        scenario.inject(fault, 1, start, seconds);
+
+        let (report, trace) = run(&scenario);
+        assert_eq!(report.count(Milestone::Admission(result)), 1, "{trace}");
+    }
+}
+
+#[test]
 fn idle_broker_is_admitted_after_a_passing_read_fault() {
     let [(_, mut scenario), ..] = admissions();
     scenario.cluster.topics[0].traffic = Traffic::Idle;
-    let start = fail_search(&mut scenario, Duration::from_secs(1), 3);
+    let start = fail_search(&mut scenario, SECOND, 3);
 
     let (report, trace) = run(&scenario);
     assert_eq!(report.time_of("klamm fails"), None, "{trace}");
     let admitted = report.time_of("its partitions are idle").expect(&trace);
-    assert!(admitted > start + 2 * WATCH, "{trace}");
+    assert!(admitted > start + RECOVERY, "{trace}");
 }
 
 #[test]
@@ -97,11 +121,13 @@ fn deleted_topic_does_not_delay_an_admission() {
     let [(_, mut scenario), ..] = admissions();
     let start = scenario.command.start();
     // The id of broker 1 selects the idle topic.
-    scenario.inject(Fault::TopicDeletion, 1, start + WATCH / 2, 1);
+    scenario.inject(Fault::TopicDeletion, 1, start + SECOND, 1);
+    // The search lasts until then, because the producer pauses.
+    scenario.cluster.producer_pause = start - SECOND..start + 3 * SECOND / 2;
 
     let report = simulate(0, |_| scenario);
     let trace = report.trace.join("\n");
     let election = report.time_of("klamm sends ElectLeaders").expect(&trace);
-    assert!(election < start + WATCH * 3 / 2, "{trace}");
+    assert!(election < start + 5 * SECOND, "{trace}");
     assert_eq!(report.count(Milestone::Admission("passed")), 1, "{trace}");
 }
