@@ -51,12 +51,10 @@ pub struct BalanceOptions {
     /// The topics whose leaders and replica orders must stay. They count towards the brokers'
     /// loads, except for the partitions that a sample lacks.
     pub fixed_topics: BTreeSet<SmallString>,
-    /// The result of [`drained_brokers`](crate::drained_brokers) for all topics of the cluster.
+    /// The result of [`drained_brokers`](crate::drained_brokers) for all topics of the cluster. A
+    /// weighted balance gives the [drained](Balance::drained) brokers no further leadership, unless
+    /// a leader must change and no other replica is in sync. A balance by counts ends their drain.
     pub drained: BTreeSet<BrokerId>,
-    /// Whether a weighted balance gives the [drained](Balance::drained) brokers no further
-    /// leadership. Such a broker still takes over if a leader must change, and no other replica is
-    /// in sync. A balance by counts ignores this option.
-    pub keep_drains: bool,
 }
 
 /// The result of [`plan_balance`]: a plan, and what an operator should know before executing it.
@@ -82,7 +80,7 @@ pub struct Balance {
     /// Those of [`BalanceOptions::drained`] that have a replicated partition, and are not excluded.
     /// For a weighted balance, a broker with at least the mean load is not drained.
     pub drained: BTreeSet<BrokerId>,
-    /// The drained brokers that gain no leadership because of [`BalanceOptions::keep_drains`].
+    /// The drained brokers to which a weighted balance gives no leadership.
     pub kept_drains: BTreeSet<BrokerId>,
     /// The lagging followers that the plan avoids as leaders, apart from the waiting brokers.
     pub lagging: BTreeSet<BrokerId>,
@@ -127,7 +125,7 @@ pub fn plan_balance(
 
     let drained = drains::drained(cluster, weights.as_ref(), options);
     let mut kept_drains = BTreeSet::new();
-    if options.keep_drains && weights.is_some() {
+    if weights.is_some() {
         kept_drains.clone_from(&drained);
     }
 

@@ -35,9 +35,9 @@ const DEFAULT_SAMPLE: Duration = Duration::from_secs(120);
 /// Even out leadership by traffic or by counts.
 ///
 /// Evens out the bytes that the brokers receive as leaders (--weight bytes), or by default the
-/// leaders per broker and then per topic. Only replica lists are reordered; no data is copied. With
-/// --strict, a weighted balance keeps a drain. Any other balance gives a drained broker leadership
-/// again, unless it is excluded.
+/// leaders per broker and then per topic. Only replica lists are reordered; no data is copied. A
+/// weighted balance keeps a drain. A balance by counts gives a drained broker leadership again,
+/// unless it is excluded.
 #[derive(Debug, Args)]
 #[command(after_long_help = EPILOGUE)]
 pub(crate) struct BalanceArgs {
@@ -122,7 +122,6 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
     };
     options.excluded.extend(&args.exclude_broker);
     options.preferred_racks.clone_from(&args.prefer_rack);
-    options.keep_drains = args.common.strict.strict;
 
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
     session.run(async |admin, view, stored| {

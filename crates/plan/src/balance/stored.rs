@@ -26,7 +26,7 @@ impl Plan {
         let is_allowed = |change: &Move| match self.step(change, cluster) {
             Step::Done => true,
             Step::Change { .. } => {
-                let ends_drain = options.keep_drains && drained.contains(&change.target[0]);
+                let ends_drain = drained.contains(&change.target[0]);
                 !ends_drain && !options.fixed_topics.contains(&change.topic)
             }
             Step::Blocked(_) => false,

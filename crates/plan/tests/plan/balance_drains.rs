@@ -11,10 +11,9 @@ use crate::{apply, cluster, healthy, ids, partitions, partitions_mut, restore};
 
 const DRAINED: BrokerId = BrokerId(3);
 
-fn strict(cluster: &Cluster) -> BalanceOptions {
+fn with_drains(cluster: &Cluster) -> BalanceOptions {
     let mut options = BalanceOptions::default();
     options.drained = drained_brokers(cluster, None);
-    options.keep_drains = true;
     options
 }
 
@@ -36,7 +35,7 @@ fn drained_and_uneven() -> Cluster {
 }
 
 #[test]
-fn strict_weighted_balance_never_promotes_a_drained_broker() {
+fn weighted_balance_never_promotes_a_drained_broker() {
     let mut kept = 0;
     for seed in 0..400 {
         let rng = &mut Rng::with_seed(seed);
@@ -44,7 +43,7 @@ fn strict_weighted_balance_never_promotes_a_drained_broker() {
         if rng.bool() {
             fail_over(&mut before, 1);
         }
-        let mut options = strict(&before);
+        let mut options = with_drains(&before);
         if rng.bool() {
             options.preferred_racks.push("odd".into());
         }
@@ -71,10 +70,10 @@ fn strict_weighted_balance_never_promotes_a_drained_broker() {
 }
 
 #[test]
-fn strict_weighted_balance_evens_out_the_other_brokers() {
+fn weighted_balance_evens_out_the_other_brokers() {
     let before = drained_and_uneven();
     for planner in [by_steady_rates, by_weights] {
-        let mut result = planner(&before, &strict(&before));
+        let mut result = planner(&before, &with_drains(&before));
         let after = apply(&mut result.plan, &before);
         assert_eq!(Vec::from_iter(loads(&after).into_values()), [24, 24, 0]);
         assert_eq!(result.kept_drains, ids(&[3]));
@@ -82,25 +81,19 @@ fn strict_weighted_balance_evens_out_the_other_brokers() {
 }
 
 #[test]
-fn every_other_balance_ends_the_drain() {
+fn balance_by_counts_ends_the_drain() {
     let before = drained_and_uneven();
-    let mut lenient = strict(&before);
-    lenient.keep_drains = false;
+    let result = plan_balance(&before, None, &with_drains(&before)).unwrap();
 
-    for result in [
-        by_steady_rates(&before, &lenient),
-        plan_balance(&before, None, &strict(&before)).unwrap(),
-    ] {
-        assert!(result.plan.takeovers(&before).contains_key(&DRAINED));
-        assert_eq!((result.drained, result.kept_drains), (ids(&[3]), ids(&[])));
-    }
+    assert!(result.plan.takeovers(&before).contains_key(&DRAINED));
+    assert_eq!((result.drained, result.kept_drains), (ids(&[3]), ids(&[])));
 }
 
 #[test]
 fn busy_empty_and_excluded_brokers_are_not_drained() {
     for (unreplicated, expected) in [(10, ids(&[])), (9, ids(&[3]))] {
         let before = weighted(4, &[(&[1, 3], 15), (&[2, 3], 15), (&[3], unreplicated)]);
-        let mut options = strict(&before);
+        let mut options = with_drains(&before);
         assert_eq!(options.drained, ids(&[3, 4]));
         assert_eq!(by_steady_rates(&before, &options).drained, expected);
 
@@ -116,7 +109,7 @@ fn required_move_uses_a_drained_broker_only_as_a_last_resort() {
         3,
         &[(&[1, 2, 3], 0), (&[2, 1, 3], 0), (&[1, 3], 0), (&[3], 0)],
     );
-    let mut options = strict(&before);
+    let mut options = with_drains(&before);
     options.excluded = ids(&[1]);
 
     let result = by_steady_rates(&before, &options);
@@ -131,7 +124,7 @@ fn drained_broker_is_not_awaited_where_it_is_still_preferred() {
     before.topics.insert("new".into(), ring(3, 3));
     fail_over(&mut before, 3);
 
-    let mut result = by_steady_rates(&before, &strict(&before));
+    let mut result = by_steady_rates(&before, &with_drains(&before));
     assert_eq!((result.withheld, result.waiting.len()), (None, 0));
 
     let after = apply(&mut result.plan, &before);
@@ -147,7 +140,7 @@ fn interrupted_balance_is_not_finished_against_the_new_options() {
     plan.begin_apply(&before).unwrap();
 
     assert!(plan.is_worth_finishing(&before, &rates, &options));
-    assert!(!plan.is_worth_finishing(&before, &rates, &strict(&before)));
+    assert!(!plan.is_worth_finishing(&before, &rates, &with_drains(&before)));
     options.fixed_topics.insert("t".into());
     assert!(!plan.is_worth_finishing(&before, &rates, &options));
 }

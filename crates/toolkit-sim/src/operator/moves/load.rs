@@ -33,7 +33,6 @@ impl Operator {
 
         let mut options = BalanceOptions::default();
         options.drained = drained_brokers(&view.cluster, None);
-        options.keep_drains = true;
 
         let interrupted = file.plan().filter(|plan| plan.state() == State::Applying);
         let plan = match interrupted {
