@@ -1,5 +1,6 @@
 //! Plans a drain, and recognizes the brokers that earlier drains have demoted.
 
+mod ended;
 mod record;
 
 use std::collections::{BTreeMap, BTreeSet};

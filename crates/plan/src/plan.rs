@@ -631,7 +631,7 @@ impl Move {
         self.orders().any(|order| *order != self.original)
     }
 
-    fn needs_restore(&self) -> bool {
+    pub(crate) fn needs_restore(&self) -> bool {
         self.reorders() && !self.restored
     }
 

@@ -9,6 +9,7 @@ mod balance_load;
 mod change;
 mod check;
 mod drain;
+mod drain_ended;
 mod effect;
 mod eligibility;
 mod filling;
