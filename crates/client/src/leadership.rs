@@ -167,7 +167,7 @@ pub enum LeadershipError {
     },
     /// A run did not elect this broker. The other brokers have received their leaderships.
     #[error("{0}")]
-    NotAdmitted(Admission),
+    NotAdmitted(Box<Admission>),
     /// The cluster runs on a platform that klamm would misjudge, or cannot change.
     #[error(transparent)]
     Platform(#[from] PlatformError),

@@ -196,6 +196,18 @@ impl Comparison {
             admission.may_pass_later = grounds
                 .iter()
                 .all(|ground| ground.is_transient() || ground.is_failed_read());
+
+            let lenient = Rules {
+                strict: false,
+                ..rules.clone()
+            };
+            let overrides = admission.overrides.insert(Overrides::default());
+            for ground in grounds
+                .iter()
+                .filter(|ground| ground.refuses(broker, &lenient))
+            {
+                ground.add_override(broker, overrides);
+            }
         }
         admission
     }

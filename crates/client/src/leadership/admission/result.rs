@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use klamm_plan::policy::Overrides;
 use klamm_plan::{Gap, Partition, View};
 
 use super::compare::{is_deleting, is_retention};
@@ -51,6 +52,8 @@ pub struct Admission {
     /// Whether another comparison may admit the broker, because it is refused only for a failed
     /// read or a [transient](Self::is_transient) state.
     pub(crate) may_pass_later: bool,
+    /// What a run that is not strict needs to accept the findings of a comparison.
+    pub(crate) overrides: Option<Overrides>,
     /// Whether the broker is deferred only because a read has failed before its trial.
     pub(crate) is_interrupted: bool,
 }
@@ -125,6 +128,7 @@ impl Admission {
             step: None,
             warnings: Vec::new(),
             settings: Box::default(),
+            overrides: None,
             has_accepted_records: false,
             missing_records: None,
             possible_loss: None,
@@ -191,6 +195,22 @@ impl Admission {
     pub fn rules_out(&self, view: &View, partition: &Partition) -> bool {
         let is_harmful = self.step == Some(AdmissionStep::Settings);
         !self.is_admitted() && (is_harmful || !view.needs_new_leader(partition))
+    }
+
+    /// Returns the narrowest overrides that accept this refusal. There are none if the broker is
+    /// admitted, or is refused only because the run is strict.
+    pub fn needed_overrides(&self) -> Option<Overrides> {
+        if self.is_admitted() {
+            return None;
+        }
+
+        // Any other refusal comes from a trial, which a forced broker does not have.
+        let Some(overrides) = self.overrides.clone() else {
+            let mut forced = Overrides::default();
+            forced.brokers.insert(self.broker);
+            return Some(forced);
+        };
+        (overrides != Overrides::default()).then_some(overrides)
     }
 
     /// Whether the broker may receive leaderships.

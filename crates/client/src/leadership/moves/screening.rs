@@ -233,7 +233,7 @@ pub(super) fn skip_changes<W: PacedWork>(
 /// Fails with the first of `admissions` that has refused its broker.
 pub(super) fn require_admitted(admissions: &[Admission]) -> Result<(), LeadershipError> {
     match admissions.iter().find(|admission| !admission.is_admitted()) {
-        Some(refusal) => Err(LeadershipError::NotAdmitted(refusal.clone())),
+        Some(refusal) => Err(LeadershipError::NotAdmitted(Box::new(refusal.clone()))),
         None => Ok(()),
     }
 }
