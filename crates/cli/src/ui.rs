@@ -23,6 +23,7 @@ pub(crate) mod patterns;
 pub(crate) mod pending;
 pub(crate) mod progress;
 pub(crate) mod properties;
+pub(crate) mod saved_drains;
 pub(crate) mod state;
 pub(crate) mod table;
 pub(crate) mod traffic;

@@ -18,6 +18,8 @@ mod ready;
 mod reassignments;
 mod recover;
 mod roll;
+#[cfg(unix)]
+mod saved_drains;
 mod sizes;
 
 use std::fs;
@@ -26,8 +28,8 @@ use std::time::Duration;
 use expect_test::expect;
 use klamm_client::leadership::{Election, Executor, ViewOptions, WholeCluster, read_view};
 use klamm_client::{
-    Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, Producer, ProducerRecord,
-    ServerAddress, TopicPartition,
+    Admin, Bootstrap, BrokerId, ClientConfig, ElectionScope, ElectionType, NewTopic, Placement,
+    Producer, ProducerRecord, ServerAddress, TopicPartition,
 };
 use klamm_net::testing::{FakeServer, Reply};
 use klamm_plan::{Cluster, Partition};
@@ -53,6 +55,8 @@ const EVEN: &[&[i32]] = &[
     &[2, 1, 3],
     &[3, 2, 1],
 ];
+/// With this setting, leaders move a few at a time, and without long pauses.
+const SHORT_BACKOFF: &[(&str, &str)] = &[("replica.fetch.backoff.ms", "50")];
 const SKEWED: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 12];
 
 /// Three brokers and a topic `t`. In commands, `@` stands for a scratch directory.
@@ -164,6 +168,32 @@ impl Fixture {
             .unwrap();
         self.wait(|cluster| cluster.partition("t", partition).unwrap().replicas == ids(replicas))
             .await;
+    }
+
+    /// Elects all preferred leaders with the raw request.
+    async fn elect_preferred(&self) {
+        self.admin
+            .elect_leaders(
+                ElectionType::Preferred,
+                ElectionScope::All,
+                Default::default(),
+            )
+            .partitions()
+            .await
+            .unwrap();
+        self.wait(|cluster| cluster.partitions().all(|(.., p)| p.is_led_by_preferred()))
+            .await;
+    }
+
+    /// Leaves `t` as a drain of a broker does, without running klamm.
+    async fn demote(&self, id: i32) {
+        let cluster = usable_cluster(&self.admin).await;
+        let plan = klamm_plan::drain(&cluster, &[BrokerId(id)].into(), &[].into(), None).unwrap();
+        for change in plan.moves() {
+            let replicas: Vec<_> = change.target.iter().map(|id| id.0).collect();
+            self.reassign(change.partition, &replicas).await;
+        }
+        self.elect_preferred().await;
     }
 
     async fn partitions(&self) -> Vec<Partition> {
@@ -541,7 +571,7 @@ async fn invalid_plan_files_and_arguments_leave_leaders_and_replica_order_unchan
         ("drain 2 --plan @missing/p", 1, "failed to save"),
         ("restore @missing", 2, "does not exist"),
         ("restore @", 2, "regular file"),
-        ("drain 2", 2, "--plan"),
+        ("drain 2 --topic t", 2, "--plan"),
         ("drain 9 --plan @q", 1, "unknown node 9"),
         ("drain --rack west --plan @q", 1, "rack 'west'"),
         (

@@ -18,21 +18,20 @@ const EXAMPLES: &[(&str, &str)] = &[
         -b kafka-1:9092"),
     ("drain", r"
   Prepare broker 1 for maintenance; the output has the next commands:
-    klamm drain 1 --plan drain-1.json --pace --strict -b kafka-1:9092"),
+    klamm drain 1 -b kafka-1:9092"),
     ("restore", r"
   Return broker 1's leadership after its maintenance:
-    klamm restore drain-1.json --pace --strict --wait 10m -b kafka-1:9092"),
+    klamm restore 1 --wait 10m -b kafka-1:9092"),
     ("transfer", r"
   Make broker 2 the leader of orders-0:
     klamm transfer --topic orders --partition 0 --to 2 --plan transfer.json \
-        --pace --strict -b kafka-1:9092"),
+        -b kafka-1:9092"),
     ("balance", r"
   Even out the brokers' traffic (--dry-run previews it):
-    klamm balance --weight bytes --plan balance.json --pace --strict \
-        -b kafka-1:9092"),
+    klamm balance --weight bytes --plan balance.json -b kafka-1:9092"),
     ("apply", r"
   Execute the plan of a dry run:
-    klamm apply balance.json --pace --strict -b kafka-1:9092"),
+    klamm apply balance.json -b kafka-1:9092"),
     ("roll", r#"
   Restart all brokers, and stop if a setting changes (--dry-run previews it):
     klamm roll --plan roll.json --expect none --strict -b kafka-1:9092 \

@@ -1,8 +1,10 @@
 //! `klamm apply`: executes a saved plan.
 
-use clap::Args;
+use std::path::PathBuf;
 
-use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source, StoredPlanArgs};
+use clap::{ArgGroup, Args};
+
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::output::Output;
@@ -13,14 +15,20 @@ use crate::ui::output::Output;
 /// assignment has changed since are reported and left alone.
 #[derive(Debug, Args)]
 #[command(after_long_help = EPILOGUE)]
+#[command(group(ArgGroup::new("source").required(true).args(["file", "plan"])))]
 pub(crate) struct ApplyArgs {
-    #[command(flatten)]
-    plan: StoredPlanArgs,
+    /// The file that was saved with --plan.
+    file: Option<PathBuf>,
+
+    /// The same as the FILE argument.
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
 
     #[command(flatten)]
     common: CommonArgs,
 }
 
 pub(crate) fn run(args: &ApplyArgs, out: &Output) -> Result<Exit, Problem> {
-    Session::new(Source::Stored, args.plan.path(), &args.common, out)?.run_stored()
+    let path = args.file.as_deref().or(args.plan.as_deref());
+    Session::new(Source::Stored, path.into(), &args.common, out)?.run_stored()
 }

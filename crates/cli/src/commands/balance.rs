@@ -123,7 +123,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
     options.excluded.extend(&args.exclude_broker);
     options.preferred_racks.clone_from(&args.prefer_rack);
 
-    let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
+    let session = Session::new(Source::New, args.plan.as_deref().into(), &args.common, out)?;
     session.run(async |admin, view, stored| {
         // A mistyped id or an unusable plan file must not cost a sample.
         view.require_nodes(&options.excluded)

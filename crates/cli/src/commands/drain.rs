@@ -10,7 +10,7 @@ use klamm_plan::{Cluster, Plan, drain_selected, drained_brokers};
 
 use crate::connect::Target;
 use crate::engines::leadership::{
-    CommonArgs, EPILOGUE, Planned, Scope, Session, Source, brokers_in_rack,
+    BrokerSelection, CommonArgs, EPILOGUE, Location, Planned, Scope, Session, Source,
 };
 use crate::ui::command::flag;
 use crate::ui::duration::Shown;
@@ -24,7 +24,7 @@ use crate::ui::table::{named_brokers, plural};
 /// Move leadership off brokers, for example before a restart.
 ///
 /// Moves the brokers to the end of every replica list and spreads their leadership evenly over the
-/// other in-sync replicas. No data is copied. 'klamm restore' undoes the drain.
+/// other in-sync replicas. No data is copied. 'klamm restore' with the same brokers undoes the drain.
 #[derive(Debug, Args)]
 #[command(after_long_help = EPILOGUE)]
 pub(crate) struct DrainArgs {
@@ -53,7 +53,10 @@ pub(crate) struct DrainArgs {
     #[arg(long, value_name = "BROKER", value_delimiter = ',', value_parser = node_id)]
     exclude_broker: Vec<BrokerId>,
 
-    /// Save the plan here, for 'klamm restore'; required unless this is a dry run.
+    /// Save the plan here, for 'klamm restore'; required with --topic or --log-dir.
+    ///
+    /// The default is one file for each cluster and set of brokers, in $XDG_STATE_HOME/klamm or
+    /// ~/.local/state/klamm. In a container, pass a path that outlives it. A dry run needs no file.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
 
@@ -66,25 +69,29 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
         return Err(Problem::misuse("--log-dir requires exactly one broker")
             .next("drain each broker's directories with a separate command"));
     }
-    if args.plan.is_none() && !args.common.execution.dry_run {
-        return Err(missing_plan(args, out));
-    }
+
+    // An excluded topic accepts an outage, so the drain still prepares the whole broker's stop.
+    let is_whole = args.topic.is_empty() && args.log_dir.is_empty();
+    let selection = BrokerSelection::new(&args.brokers, &args.rack);
+    let location = match args.plan.as_deref() {
+        Some(path) => Location::File(path),
+        None if is_whole => Location::Drain(&selection),
+        None if args.common.execution.dry_run => Location::Nowhere,
+        None => return Err(missing_plan(args, out)),
+    };
 
     let alternative = |execution: &Execution| without_refused(args, execution).unwrap_or_default();
-    let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?
-        .with_alternative(&alternative);
+    let session =
+        Session::new(Source::New, location, &args.common, out)?.with_alternative(&alternative);
     session.run(async |admin, view, stored| {
-        let mut brokers = BTreeSet::from_iter(args.brokers.iter().copied());
-        for rack in &args.rack {
-            brokers.extend(brokers_in_rack(admin, rack, []).await?);
-        }
+        let brokers = selection.resolve(admin).await?;
         let avoided = args.exclude_broker.iter().copied().collect();
         let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
         if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
             scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
         }
         let is_selected = |topic: &str, index| scope.contains(topic, index);
-        let plan = drain_selected(&view.cluster, &brokers, &avoided, stored, is_selected)
+        let plan = drain_selected(&view.cluster, brokers, &avoided, stored, is_selected)
             .map_err(plan_problem)?;
         warn_about_refills(&view.cluster, &plan, stored, out);
         let scope = Some(scope);
@@ -95,7 +102,7 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
     })
 }
 
-/// Shows the recommended form of the command, with the same selection.
+/// Shows the command with a file, and with the same selection.
 fn missing_plan(args: &DrainArgs, out: &Output) -> Problem {
     // This records the connection flags for the printed command, which reports any error in them.
     let _ = Target::new(&args.common.connection, out);
@@ -103,9 +110,9 @@ fn missing_plan(args: &DrainArgs, out: &Output) -> Problem {
     let ids: String = args.brokers.iter().map(|id| format!("-{id}")).collect();
     let file = PathBuf::from(format!("drain{ids}.json"));
 
-    Problem::misuse("a drain requires --plan FILE, which records how to undo it")
-        .next("for planned maintenance, run:")
-        .commands(vec![planned_command(args, &BTreeSet::new(), &file)])
+    Problem::misuse("a drain of some topics or log directories requires --plan FILE")
+        .next("name a file, which records how to undo the drain:")
+        .commands(vec![planned_command(args, &BTreeSet::new(), Some(&file))])
 }
 
 /// Offers this drain with other successors than those that it has refused, if each of its
@@ -146,12 +153,12 @@ fn without_refused(args: &DrainArgs, execution: &Execution) -> Option<Vec<String
          still elect {}",
         named_brokers(&refused)
     );
-    let command = planned_command(args, &refused, args.plan.as_deref()?);
+    let command = planned_command(args, &refused, args.plan.as_deref());
     Some(vec![comment, command])
 }
 
-/// Returns this drain in its recommended form, which also excludes the `avoided` brokers.
-fn planned_command(args: &DrainArgs, avoided: &BTreeSet<BrokerId>, file: &Path) -> String {
+/// Returns this drain, which also excludes the `avoided` brokers.
+fn planned_command(args: &DrainArgs, avoided: &BTreeSet<BrokerId>, file: Option<&Path>) -> String {
     let ids = args.brokers.iter().map(ToString::to_string);
     let mut words: Vec<_> = ["drain".to_owned()].into_iter().chain(ids).collect();
     let excluded: BTreeSet<_> = args.exclude_broker.iter().chain(avoided).collect();
@@ -164,7 +171,7 @@ fn planned_command(args: &DrainArgs, avoided: &BTreeSet<BrokerId>, file: &Path) 
     ));
     words.extend(flags("exclude-broker", excluded));
     words.extend(flags("timeout", args.common.connection.timeout.map(Shown)));
-    words.push(flag("plan", &file.to_string_lossy()));
+    words.extend(flags("plan", file.map(Path::display)));
 
     args.common.execution.planned_command(words.join(" "))
 }

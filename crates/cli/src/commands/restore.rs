@@ -1,17 +1,23 @@
 //! `klamm restore`: reverts a saved plan.
 
-use clap::Args;
+use std::path::{Path, PathBuf};
 
-use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source, StoredPlanArgs};
+use clap::{ArgGroup, Args};
+use klamm_client::BrokerId;
+
+use crate::engines::leadership::{
+    BrokerSelection, CommonArgs, EPILOGUE, Location, Session, Source,
+};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
+use crate::ui::number::node_id;
 use crate::ui::output::Output;
 
 /// Undo a drain, transfer or balance.
 ///
 /// Waits for the brokers to be in sync (up to 5m, unless --wait is given), then restores the replica
 /// order and elects the preferred leaders. Partitions whose assignment has changed since are
-/// reported and left alone.
+/// reported and left alone. If a balance or another tool has already ended a drain, nothing changes.
 ///
 /// An explicit --wait also covers the first connection, because the bootstrap server may be the
 /// broker that is starting.
@@ -20,14 +26,57 @@ use crate::ui::output::Output;
 /// if the plan is empty.
 #[derive(Debug, Args)]
 #[command(after_long_help = EPILOGUE)]
+#[command(group(ArgGroup::new("source").required(true).args(["operands", "plan"])))]
 pub(crate) struct RestoreArgs {
-    #[command(flatten)]
-    plan: StoredPlanArgs,
+    /// The ids of the drained brokers, or a file that was saved with --plan.
+    ///
+    /// Ids select the plan that 'klamm drain' has kept for exactly these brokers, as this user on
+    /// this host. It is deleted once the restore is complete. An existing file wins over an id.
+    #[arg(value_name = "BROKER|FILE")]
+    operands: Vec<PathBuf>,
+
+    /// The same as the FILE argument.
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+
+    /// Confirm that these brokers have copied their incomplete replicas again.
+    ///
+    /// klamm checks their log starts anyway, but cannot tell whether a log was compacted.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
+    recopied: Vec<BrokerId>,
 
     #[command(flatten)]
     common: CommonArgs,
 }
 
 pub(crate) fn run(args: &RestoreArgs, out: &Output) -> Result<Exit, Problem> {
-    Session::new(Source::Reversed, args.plan.path(), &args.common, out)?.run_stored()
+    let drained;
+    let location = match (args.plan.as_deref(), &args.operands[..]) {
+        (Some(path), _) => Location::File(path),
+        (None, [path]) if path.is_file() || broker_ids(path).is_none() => Location::File(path),
+        (None, operands) => {
+            drained = select_brokers(operands)?;
+            Location::Drain(&drained)
+        }
+    };
+
+    Session::new(Source::Reversed, location, &args.common, out)?
+        .with_recopied(&args.recopied)
+        .run_stored()
+}
+
+fn select_brokers(operands: &[PathBuf]) -> Result<BrokerSelection, Problem> {
+    let mut ids = Vec::new();
+    for operand in operands {
+        ids.extend(broker_ids(operand).ok_or_else(|| {
+            Problem::misuse(format!("{} is not a broker id", operand.display()))
+                .next("pass the brokers of one drain, or one plan file")
+        })?);
+    }
+    Ok(BrokerSelection::new(&ids, &[]))
+}
+
+fn broker_ids(operand: &Path) -> Option<Vec<BrokerId>> {
+    let ids = operand.to_str()?.split(',');
+    ids.map(|id| node_id(id).ok()).collect()
 }

@@ -7,11 +7,13 @@ mod journal;
 mod load;
 mod maintenance;
 mod obstacle;
+mod overrides;
 mod pace;
 mod records;
 mod render;
 mod scope;
 mod session;
+mod store;
 mod topic_summary;
 
 use klamm_client::leadership::LeadershipError;
@@ -19,10 +21,10 @@ use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
 pub(crate) use admission::{
-    AdmissionRow, Trials, caveats, drain_args, harm, note_untested, proven_leaders,
-    refusal_problem, repair, untested, warn_about_preview, warnings,
+    AdmissionRow, Trials, caveats, harm, note_untested, proven_leaders, refusal_problem, repair,
+    untested, warn_about_preview, warnings,
 };
-pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs, StoredPlanArgs};
+pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs};
 pub(crate) use journal::{Journal, open_problem, overwrite_problem, save_problem};
 pub(crate) use load::Weights;
 pub(crate) use maintenance::{warn_about_drains, warn_about_kept_drains, warn_about_reassignment};
@@ -31,8 +33,11 @@ pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
 pub(crate) use records::{Drain, Fault, Procedure};
-pub(crate) use scope::{Scope, brokers_in_rack, require_matches, warn_if_unmatched};
+pub(crate) use scope::{
+    BrokerSelection, Scope, brokers_in_rack, require_matches, warn_if_unmatched,
+};
 pub(crate) use session::{Planned, Session, Source};
+pub(crate) use store::Location;
 pub(crate) use topic_summary::{PartitionResult, summarize_by_topic};
 
 use crate::ui::errors::Problem;

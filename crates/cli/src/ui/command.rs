@@ -105,10 +105,13 @@ pub(crate) fn for_all_topics(args: &str) -> String {
     format!("klamm {args}{}", flags(first_word(args)))
 }
 
-/// Like [`klamm`], for planned work that moves leaders.
+/// Like [`klamm`], for planned work that moves leaders, and for the check of a planned stop.
 pub(crate) fn planned(args: &str) -> String {
+    let is_check = first_word(args) == "check";
+    let applies = |flag: &&String| !is_check || !matches!(flag.as_str(), "--pace" | "--no-pace");
+
     let mut args = args.to_owned();
-    for flag in POLICY_FLAGS.get().into_iter().flatten() {
+    for flag in POLICY_FLAGS.get().into_iter().flatten().filter(applies) {
         // `args` may repeat this run's flags already.
         if !format!("{args} ").contains(&format!(" {flag} ")) {
             args += &format!(" {flag}");

@@ -60,6 +60,14 @@ impl Problem {
         self
     }
 
+    /// Returns what failed and why, for a warning.
+    pub(crate) fn summary(&self) -> String {
+        match &self.cause {
+            Some(cause) => format!("{}: {cause}", self.what),
+            None => self.what.clone(),
+        }
+    }
+
     /// The exit status for this error.
     pub(crate) fn exit(&self) -> Exit {
         self.exit

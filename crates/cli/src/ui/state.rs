@@ -6,17 +6,27 @@ use klamm_client::leadership::PlanFileError;
 
 use crate::ui::errors::Problem;
 
-/// The journal must outlive the process and its working directory, so that a second run finds it.
+/// Why there is no state directory.
+pub(crate) const NO_DIRECTORY: &str =
+    "the user has no home directory, and XDG_STATE_HOME is not set";
+
 pub(crate) fn default_journal(command: &str, cluster_id: &str) -> Result<PathBuf, Problem> {
+    default_file(command, cluster_id).ok_or_else(|| {
+        Problem::misuse("there is no directory for the journal")
+            .because(NO_DIRECTORY)
+            .next("pass --journal FILE")
+    })
+}
+
+/// The file must outlive the process and its working directory, so that a second run finds it.
+pub(super) fn default_file(command: &str, cluster_id: &str) -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-    let state = state.filter(|path| path.is_absolute());
-    let Some(state) = state.or_else(|| Some(std::env::home_dir()?.join(".local/state"))) else {
-        return Err(Problem::misuse("there is no directory for the journal")
-            .because("the user has no home directory, and XDG_STATE_HOME is not set")
-            .next("pass --journal FILE"));
-    };
+    let state = state
+        .filter(|path| path.is_absolute())
+        .or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
+
     let name = cluster_id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
-    Ok(state.join("klamm").join(format!("{command}-{name}.json")))
+    Some(state.join("klamm").join(format!("{command}-{name}.json")))
 }
 
 /// Explains why the journal of `command` could not be opened.

@@ -42,7 +42,7 @@ pub(crate) fn drain_caution(drained: &BTreeSet<BrokerId>) -> String {
 pub(crate) fn restore(drained: &BTreeSet<BrokerId>) -> String {
     format!(
         "{}, for maintenance or because of a failed check. After the maintenance or the repair, \
-         restore the plan file of the drain, which may be on another host, with --pace --strict",
+         restore the drain, as the user and on the host that made it, or with its plan file",
         appear_drained(drained)
     )
 }

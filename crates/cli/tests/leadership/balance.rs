@@ -70,8 +70,7 @@ async fn balance_by_counts_warns_of_a_skewed_topic_and_of_omitted_moves() {
         .await;
 
     let finished = klamm(&f.line("balance --max-moves 9 --plan @p --dry-run")).await;
-    let by_bytes =
-        f.line("klamm balance --weight bytes --plan @p --max-moves 9 --dry-run --pace --strict");
+    let by_bytes = f.line("klamm balance --weight bytes --plan @p --max-moves 9 --dry-run");
     for text in ["on one broker: t (2 -> 4)", &by_bytes] {
         assert!(finished.stderr.contains(text), "{finished}");
     }
@@ -100,7 +99,7 @@ async fn sampled_balance_plans_with_the_leaders_after_its_sample() {
     let balance = "balance --weight bytes --sample 2s --exclude-broker 1 --dry-run";
     let child = f.start_until(balance, "sampling").await;
     signal(&child, Signal::STOP);
-    f.run("drain 1 --plan @p").await;
+    f.demote(1).await;
     signal(&child, Signal::CONT);
 
     let finished = finish(child).await;

@@ -35,25 +35,16 @@ impl Fixture {
             delivery.await.unwrap();
         }
     }
-
-    async fn drain_broker_3(&self) {
-        self.run("drain 3 --plan @drain").await;
-        self.wait(|cluster| cluster.leader_counts()[&BrokerId(3)] == 0)
-            .await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strict_weighted_balance_keeps_a_drain_and_prints_how_to_end_it() {
+async fn weighted_balance_keeps_a_drain_and_prints_how_to_end_it() {
     let f = Fixture::new(EVEN).await;
     f.write_to_each_partition().await;
-    f.drain_broker_3().await;
-
-    f.expect("balance --weight size --dry-run", 0, REFILL_WARNING)
-        .await;
+    f.demote(3).await;
 
     for weight in ["size", "bytes --sample 10ms"] {
-        let line = f.line(&format!("balance --weight {weight} --strict"));
+        let line = f.line(&format!("balance --weight {weight}"));
         let finished = f.run_in_scratch(&line).await;
         let is_named = finished.stderr.contains("broker 3 still appears drained");
         assert!(is_named, "{finished}");
@@ -67,7 +58,7 @@ async fn strict_weighted_balance_keeps_a_drain_and_prints_how_to_end_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn balance_names_a_drained_broker_before_its_prompt_and_in_its_result() {
     let f = Fixture::new(EVEN).await;
-    f.drain_broker_3().await;
+    f.demote(3).await;
 
     let preview = f.run("balance --plan @p --dry-run --json").await;
     assert!(preview.contains(r#""refilled":[3]"#), "{preview}");
@@ -97,7 +88,7 @@ async fn reused_file_is_named_and_does_not_block_the_way_out_of_a_drain() {
     }
 
     // The file is refused before the sample.
-    f.drain_broker_3().await;
+    f.demote(3).await;
     let late = "balance --weight bytes --sample 1h --plan @balance.json";
     f.expect(late, 1, "refusing to overwrite").await;
 

@@ -13,14 +13,14 @@ use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use super::*;
 
 /// The controller does not fence a failed broker during the test.
-const NO_FENCING: &[(&str, &str)] = &[
+pub(super) const NO_FENCING: &[(&str, &str)] = &[
     ("klamm.broker.connection.loss.grace.ms", "0"),
     ("broker.session.timeout.ms", "600000"),
 ];
 
 impl Fixture {
     /// Returns the leaders of `t` in one broker's own metadata.
-    async fn leaders_at(&self, broker: i32) -> Vec<i32> {
+    pub(super) async fn leaders_at(&self, broker: i32) -> Vec<i32> {
         let admin = Admin::connect(config(&self.address(broker))).await.unwrap();
         let cluster = observe(&admin, &TopicSelection::All).await.unwrap();
         let partitions = cluster.topics["t"].partitions.iter();

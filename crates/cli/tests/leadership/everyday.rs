@@ -36,12 +36,12 @@ async fn restore_waits_for_the_bootstrap_broker() {
         (true, "waiting for replicas"),
         (false, "waiting up to 10m for a connection"),
     ] {
-        let drained = session.run("klamm drain 1 --plan p.json --yes").await;
+        let drained = session.run("klamm drain 1 --yes").await;
         session.stop(1).await;
 
         let restore = match is_printed {
             true => printed(&drained, "restore"),
-            false => "klamm restore p.json --wait 10m --pace --strict".to_owned(),
+            false => "klamm restore 1 --wait 10m".to_owned(),
         };
         let mut terminal = session.start(&format!("{restore} --yes"));
         terminal.expect(wait).await;
@@ -66,17 +66,15 @@ async fn look(session: &mut Session) {
 async fn elect(session: &mut Session) {
     session.restart(1).await;
     session.run("klamm leaders").await;
-    session
-        .run("klamm elect --all --plan elect.json --pace --strict --wait 5m")
-        .await;
+    session.run("klamm elect --all").await;
     session.wait_for_leaders(&[2, 2, 2]).await;
 }
 
 async fn maintain(session: &mut Session) {
     session.fixture.create("scratch", &[&[1]]).await;
-    let refusal = session.run("klamm drain 1 --exclude-topic 'scr*'").await;
-    let drain = printed(&refusal, "drain").replace("drain-1.json", "'drain 1.json'");
-    let drained = session.confirm(&drain).await;
+    let drained = session
+        .confirm("klamm drain 1 --exclude-topic 'scr*'")
+        .await;
     session.wait_for_leaders(&[1, 3, 3]).await;
     session.run("klamm leaders").await;
 
@@ -87,7 +85,7 @@ async fn maintain(session: &mut Session) {
 }
 
 async fn roll(session: &mut Session) {
-    let mistyped = "klamm roll --plan 'a roll.json' --expect none --strict --settle 0s \\\n    \
+    let mistyped = "klamm roll --plan 'a roll.json' --settle 0s \\\n    \
                     --restart 'shh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'";
     let stopped = session.confirm(mistyped).await;
     session.confirm(&printed(&stopped, "restore")).await;

@@ -100,25 +100,16 @@ async fn roll_selects_racks() {
 }
 
 #[tokio::test]
-async fn help_shows_only_safe_forms() {
-    for name in [
-        "elect", "drain", "restore", "transfer", "balance", "apply", "roll",
-    ] {
+async fn help_shows_only_bare_forms() {
+    for name in ["drain", "restore", "transfer", "balance", "apply"] {
         let help = klamm(&format!("{name} --help")).await.stdout;
-        let examples = help.split_once("\nExample").unwrap().1.replace("\\\n", " ");
-        let mut lines = Vec::from_iter(examples.lines().map(str::trim));
-        lines.retain(|it| {
-            it.starts_with("klamm ") && !it.contains("unclean") && !it.contains("--status")
-        });
-        let flags = if name == "roll" {
-            "--expect"
-        } else {
-            "--pace --strict"
-        };
-        assert!(
-            !lines.is_empty() && lines.iter().all(|it| it.contains(flags)),
-            "{examples}"
-        );
+        let (_, rest) = help.split_once("\nExample").unwrap();
+        let (example, _) = rest.split_once("\n\n").unwrap();
+
+        assert!(example.contains(&format!("klamm {name} ")), "{example}");
+        for flag in ["--pace", "--strict", "--yes", "--force-broker"] {
+            assert!(!example.contains(flag), "{example}");
+        }
     }
 }
 

@@ -60,14 +60,13 @@ async fn election_and_check_name_a_drained_broker() {
     assert_names("elect --all", false).await;
     assert_names("check", false).await;
 
-    f.run("drain 1 --plan @p").await;
-    f.wait(|cluster| !cluster.prefers(BrokerId(1))).await;
+    f.demote(1).await;
     for (command, is_expected) in [
         ("check", true),
         ("check --output json", true),
         ("elect --all", true),
         ("elect --all --dry-run", true),
-        ("elect --all --pace --strict --plan @e", true),
+        ("elect --all --strict --plan @e", true),
         ("elect --topic t", true),
         ("elect --all --skip-unavailable", false),
         ("elect --topic t --partition 0", false),
@@ -114,7 +113,7 @@ async fn broker_without_a_share_of_the_leaders_is_not_reported() {
 }
 
 #[tokio::test]
-async fn recommended_drain_keeps_the_selection() {
+async fn drain_of_some_topics_is_printed_with_a_file() {
     let flags = "1,2 --rack a --topic t* --exclude-topic u --exclude-broker 3 --wait 1m";
     let finished = klamm(&format!("drain {flags} -b 127.0.0.1:1")).await;
     expect![[r#"

@@ -1,11 +1,9 @@
-//! `--pace`. The client's scripted tests cover the order of requests and each kind of failure.
+//! Pacing. The client's scripted tests cover the order of requests and each kind of failure.
 
 use super::*;
 
 /// Broker 1 leads 60 partitions, which takes several waves to change.
 const MANY: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 60];
-/// With this setting, leaders move a few at a time.
-const SHORT_BACKOFF: &[(&str, &str)] = &[("replica.fetch.backoff.ms", "50")];
 const ELECT: &str = "elect --election-type preferred --all-topic-partitions";
 
 impl Fixture {
@@ -58,16 +56,16 @@ impl Fixture {
 async fn interrupted_plans_continue() {
     let f = Fixture::with(MANY, SHORT_BACKOFF).await;
     let before = f.partitions().await;
-    f.interrupt_and_repeat("drain 1 --plan @p --pace", Signal::KILL, [0, 30, 30])
+    f.interrupt_and_repeat("drain 1 --plan @p", Signal::KILL, [0, 30, 30])
         .await;
-    f.interrupt_and_repeat("restore @p --pace", Signal::INT, [60, 0, 0])
+    f.interrupt_and_repeat("restore @p", Signal::INT, [60, 0, 0])
         .await;
     assert_eq!(f.partitions().await, before);
     f.run("balance --dry-run --plan @b").await;
-    f.interrupt_and_repeat("apply @b --pace", Signal::KILL, [20; 3])
+    f.interrupt_and_repeat("apply @b", Signal::KILL, [20; 3])
         .await;
     f.run("restore @b").await;
-    f.interrupt_and_repeat("balance --pace", Signal::INT, [20; 3])
+    f.interrupt_and_repeat("balance", Signal::INT, [20; 3])
         .await;
     assert!(
         f.partitions()
@@ -80,7 +78,7 @@ async fn interrupted_plans_continue() {
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_election_continues() {
     let f = Fixture::displaced().await;
-    let command = format!("{ELECT} --pace --stop-if-degraded");
+    let command = format!("{ELECT} --stop-if-degraded");
     f.interrupt_and_repeat(&command, Signal::INT, [60, 0, 0])
         .await;
 }
@@ -88,7 +86,7 @@ async fn interrupted_election_continues() {
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_new_leader_fails_the_election() {
     let mut f = Fixture::displaced().await;
-    let child = f.freeze_midway(&format!("{ELECT} --pace")).await;
+    let child = f.freeze_midway(ELECT).await;
     f.kill(1).await;
     signal(&child, Signal::CONT);
     let finished = finish(child).await;
@@ -97,24 +95,30 @@ async fn killed_new_leader_fails_the_election() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn terminal_shows_the_hint_and_progress() {
+async fn terminal_shows_the_progress() {
     let f = Fixture::displaced().await;
-    let hint = "Moving 60 leaders can stall applications";
-    let screen = async |command: &str| Terminal::start(&f.line(command), (120, 50)).end().await.1;
-    for command in [ELECT, "drain 2 --plan @p"] {
-        let dry_run = format!("{command} --dry-run");
-        assert!(screen(&dry_run).await.contains(hint));
-        assert!(!screen(&format!("{dry_run} --pace")).await.contains(hint));
-        assert!(!klamm(&f.line(&dry_run)).await.to_string().contains(hint));
-    }
-    let mut prompt = Terminal::start(&f.line("drain 2 --plan @p"), (120, 50));
-    prompt.expect("Continue? [y/N]").await;
-    prompt.press(&format!("n{ENTER}")).await;
-    assert!(prompt.end().await.1.contains(hint));
-
-    let text = screen(&format!("{ELECT} --pace")).await;
+    let (_, text) = Terminal::start(&f.line(ELECT), (120, 50)).end().await;
     assert!(text.contains("/60 partitions, about "), "{text}");
     assert_eq!(f.counts().await, [60, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_pace_and_batch_size_turn_the_pacing_off() {
+    // With this backoff, the rest after a paced round would outlast the test.
+    let f = Fixture::with(MANY, &[("replica.fetch.backoff.ms", "3600000")]).await;
+    for (command, goal) in [
+        ("drain 1 --no-pace", [0, 30, 30]),
+        (
+            "transfer -t t --partition all --to 2 --batch-size 10",
+            [0, 60, 0],
+        ),
+    ] {
+        let finished = tokio::time::timeout(PATIENCE, klamm(&f.line(command))).await;
+        let finished = finished.expect(command);
+        assert_eq!(finished.code, Some(0), "{finished}");
+        assert!(!finished.stderr.contains("paced"), "{finished}");
+        assert_eq!(f.counts().await, goal);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,7 +126,7 @@ async fn long_backoff_gets_one_note() {
     for (properties, notes) in [(&[][..], 1), (SHORT_BACKOFF, 0)] {
         let f = Fixture::displaced_with(properties).await;
         for (command, goal) in [(ELECT, [60, 0, 0]), ("drain 1 --plan @p", [0, 30, 30])] {
-            for flags in ["--pace --strict --dry-run", "--pace --strict"] {
+            for flags in ["--dry-run", ""] {
                 let finished = klamm(&f.line(&format!("{command} {flags}"))).await;
                 let found = finished.stderr.matches("backoff.ms=50").count();
                 assert_eq!((finished.code, found), (Some(0), notes), "{finished}");
@@ -141,19 +145,19 @@ async fn idle_partitions_wait_for_no_backoff() {
     let f = Fixture::with(&[&[1, 2, 3] as &[i32]; 120], &properties).await;
     // A log that the broker has not created yet counts as written.
     eventually("an expected time of seconds", async || {
-        let dry_run = klamm(&f.line("drain 1 --pace --dry-run")).await;
+        let dry_run = klamm(&f.line("drain 1 --dry-run")).await;
         let is_quick = dry_run.stderr.contains(" s, apart from the admission");
         is_quick.then_some(()).ok_or(dry_run.stderr)
     })
     .await;
-    f.run("drain 1 --plan @p --pace").await;
+    f.run("drain 1 --plan @p").await;
     assert_eq!(f.counts().await, [0, 60, 60]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_ends_a_rest() {
     let f = Fixture::with(MANY, &[("replica.fetch.backoff.ms", "3600000")]).await;
-    let child = f.freeze_midway("drain 1 --plan @p --pace").await;
+    let child = f.freeze_midway("drain 1 --plan @p").await;
     signal(&child, Signal::INT);
     signal(&child, Signal::CONT);
     assert_eq!(finish(child).await.code, Some(130));

@@ -71,20 +71,23 @@ pub(crate) fn start_with_env(words: &str, directory: &Path, variables: &[String]
 
 /// The variables that klamm inherits from the tests. Others could change its output or its cluster.
 pub(super) fn inherited_variables() -> impl Iterator<Item = (OsString, OsString)> {
-    const PREFIXES: [&str; 8] = [
+    const PREFIXES: [&str; 7] = [
         "DYLD_",
         "FAKETIME",
-        "HOME",
         "LD_",
         "OPENSSL_",
         "PATH",
         "RUST_BACKTRACE",
         "TMPDIR",
     ];
-    std::env::vars_os().filter(|(name, _)| {
+    let inherited = std::env::vars_os().filter(|(name, _)| {
         let name = name.to_string_lossy();
         PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-    })
+    });
+
+    // klamm keeps plans and journals in the home directory.
+    let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join("home");
+    inherited.chain([("HOME".into(), home.into())])
 }
 
 fn isolated(program: &str) -> Command {

@@ -1,8 +1,6 @@
 use std::path::Path;
 
-use klamm_client::leadership::{
-    Admission, AdmissionResult, AdmissionStep, LeadershipError, Outcome,
-};
+use klamm_client::leadership::{Admission, LeadershipError, Outcome};
 use klamm_client::{ClientError, ElectLeadersError};
 use klamm_plan::{BrokerId, Cluster, Obstacle, Partition, Plan};
 
@@ -10,8 +8,7 @@ use super::args::ElectionType;
 use super::failure::Failure;
 use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{
-    Drain, Procedure, drain_args, not_serving_advice, obstacle_advice, refusal_problem, repair,
-    stall_advice,
+    Drain, Procedure, not_serving_advice, obstacle_advice, refusal_problem, repair, stall_advice,
 };
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -144,26 +141,6 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
     }
 }
 
-/// Explains a refusal by an election without a plan file, which drains no broker itself.
-pub(crate) fn unrecorded_problem(refusal: &Admission, cluster: &Cluster) -> Problem {
-    let problem = refusal_problem(refusal, cluster);
-    if refusal.result != AdmissionResult::Failed || refusal.stranded.is_some() {
-        return problem;
-    }
-
-    let loss = match refusal.step {
-        Some(AdmissionStep::Replication) => ", which loses the acks=1 records that it accepted",
-        _ => "",
-    };
-    let next = format!(
-        "klamm has taken the broker's trial back{loss}. Drain the broker, or Kafka's automatic \
-         rebalancer can elect it. Then {}, and restore it",
-        repair(refusal)
-    );
-    let drain = command::klamm(&drain_args(refusal.broker));
-    problem.next(next).commands(vec![drain])
-}
-
 /// Explains a refusal by an election that has `plan` in its file at `path`.
 pub(crate) fn recorded_problem(
     refusal: &Admission,
@@ -194,7 +171,7 @@ pub(crate) fn recorded_problem(
         // A file that has another broker's drain can take no further one, and applies no election.
         Some(mut procedure) if drained.is_empty() => {
             procedure.drain = Drain::Recorded(path);
-            procedure.with_override(path, false).add_to(problem)
+            procedure.with_override(refusal).add_to(problem)
         }
         _ => problem,
     }
@@ -327,7 +304,8 @@ mod tests {
         assert_eq!(
             advice(&lagging),
             "Electing it would lose acks=1 records, so check the broker's disk and network, then \
-             repeat this command with a longer --wait."
+             repeat this command with a longer --wait. To accept that loss, add --force-broker with \
+             its id, which also skips its trial, and accepts any gap, stalled link or failed read."
         );
     }
 

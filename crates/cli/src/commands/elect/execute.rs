@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use klamm_client::leadership::{Event, LeadershipError, ViewOptions, read_view};
 use klamm_plan::Cluster;
 
-use super::advice::{CHECK_ZOOKEEPER, election_problem, recorded_problem, unrecorded_problem};
+use super::advice::{CHECK_ZOOKEEPER, election_problem, recorded_problem};
 use super::args::ElectionType;
 use super::report::{Report, report};
 use super::request::Scope;
@@ -13,7 +13,8 @@ use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
-    Trials, note_backoff, note_untested, proven_leaders, warn_about_drains, warn_about_lag,
+    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_drains,
+    warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -205,7 +206,7 @@ impl PlannedElection<'_> {
             .filter(|admission| !admission.is_admitted())
             .map(|refusal| match recorded {
                 Some((path, plan)) => recorded_problem(refusal, cluster, plan, path),
-                None => unrecorded_problem(refusal, cluster),
+                None => refusal_problem(refusal, cluster),
             })
             .collect()
     }

@@ -120,9 +120,6 @@ impl Advisor<'_> {
         let drained = roll.drained();
         if drained.contains(&broker) {
             procedure.drain = Drain::NotNeeded;
-        } else if broker != node && drained.contains(&node) {
-            // The file has the drain in which this broker was to take over.
-            procedure = procedure.with_override(self.args.plan.as_deref()?, false);
         }
         Some(procedure)
     }

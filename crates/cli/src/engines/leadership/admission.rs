@@ -1,4 +1,4 @@
-//! Reports how a paced command has tested its new leaders.
+//! Reports how a command has tested its new leaders.
 
 use std::collections::BTreeSet;
 use std::ops::Not;
@@ -10,15 +10,15 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::Procedure;
-use super::records::GRANT;
-use crate::ui::command;
+use super::overrides::override_lines;
+use super::records::{GRANT, numbered};
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::Output;
 use crate::ui::pending::changing;
 use crate::ui::progress::Progress;
 use crate::ui::table::named_brokers;
-use crate::ui::unverified::LENIENT_RISK;
+use crate::ui::{command, saved_drains};
 
 /// An element of the JSON key `admissions`.
 #[derive(Clone, Debug, Serialize)]
@@ -50,7 +50,7 @@ impl From<&Admission> for AdmissionRow {
     }
 }
 
-/// Follows the trials of a run that may be paced.
+/// Follows the trials of a run.
 pub(crate) struct Trials<'a> {
     out: &'a Output,
     is_running: watch::Sender<bool>,
@@ -117,8 +117,8 @@ pub(crate) fn warnings(admission: &Admission) -> impl Iterator<Item = String> {
     let broker = admission.broker;
     let repair = (admission.possible_loss == Some(PossibleLoss::Failover)).then(|| {
         format!(
-            "to keep those records: if 'klamm check --stop {broker} --strict' passes, stop broker \
-             {broker}, move the directories of its incomplete replicas out of its log.dirs, and \
+            "to keep those records: if 'klamm check --stop {broker}' passes, stop broker {broker}, \
+             move the directories of its incomplete replicas out of its log.dirs, and \
              start it"
         )
     });
@@ -223,61 +223,88 @@ pub(crate) fn harm(admission: &Admission) -> Option<String> {
     })
 }
 
-/// Explains why a broker was not admitted. `cluster` is the state after the run.
+/// Explains why a broker was not admitted: first the repair, and then the override with which any
+/// command accepts it. `cluster` is the state after the run.
 pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Problem {
     let broker = admission.broker;
     let problem = Problem::failure(format!("broker {broker} was not admitted as a leader"))
         .because(&admission.detail);
     if let Some(procedure) = Procedure::of(admission, cluster) {
-        return procedure.without_record(cluster).add_to(problem);
+        let procedure = procedure.without_record(cluster).with_override(admission);
+        return procedure.add_to(problem);
     }
 
-    if admission.is_transient {
-        return problem.next(
-            "repeat this command with --wait 10m, because this ends within minutes on a healthy \
-             broker. If it persists, run 'klamm check --stop LEADER --strict' for that partition's \
-             leader, with DESCRIBE_CONFIGS on the topic",
+    let (next, mut lines) = advise(admission, cluster);
+    lines.extend(override_lines(admission));
+    problem.next(next).commands(lines)
+}
+
+/// Returns the next step and its commands, for a broker whose settings and logs have no fault.
+fn advise(admission: &Admission, cluster: &Cluster) -> (String, Vec<String>) {
+    let broker = admission.broker;
+    if let Some(partition) = stranded_partition(admission, cluster) {
+        let urgency = match admission.step {
+            Some(AdmissionStep::Producers) => format!("because it still leads {partition}"),
+            _ => {
+                format!("before the ISR of {partition} shrinks, by default 30 s after its election")
+            }
+        };
+        return (
+            format!("urgent: drain the broker {urgency}:"),
+            drain_and_repair(admission),
         );
     }
 
     let repair = repair(admission);
-    match (
-        stranded_partition(admission, cluster),
-        admission.result,
-        admission.step,
-    ) {
-        (Some(partition), _, step) => {
-            let urgency = match step {
-                Some(AdmissionStep::Producers) => format!("because it still leads {partition}"),
-                _ => format!(
-                    "before the ISR of {partition} shrinks, by default 30 s after its election"
-                ),
-            };
-            let next = format!(
-                "urgent: drain the broker {urgency}. Then {repair}, and restore that plan with \
-                 --pace --strict"
-            );
-            (problem.next(next)).commands(vec![command::klamm(&drain_args(broker))])
+    if admission.result == AdmissionResult::Failed {
+        let mut taken_back = "klamm has taken the broker's trial back".to_owned();
+        if admission.step == Some(AdmissionStep::Replication) {
+            taken_back += ", which loses the acks=1 records that it accepted";
         }
-        (None, AdmissionResult::Failed, Some(AdmissionStep::Replication)) => problem.next(format!(
-            "{repair}, and then repeat this command. klamm has taken the partition back, which \
-             loses the acks=1 records that the broker accepted"
-        )),
-        (None, AdmissionResult::Failed, _) => problem.next(format!(
-            "{repair}, and then repeat this command. klamm has taken the partition back"
-        )),
-        (None, _, Some(AdmissionStep::Listeners)) => problem.next(format!(
-            "{repair}, and then repeat this command. If no client uses that listener, give an \
-             election --exclude-listener. Another command must omit --strict, and {LENIENT_RISK}"
-        )),
-        (None, _, None) if admission.needs_broker_configs => problem.next(format!(
-            "{GRANT}, remove any other cause above, and repeat this command"
-        )),
-        (None, _, _) => problem.next(format!(
+
+        if !cluster.prefers(broker) {
+            let next = format!("{repair}, and then repeat this command. {taken_back}");
+            return (next, Vec::new());
+        }
+        let next = format!(
+            "{taken_back}. Drain broker {broker} now, because Kafka's rebalancer can elect it:"
+        );
+        return (next, drain_and_repair(admission));
+    }
+
+    let next = match admission.step {
+        _ if admission.is_transient => {
+            "repeat this command with --wait 10m, because this ends within minutes on a healthy \
+             broker. If it persists, run 'klamm check --stop LEADER' for that partition's leader, \
+             with DESCRIBE_CONFIGS on the topic"
+                .to_owned()
+        }
+        Some(AdmissionStep::Listeners) => format!("{repair}, and then repeat this command"),
+        None if admission.needs_broker_configs => {
+            format!("{GRANT}, remove any other cause above, and repeat this command")
+        }
+        _ => format!(
             "run 'klamm check', remove the cause, and repeat this command. If a follower does not \
              fetch, check its connection to the inter-broker listener of broker {broker}"
-        )),
-    }
+        ),
+    };
+    (next, Vec::new())
+}
+
+/// Returns the steps for a broker that has failed its trial, and that Kafka could elect again.
+fn drain_and_repair(admission: &Admission) -> Vec<String> {
+    let broker = admission.broker;
+    let drain = command::klamm(&format!("drain {broker}"));
+    let restore = saved_drains::restore_command(&[broker].into());
+
+    numbered(vec![
+        (format!("drain broker {broker}"), vec![drain]),
+        (repair(admission).to_owned(), Vec::new()),
+        (
+            "restore it while producers are writing, which tests it again".to_owned(),
+            vec![restore],
+        ),
+    ])
 }
 
 /// Names a partition that may accept no writes, because a refused broker still leads it.
@@ -310,8 +337,4 @@ pub(crate) fn repair(admission: &Admission) -> &'static str {
         }
         _ => "correct its inter-broker address, certificate or firewall",
     }
-}
-
-pub(crate) fn drain_args(broker: BrokerId) -> String {
-    format!("drain {broker} --plan drain-{broker}.json")
 }

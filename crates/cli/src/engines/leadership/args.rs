@@ -1,5 +1,4 @@
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -38,23 +37,6 @@ pub(crate) struct CommonArgs {
 
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
-}
-
-#[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
-pub(crate) struct StoredPlanArgs {
-    /// The file that was saved with --plan.
-    file: Option<PathBuf>,
-
-    /// The same as the FILE argument.
-    #[arg(long, value_name = "FILE")]
-    plan: Option<PathBuf>,
-}
-
-impl StoredPlanArgs {
-    pub(crate) fn path(&self) -> Option<&Path> {
-        self.file.as_deref().or(self.plan.as_deref())
-    }
 }
 
 #[derive(Clone, Debug, Args)]

@@ -1,7 +1,7 @@
 //! Loads and saves the `--plan` file, which records the leadership changes of a command such as
 //! `klamm drain`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use klamm_client::leadership::{PlanFile, PlanFileError};
 use klamm_plan::{Cluster, Plan, PlanError, Refusals, State};
@@ -13,15 +13,23 @@ use crate::ui::output::Output;
 
 /// The file in which a leadership plan is saved. Wraps [`PlanFile`] to add the path and advice for
 /// the user to each error.
-pub(crate) struct Journal<'a> {
-    pub(super) path: &'a Path,
+pub(crate) struct Journal {
+    path: PathBuf,
     file: PlanFile,
 }
 
-impl<'a> Journal<'a> {
-    pub(crate) fn open(path: &'a Path) -> Result<Self, Problem> {
+impl Journal {
+    pub(crate) fn open(path: &Path) -> Result<Self, Problem> {
         let file = PlanFile::open(path).map_err(|error| open_problem(path, &error))?;
-        Ok(Self { path, file })
+        Ok(Self::new(path.to_owned(), file))
+    }
+
+    pub(super) fn new(path: PathBuf, file: PlanFile) -> Self {
+        Self { path, file }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     pub(crate) fn into_file(self) -> PlanFile {
@@ -35,14 +43,16 @@ impl<'a> Journal<'a> {
     /// Prepares a new leadership plan to replace the plan in the file, if there is one. Fails if
     /// `klamm restore` could then no longer undo the old plan's changes. Does not write the file.
     pub(crate) fn admit(&self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
-        let refusal = |error| overwrite_problem(self.path, &error);
+        let refusal = |error| overwrite_problem(&self.path, &error);
         self.stored().map_or(Ok(()), |stored| {
             plan.supersede(stored, cluster).map_err(refusal)
         })
     }
 
     pub(crate) fn save(&mut self, plan: &Plan) -> Result<(), Problem> {
-        (self.file.save(plan)).map_err(|error| save_problem(self.path, &error))
+        self.file
+            .save(plan)
+            .map_err(|error| save_problem(&self.path, &error))
     }
 
     /// Updates only the refusals of the stored plan, if there is one.
@@ -69,7 +79,7 @@ impl<'a> Journal<'a> {
         let path = self.path.display();
         if plan.state() == State::Planned {
             self.save(plan)?;
-            let apply = args.planned_command(format!("apply {}", command::operand(self.path)));
+            let apply = args.planned_command(format!("apply {}", command::operand(&self.path)));
             out.talk("saved the plan; execute it with:");
             out.commands(&[apply]);
         } else {

@@ -8,19 +8,19 @@ use klamm_client::leadership::Execution;
 use klamm_plan::advice::ReassignmentTraces;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, View};
 
+use super::store::Store;
 use crate::connect::add_fallback_server;
-use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::table::{id_list, named_brokers, plural};
-use crate::ui::unfinished;
+use crate::ui::{command, saved_drains, state, unfinished};
 
-const LOST_PLAN_ADVICE: &str = "restore the plan file of the drain that is in effect. If that file is \
-    lost, preview a balance by counts, with --exclude-broker for each broker that must stay \
-    drained:";
+const LOST_PLAN_ADVICE: &str = "restore the drain that is in effect, as the user and on the host \
+    that made it, or with its plan file. If that plan is lost, preview a balance by counts, with \
+    --exclude-broker for each broker that must stay drained:";
 
-/// Prints the commands that follow a complete drain, whose plan is saved at `path`.
-pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Output) {
+/// Prints the commands that follow a complete drain.
+pub(super) fn show_next_commands(execution: &Execution, store: &Store<'_>, out: &Output) {
     let drained = execution.plan.drained();
     if drained.is_empty() {
         return;
@@ -31,15 +31,17 @@ pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Outpu
     let mut running = drained.clone();
     running.retain(|id| execution.view.brokers.contains_key(id));
     if !running.is_empty() {
-        let check = command::klamm(&format!("check --stop {} --strict", id_list(&running)));
+        let check = command::planned(&format!("check --stop {}", id_list(&running)));
         out.talk(&format!("before you stop {}:", named_brokers(&running)));
         out.commands(&[check]);
     }
 
+    let Some((path, operand)) = store.path().zip(store.restore_operand()) else {
+        return;
+    };
     if !execution.plan.moves().is_empty() {
-        let restore = format!("restore {} --wait 10m", command::operand(path));
         out.talk("after the maintenance, or to undo the drain:");
-        out.commands(&[command::planned(&restore)]);
+        out.commands(&[command::planned(&format!("restore {operand} --wait 10m"))]);
     } else if !unrestored_brokers(&execution.plan, &execution.after).is_empty() {
         out.warn(&format!(
             "{} records no change, so it cannot undo an earlier drain; keep the plan file of that \
@@ -49,11 +51,58 @@ pub(super) fn show_next_commands(execution: &Execution, path: &Path, out: &Outpu
     }
 }
 
-/// Warns if a broker of the restored `plan` still appears drained. A strict run fails instead if the
-/// plan is empty. Any other plan has been undone, and the rest may be an intended placement.
+/// Explains that this user has no default file for a drain of `brokers`, and lists those that exist.
+pub(super) fn missing_drain(brokers: &BTreeSet<BrokerId>, cluster: &Cluster) -> Problem {
+    let cause = match saved_drains::path(&cluster.id, brokers) {
+        Some(path) => format!(
+            "{} does not exist. The drain may have been restored already, or may have used other \
+             brokers, --plan, another user or another host",
+            path.display()
+        ),
+        None => state::NO_DIRECTORY.to_owned(),
+    };
+    let what = format!("there is no saved drain of {}", named_brokers(brokers));
+    let problem = Problem::failure(what).because(cause);
+
+    let mut lines = Vec::new();
+    for drain in saved_drains::list(cluster) {
+        lines.push(format!("# saved in {}", drain.path.display()));
+        lines.push(saved_drains::restore_command(&drain.brokers));
+    }
+    if lines.is_empty() {
+        return advise_on_lost_plan(problem);
+    }
+
+    lines.extend(lost_plan_lines());
+    problem
+        .next("these drains are saved, the latest first. Restore those whose maintenance is over:")
+        .commands(lines)
+}
+
+/// Explains why a drain that has [ended elsewhere](Plan::has_ended_elsewhere) is not restored.
+pub(super) fn ended_elsewhere(plan: &Plan) -> Problem {
+    let brokers = named_brokers(&plan.drained());
+    Problem::failure(format!(
+        "the drain of {brokers} has ended elsewhere, so nothing was changed"
+    ))
+    .because(format!(
+        "another plan or tool has reordered its replicas, and has returned leadership to \
+         {brokers}. A restore would add the original leaders to those"
+    ))
+    .next(
+        "no action is needed to keep the current leaders. To return to the original orders, \
+         restore overlapping plans in reverse order: restore the later plan first, which may be \
+         on another host, then repeat this command",
+    )
+}
+
+/// Warns if a broker of the restored `plan`, whose file is `path`, still appears drained. A strict
+/// run fails instead if the plan is empty. Any other plan has been undone, and the rest may be an
+/// intended placement.
 pub(super) fn verify_restore(
     plan: &Plan,
     cluster: &Cluster,
+    path: Option<&Path>,
     is_strict: bool,
     out: &Output,
 ) -> Result<(), Problem> {
@@ -62,23 +111,39 @@ pub(super) fn verify_restore(
         return Ok(());
     }
 
+    let saved: Vec<_> = saved_drains::list(cluster)
+        .into_iter()
+        .filter(|drain| Some(&*drain.path) != path && !drain.brokers.is_disjoint(&brokers))
+        .map(|drain| saved_drains::restore_command(&drain.brokers))
+        .collect();
+    let (advice, lines) = match saved[..] {
+        [] => (LOST_PLAN_ADVICE, vec![preview_balance()]),
+        _ => ("restore the drain that is in effect:", saved),
+    };
+
     let finding = still_drained(&brokers);
     if is_strict && plan.moves().is_empty() {
         let cause = "this plan records no change, as when a drain is repeated with a new file";
-        return Err(advise_on_lost_plan(
-            Problem::failure(finding).because(cause),
-        ));
+        return Err(Problem::failure(finding)
+            .because(cause)
+            .next(advice)
+            .commands(lines));
     }
 
-    warn_with_advice(&finding, out);
+    out.warn(&format!("{finding}. Unless that is intended, {advice}"));
+    out.commands(&lines);
     Ok(())
 }
 
 /// Warns after a preferred election about the `drained` brokers, if there are any.
 pub(crate) fn warn_about_drains(drained: &BTreeSet<BrokerId>, out: &Output) {
     if !drained.is_empty() {
-        let reason = "an election does not change the replica order";
-        warn_with_advice(&format!("{}: {reason}", still_drained(drained)), out);
+        out.warn(&format!(
+            "{}: an election does not change the replica order. Unless that is intended, \
+             {LOST_PLAN_ADVICE}",
+            still_drained(drained)
+        ));
+        out.commands(&[preview_balance()]);
     }
 }
 
@@ -149,11 +214,12 @@ fn still_drained(brokers: &BTreeSet<BrokerId>) -> String {
     format!("{} still {verb} drained", named_brokers(brokers))
 }
 
-fn warn_with_advice(finding: &str, out: &Output) {
-    out.warn(&format!(
-        "{finding}. Unless that is intended, {LOST_PLAN_ADVICE}"
-    ));
-    out.commands(&[preview_balance()]);
+fn lost_plan_lines() -> [String; 3] {
+    [
+        "# alternative: if the plan is lost, preview a balance by counts,".to_owned(),
+        "#    with --exclude-broker for each broker that must stay drained".to_owned(),
+        preview_balance(),
+    ]
 }
 
 pub(super) fn advise_on_lost_plan(problem: Problem) -> Problem {

@@ -22,16 +22,24 @@ pub(crate) fn obstacle_advice(obstacle: Obstacle) -> &'static str {
             "add a replica on another broker, or accept an outage while these brokers are down and \
              leave the topic out with --exclude-topic"
         }
-        Obstacle::Faulty(..) | Obstacle::LinkStalled { .. } => {
+        Obstacle::Faulty(..) => {
             "run 'klamm check' for the cause and the next step, then repeat this command with --wait"
+        }
+        Obstacle::LinkStalled { .. } => {
+            "run 'klamm check' for the cause and the next step, then repeat this command with \
+             --wait. To accept that acks=all writes stall, add --force-broker with the new leader's \
+             id, which also skips its trial, and accepts any gap, lag or failed read"
         }
         Obstacle::Lagging(_) => {
             "electing it would lose acks=1 records, so check the broker's disk and network, then \
-             repeat this command with a longer --wait"
+             repeat this command with a longer --wait. To accept that loss, add --force-broker with \
+             its id, which also skips its trial, and accepts any gap, stalled link or failed read"
         }
         Obstacle::BadAddress(_) => {
             "check the broker's advertised.listeners and any proxy in front of it, then repeat this \
-             command from a host that reaches the brokers as applications do"
+             command from a host that reaches the brokers as applications do. If only this host \
+             cannot reach it, add --force-broker with its id, which also skips its trial, and \
+             accepts any gap, lag, stalled link or failed read"
         }
         Obstacle::NotAdmitted(_) => {
             "remove the cause, which is named separately, then repeat this command; drain \

@@ -1,7 +1,7 @@
 //! The one procedure for a broker that would delete or reject records: drain it, correct it, copy
 //! its incomplete replicas again, and restore it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionStep, MissingRecords};
@@ -9,6 +9,7 @@ use klamm_plan::advice::is_internal_topic;
 use klamm_plan::{Cluster, Gap};
 use serde_json::json;
 
+use super::overrides::override_lines;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -35,7 +36,7 @@ pub(crate) enum Fault<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum Drain<'a> {
     NotNeeded,
-    /// With a new plan file.
+    /// With the default file of a drain.
     Separate,
     /// With the file in which the refusal is recorded.
     Recorded(&'a Path),
@@ -48,13 +49,12 @@ pub(crate) struct Procedure<'a> {
     pub(crate) drain: Drain<'a>,
     /// Whether the user must first be allowed to read the brokers' settings.
     pub(crate) needs_broker_configs: bool,
-    /// The command that checks the broker's stop. It is strict, because a successor may lack
-    /// records too.
-    stop_check: String,
     /// What the operator does in the end.
     pub(crate) last_step: &'static str,
-    /// The command that makes the refused elections without a check.
-    unchecked: Option<String>,
+    /// Whether the refused command is a restore, which takes `--recopied`.
+    is_restore: bool,
+    /// The lines that offer to accept the broker as it is.
+    override_lines: Vec<String>,
     /// The replicas that may be incomplete, if no later command can list those that are.
     suspects: Vec<String>,
 }
@@ -72,9 +72,9 @@ impl<'a> Procedure<'a> {
                 Drain::NotNeeded
             },
             needs_broker_configs: false,
-            stop_check: command::klamm(&format!("check --stop {broker} --strict")),
             last_step: "repeat this command",
-            unchecked: None,
+            is_restore: false,
+            override_lines: Vec::new(),
             suspects: Vec::new(),
         }
     }
@@ -108,13 +108,15 @@ impl<'a> Procedure<'a> {
         self
     }
 
-    /// Offers to apply or to restore the plan at `path` without a check.
-    pub(crate) fn with_override(mut self, path: &Path, is_restore: bool) -> Self {
-        let verb = if is_restore { "restore" } else { "apply" };
-        self.unchecked = Some(command::klamm(&format!(
-            "{verb} {} --yes",
-            command::operand(path)
-        )));
+    /// Adapts the steps to a command that has recorded the refusal in its plan.
+    pub(super) fn with_record(mut self, is_restore: bool) -> Self {
+        self.is_restore = is_restore;
+        self
+    }
+
+    /// Ends the alternatives with the flags that accept `refusal` in the same command.
+    pub(crate) fn with_override(mut self, refusal: &Admission) -> Self {
+        self.override_lines = override_lines(refusal);
         self
     }
 
@@ -157,46 +159,38 @@ impl<'a> Procedure<'a> {
 
     /// Returns the commands, each below a numbered comment.
     pub(crate) fn steps(&self) -> Vec<String> {
-        let broker = self.broker;
-        let plan = match self.drain {
+        let operand = match self.drain {
             Drain::NotNeeded => None,
-            Drain::Separate => Some(PathBuf::from(format!("drain-{broker}.json"))),
-            Drain::Recorded(path) => Some(path.to_owned()),
+            Drain::Separate => Some(self.broker.to_string()),
+            Drain::Recorded(path) => Some(command::operand(path)),
         };
+        let restore = operand.map(|operand| format!("restore {operand}"));
 
         let mut steps = Vec::new();
         if self.needs_broker_configs {
-            let comment = format!("{GRANT}, because a paced and strict command fails without it");
+            let comment = format!("{GRANT}, because klamm compares no settings without it");
             steps.push((comment, Vec::new()));
         }
-        steps.extend(plan.as_deref().map(|path| self.drain_step(path)));
-        steps.extend(self.repair_steps(plan.as_deref()));
-        steps.push(match &plan {
-            Some(path) => (
-                format!("restore it, and then {}", self.last_step),
-                vec![command::restore(path)],
-            ),
-            None => (self.last_step.to_owned(), Vec::new()),
-        });
-
-        let mut lines = Vec::new();
-        for (number, (comment, commands)) in (1..).zip(steps) {
-            lines.push(format!("# {number}. {comment}"));
-            lines.extend(commands);
-        }
-        lines
+        steps.extend(restore.as_deref().map(|restore| self.drain_step(restore)));
+        steps.extend(self.repair_steps(restore.as_deref()));
+        steps.push(self.final_step(restore.as_deref()));
+        numbered(steps)
     }
 
-    fn drain_step(&self, path: &Path) -> (String, Vec<String>) {
+    /// `restore` has the arguments that undo this drain.
+    fn drain_step(&self, restore: &str) -> (String, Vec<String>) {
         let broker = self.broker;
-        let path = command::operand(path);
         let mut comment = format!("drain broker {broker}, because Kafka's rebalancer can elect it");
-        let mut commands = vec![command::planned(&format!("drain {broker} --plan {path}"))];
+        let mut drain = format!("drain {broker}");
+        if let Drain::Recorded(path) = self.drain {
+            drain += &format!(" --plan {}", command::operand(path));
+        }
+        let mut commands = vec![command::planned(&drain)];
 
         // After the correction, only this record would reveal a narrow gap or a compaction.
         if let (Fault::Retention, Drain::Separate) = (self.fault, self.drain) {
-            comment += "; the dry run records its retention in that file";
-            commands.push(command::planned(&format!("restore {path} --dry-run")));
+            comment += "; the dry run records its retention in the drain's plan";
+            commands.push(command::planned(&format!("{restore} --dry-run")));
         }
 
         // The other broker's own procedure would lead back to this one.
@@ -210,8 +204,32 @@ impl<'a> Procedure<'a> {
         (comment, commands)
     }
 
-    /// `plan` is the file of the broker's drain, if the steps have one.
-    fn repair_steps(&self, plan: Option<&Path>) -> Vec<(String, Vec<String>)> {
+    fn final_step(&self, restore: Option<&str>) -> (String, Vec<String>) {
+        let (comment, mut lines) = match restore {
+            Some(restore) => (
+                format!("restore it, and then {}", self.last_step),
+                vec![command::planned(restore)],
+            ),
+            None => (self.last_step.to_owned(), Vec::new()),
+        };
+
+        // The flag is in no command, so that a pasted one never confirms a copy.
+        if self.may_be_compacted() && (self.is_restore || restore.is_some()) {
+            lines.push(format!(
+                "#    klamm cannot detect compaction, so confirm the copy: add --recopied {} to the \
+                 restore",
+                self.broker
+            ));
+        }
+        (comment, lines)
+    }
+
+    fn may_be_compacted(&self) -> bool {
+        matches!(self.fault, Fault::Logs(missing) if missing.may_be_compacted)
+    }
+
+    /// `restore` undoes the broker's drain, if the steps have one.
+    fn repair_steps(&self, restore: Option<&str>) -> Vec<(String, Vec<String>)> {
         let broker = self.broker;
         let correction = (
             format!("correct the setting on broker {broker}"),
@@ -219,7 +237,7 @@ impl<'a> Procedure<'a> {
         );
         match self.fault {
             Fault::Limits => vec![correction],
-            Fault::Retention => vec![correction, self.unlisted_copy_step(plan)],
+            Fault::Retention => vec![correction, self.unlisted_copy_step(restore)],
             Fault::Logs(missing) => {
                 let review = format!(
                     "make sure that broker {broker} keeps the correct retention after a restart"
@@ -232,11 +250,10 @@ impl<'a> Procedure<'a> {
     }
 
     /// Returns the copy for a broker whose logs can be compared only after its correction.
-    fn unlisted_copy_step(&self, plan: Option<&Path>) -> (String, Vec<String>) {
+    fn unlisted_copy_step(&self, restore: Option<&str>) -> (String, Vec<String>) {
         let copy = "copy its incomplete replicas again";
-        if let Some(path) = plan {
-            let dry_run =
-                command::planned(&format!("restore {} --dry-run", command::operand(path)));
+        if let Some(restore) = restore {
+            let dry_run = command::planned(&format!("{restore} --dry-run"));
             return (format!("{copy}, if this dry run lists any"), vec![dry_run]);
         }
         if self.suspects.is_empty() {
@@ -264,38 +281,41 @@ impl<'a> Procedure<'a> {
              start it, and wait until it is in sync",
             self.broker
         );
-        (
-            comment,
-            vec![self.stop_check.clone(), format!("#    {list}")],
-        )
+        let check = command::planned(&format!("check --stop {}", self.broker));
+        (comment, vec![check, format!("#    {list}")])
     }
 
     /// Returns the commands that accept the loss, each below a comment that says so.
     pub(crate) fn alternatives(&self) -> Vec<String> {
-        let Fault::Logs(missing) = self.fault else {
-            return Vec::new();
+        let mut lines = match self.fault {
+            Fault::Logs(missing) if !missing.may_be_compacted => {
+                deletion(self.broker, &missing.gaps)
+            }
+            _ => Vec::new(),
         };
-        let mut lines = Vec::new();
-        if !missing.may_be_compacted {
-            lines = deletion(self.broker, &missing.gaps);
-        }
+        lines.extend_from_slice(&self.override_lines);
 
-        if let Some(unchecked) = &self.unchecked {
+        // Only a restore of the plan that has the record can end it.
+        let has_restore = self.is_restore || matches!(self.drain, Drain::Recorded(_));
+        if self.may_be_compacted() && !has_restore && !self.override_lines.is_empty() {
             lines.push(
-                "# alternative: to accept the loss, elect all brokers of the plan without a check"
+                "#    klamm cannot detect compaction, so this command needs that flag even after \
+                 the copy"
                     .to_owned(),
             );
-            lines.push(unchecked.clone());
-            if missing.may_be_compacted {
-                lines.push(
-                    "# klamm cannot detect compaction, so it refuses the broker even after the copy; \
-                     then run the alternative that it prints"
-                        .to_owned(),
-                );
-            }
         }
         lines
     }
+}
+
+/// Returns the commands of each step below its numbered comment.
+pub(super) fn numbered(steps: Vec<(String, Vec<String>)>) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (number, (comment, commands)) in (1..).zip(steps) {
+        lines.push(format!("# {number}. {comment}"));
+        lines.extend(commands);
+    }
+    lines
 }
 
 /// Returns the commands that delete the records of `gaps` on every replica, which ends the refusal.

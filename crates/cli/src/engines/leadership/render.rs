@@ -158,7 +158,7 @@ impl<'a> Report<'a> {
         report
     }
 
-    /// Adds the caveats of a paced run to the last line.
+    /// Adds the caveats of a run to the last line.
     pub(super) fn add_caveats(&mut self, execution: &Execution) {
         let elected = self.moved().filter_map(|it| it.leader_after.map(BrokerId));
         let proven = proven_leaders(&execution.before);

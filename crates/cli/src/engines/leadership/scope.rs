@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use klamm_client::{Admin, DescribeClusterOptions};
 use klamm_plan::{BrokerId, PartitionId, PlanError, View};
+use tokio::sync::OnceCell;
 
 use super::no_topic_matches;
 use crate::connect::read_problem;
@@ -103,6 +104,36 @@ impl Scope {
         any_matches(&self.topics, topic)
             && none_matches(&self.excluded, topic)
             && self.log_dirs.as_ref().is_none_or(is_in)
+    }
+}
+
+/// The brokers that a command names by id or by rack.
+pub(crate) struct BrokerSelection {
+    ids: Vec<BrokerId>,
+    racks: Vec<String>,
+    /// A plan and the name of its file must agree, even if a rack changes.
+    resolved: OnceCell<BTreeSet<BrokerId>>,
+}
+
+impl BrokerSelection {
+    pub(crate) fn new(ids: &[BrokerId], racks: &[String]) -> Self {
+        Self {
+            ids: ids.to_vec(),
+            racks: racks.to_vec(),
+            resolved: OnceCell::new(),
+        }
+    }
+
+    /// Returns the brokers. Only the first call reads the racks.
+    pub(crate) async fn resolve(&self, admin: &Admin) -> Result<&BTreeSet<BrokerId>, Problem> {
+        let read = async || {
+            let mut brokers = BTreeSet::from_iter(self.ids.iter().copied());
+            for rack in &self.racks {
+                brokers.extend(brokers_in_rack(admin, rack, []).await?);
+            }
+            Ok(brokers)
+        };
+        self.resolved.get_or_try_init(read).await
     }
 }
 

@@ -2,7 +2,6 @@
 //! leadership changes, prompt for confirmation, save the plan, execute it and print the results.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
@@ -13,12 +12,12 @@ use klamm_plan::policy::Overrides;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_brokers};
 
 use super::args::{CommonArgs, ExecutionArgs};
-use super::journal::Journal;
 use super::maintenance::{
-    advise_on_lost_plan, show_next_commands, verify_restore, warn_about_reassignment,
-    warn_about_refills,
+    advise_on_lost_plan, ended_elsewhere, show_next_commands, verify_restore,
+    warn_about_reassignment, warn_about_refills,
 };
 use super::render::Report;
+use super::store::{Location, Store};
 use super::{
     Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff, note_untested,
     refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
@@ -80,11 +79,13 @@ type Alternative<'a> = &'a dyn Fn(&Execution) -> Vec<String>;
 
 pub(crate) struct Session<'a> {
     source: Source,
-    journal: Option<Journal<'a>>,
+    location: Location<'a>,
+    store: Store<'a>,
     target: Target,
     args: &'a ExecutionArgs,
     is_paced: bool,
     overrides: Overrides,
+    recopied: BTreeSet<BrokerId>,
     strict: StrictArgs,
     scope: Option<Scope>,
     weights: Option<Weights>,
@@ -99,7 +100,7 @@ pub(crate) struct Session<'a> {
 impl<'a> Session<'a> {
     pub(crate) fn new(
         source: Source,
-        path: Option<&'a Path>,
+        location: Location<'a>,
         args: &'a CommonArgs,
         out: &'a Output,
     ) -> Result<Self, Problem> {
@@ -107,8 +108,10 @@ impl<'a> Session<'a> {
             source,
             is_paced: args.pace.is_paced(&args.execution),
             overrides: args.overrides.overrides(),
+            recopied: BTreeSet::new(),
             target: broker_target(&args.connection, out)?,
-            journal: path.map(Journal::open).transpose()?,
+            location,
+            store: Store::new(location, &args.execution, out)?,
             args: &args.execution,
             strict: args.strict,
             scope: None,
@@ -125,25 +128,26 @@ impl<'a> Session<'a> {
         self
     }
 
+    pub(crate) fn with_recopied(mut self, brokers: &[BrokerId]) -> Self {
+        self.recopied.extend(brokers);
+        self
+    }
+
     pub(crate) fn run_stored(self) -> Result<Exit, Problem> {
-        let journal = self
-            .journal
-            .as_ref()
-            .expect("apply and restore require a plan file");
-        let Some(plan) = journal.stored().cloned() else {
-            let path = journal.path.display();
+        if let (Location::File(path), None) = (self.location, self.store.stored()) {
+            let path = path.display();
             let problem = Problem::misuse(format!("plan {path} does not exist, or is empty"));
             return Err(match self.source {
                 Source::Reversed => advise_on_lost_plan(problem),
                 _ => problem.next("pass a file that was saved with --plan"),
             });
-        };
+        }
 
-        let applies_balance =
-            self.source == Source::Stored && *plan.operation() == Operation::Balance;
+        let is_applied = self.source == Source::Stored;
         let out = self.out;
-        self.run(async |_, view, _| {
-            if applies_balance {
+        self.run(async |_, view, stored| {
+            let plan = stored.expect("a missing plan has been reported").clone();
+            if is_applied && *plan.operation() == Operation::Balance {
                 let effect = "This saved balance can give leadership to a broker that is being \
                               retired";
                 warn_about_reassignment(view, effect, out);
@@ -165,7 +169,8 @@ impl<'a> Session<'a> {
             let prepared = interrupt.race(async {
                 let view = self.observe(&admin).await?;
                 let read_at = Instant::now();
-                let stored = self.journal.as_ref().and_then(Journal::stored);
+                self.open_default_file(&admin, &view).await?;
+                let stored = self.store.stored();
                 let planned: Planned = planner(&admin, &view, stored).await?.into();
                 self.scope = planned.scope;
                 self.weights = planned.weights;
@@ -193,6 +198,20 @@ impl<'a> Session<'a> {
         self.target
             .connect_with_retries(&mut Poller::new(wait), &announcement, self.out)
             .await
+    }
+
+    async fn open_default_file(&mut self, admin: &Admin, view: &View) -> Result<(), Problem> {
+        let Location::Drain(selection) = self.location else {
+            return Ok(());
+        };
+
+        let brokers = selection.resolve(admin).await?;
+        match self.source {
+            Source::New => self.store.open_for_drain(brokers, view),
+            Source::Stored | Source::Reversed => {
+                self.store.open_for_restore(brokers, &view.cluster)
+            }
+        }
     }
 
     /// Reads the view to plan with, and warns about faulty brokers and missing evidence.
@@ -230,23 +249,23 @@ impl<'a> Session<'a> {
     ) -> Result<Option<Executor<'b>>, Problem> {
         let cluster = &view.cluster;
         plan.verify_cluster(cluster).map_err(plan_problem)?;
-        if let (Source::New, Some(journal)) = (self.source, &mut self.journal) {
-            journal.admit(&mut plan, cluster)?;
-            if self.args.dry_run {
-                journal.save_draft(&plan, self.args, self.out)?;
-            }
+        if self.source == Source::New {
+            self.store.admit(&mut plan, cluster)?;
         }
         match (self.source, plan.state()) {
             // A second restore could undo a later drain that happens to have the same targets.
             (Source::Reversed, State::Restored) => {
                 self.out.talk("the plan has already been restored");
                 self.show(&Report::empty("restore", self.args.dry_run))?;
-                self.verify_restore(&plan, cluster)?;
+                self.finish_restore(&plan, cluster)?;
                 return Ok(None);
             }
             (Source::Reversed, State::Planned) => {
                 return Err(Problem::failure("this plan has never been applied")
                     .next("restore the plan file of the command that made the change"));
+            }
+            (Source::Reversed, _) if plan.has_ended_elsewhere(cluster) => {
+                return Err(ended_elsewhere(&plan));
             }
             (Source::Reversed, _) => plan.begin_restore(cluster).map_err(plan_problem)?,
             _ => plan.begin_apply(cluster).map_err(plan_problem)?,
@@ -259,16 +278,14 @@ impl<'a> Session<'a> {
             executor.compare_leaders(&self.options()).await;
             // The operator may correct a broker after this preview, before any run has refused it.
             plan.set_refusals(executor.forecast(&self.options()).plan.refusals().clone());
-            if let Some(journal) = &mut self.journal {
-                journal.save_refusals(plan.refusals())?;
-            }
+            self.store.save_refusals(plan.refusals())?;
         }
         if self.args.dry_run {
             let forecast = executor.forecast(&self.options());
             self.show(&self.report(&forecast, true))?;
             self.advise(&forecast);
             if plan.is_restore() && forecast.is_complete(|_, _| true) {
-                self.verify_restore(&plan, &forecast.after)?;
+                self.finish_restore(&plan, &forecast.after)?;
             }
             if self.is_paced {
                 let (before, after) = (&forecast.before, &forecast.after);
@@ -281,7 +298,10 @@ impl<'a> Session<'a> {
         } else if self.is_paced {
             self.note_backoff(&executor.forecast(&self.options()));
         }
-        self.save(&plan)?;
+        match self.source {
+            Source::New => self.store.save_new(&plan)?,
+            Source::Stored | Source::Reversed => self.store.save(&plan)?,
+        }
         Ok(Some(executor))
     }
 
@@ -295,6 +315,7 @@ impl<'a> Session<'a> {
         options.strict = self.strict.strict;
         options.pace = self.is_paced;
         options.overrides = self.overrides.clone();
+        options.recopied = self.recopied.clone();
         options.leader_wait = wait;
         options
     }
@@ -338,7 +359,7 @@ impl<'a> Session<'a> {
         let run = executor.run(self.options(), notify);
         let result = trials.race(admin, interrupt, run).await;
         let execution = executor.finish();
-        let saved = self.save(&execution.plan);
+        let saved = self.store.save(&execution.plan);
         if let Some(scope) = &mut self.scope {
             scope.update(&execution.view);
         }
@@ -367,18 +388,22 @@ impl<'a> Session<'a> {
     /// Ends a run that has made all of its changes.
     fn finish(&self, execution: &Execution) -> Result<(), Problem> {
         if execution.plan.is_restore() {
-            return self.verify_restore(&execution.plan, &execution.after);
+            return self.finish_restore(&execution.plan, &execution.after);
         }
 
-        if let Some(journal) = &self.journal {
-            show_next_commands(execution, journal.path, self.out);
-        }
+        show_next_commands(execution, &self.store, self.out);
         Ok(())
     }
 
-    fn verify_restore(&self, plan: &Plan, cluster: &Cluster) -> Result<(), Problem> {
+    /// Ends a complete restore, or its dry run.
+    fn finish_restore(&self, plan: &Plan, cluster: &Cluster) -> Result<(), Problem> {
         let is_strict = self.strict.strict && !self.args.dry_run;
-        verify_restore(plan, cluster, is_strict, self.out)
+        verify_restore(plan, cluster, self.store.path(), is_strict, self.out)?;
+
+        if plan.state() == State::Restored {
+            self.store.discard();
+        }
+        Ok(())
     }
 
     fn explain_refusals(&self, execution: &Execution) {
@@ -388,13 +413,17 @@ impl<'a> Session<'a> {
             .filter(|admission| !admission.is_admitted())
         {
             add_fallback_server(&execution.view, &[refusal.broker].into());
-            let mut problem = refusal_problem(refusal, &execution.after);
-            if let Some(journal) = &self.journal
-                && let Some(procedure) = Procedure::of(refusal, &execution.after)
-            {
-                let procedure = procedure.with_override(journal.path, execution.plan.is_restore());
-                problem = procedure.add_to(problem);
-            }
+            let problem = refusal_problem(refusal, &execution.after);
+            let problem = match Procedure::of(refusal, &execution.after) {
+                Some(procedure) if self.store.path().is_some() => {
+                    let is_restore = execution.plan.is_restore();
+                    procedure
+                        .with_record(is_restore)
+                        .with_override(refusal)
+                        .add_to(problem)
+                }
+                _ => problem,
+            };
             self.out.problem(&problem);
         }
 
@@ -421,12 +450,6 @@ impl<'a> Session<'a> {
                 plural(count, "partition")
             ));
         }
-    }
-
-    fn save(&mut self, plan: &Plan) -> Result<(), Problem> {
-        self.journal
-            .as_mut()
-            .map_or(Ok(()), |journal| journal.save(plan))
     }
 
     fn report<'e>(&self, execution: &'e Execution, dry_run: bool) -> Report<'e> {

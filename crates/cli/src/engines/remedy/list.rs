@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::advice::{Action, Place, Section, Step};
+use klamm_plan::advice::{Action, Mitigation, Place, Section, Step};
 use klamm_plan::{Cause, View};
 
 use super::Remedy;
@@ -168,8 +168,13 @@ impl StepList {
 }
 
 /// Whether the JSON key `commands` has the commands of `action`. That list omits the conditions, and
-/// released scripts may run all of it, so it must not gain a drain, a recovery or a cancellation.
+/// released scripts may run all of it, so it must not gain a drain, a restore, a recovery or a
+/// cancellation.
 fn has_listed_commands(action: &Action) -> bool {
+    if *action == Action::Mitigate(Mitigation::RestoreDrain) {
+        return false;
+    }
+
     matches!(
         action,
         Action::AddReplicas

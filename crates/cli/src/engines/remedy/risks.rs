@@ -7,9 +7,8 @@ use klamm_plan::{BrokerId, Correction, Finding, View};
 
 use super::goals::level_factors;
 use super::{GENERATE, Remedy, add_replicas, min_isr, topic_flag};
-use crate::ui::command;
 use crate::ui::names::name_nodes;
-use crate::ui::unfinished;
+use crate::ui::{command, saved_drains, unfinished};
 
 const THROTTLE_RATES: &str =
     "leader.replication.throttled.rate,follower.replication.throttled.rate";
@@ -21,7 +20,7 @@ pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<Broker
         Mitigation::FillBrokers => return fill(nodes),
         Mitigation::LevelFactors => return level(view),
         Mitigation::SpreadRacks => return rebalance(),
-        Mitigation::RestoreDrain if !nodes.is_empty() => return unfinished::restore(nodes).into(),
+        Mitigation::RestoreDrain if !nodes.is_empty() => return restore(view, nodes),
         Mitigation::KeepDrained => return unfinished::keep_drained(nodes).into(),
         Mitigation::ContinueElsewhere => return unfinished::continue_elsewhere(nodes).into(),
         Mitigation::Correct(corrections) => return correct(corrections),
@@ -48,13 +47,20 @@ pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<Broker
              the key store or restart the brokers one at a time, because Kafka does not notice a \
              new file. Check the certificates of the other listeners too"
         }
-        Mitigation::RestoreDrain => "restore it once it is ready",
+        Mitigation::RestoreDrain => "restore that drain once the broker is ready",
         Mitigation::AwaitHealth => {
             "change leaders, throttles or min ISRs only once 'klamm check --strict --wait 10m' \
              passes. It then prints the commands"
         }
     };
     advice.to_owned().into()
+}
+
+fn restore(view: &View, drained: &BTreeSet<BrokerId>) -> Remedy {
+    Remedy {
+        advice: unfinished::restore(drained),
+        commands: saved_drains::restore_commands(&view.cluster, drained),
+    }
 }
 
 fn inspect_follower(nodes: &BTreeSet<BrokerId>, stop_problem: Option<&Finding>) -> Remedy {

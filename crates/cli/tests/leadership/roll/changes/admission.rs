@@ -87,7 +87,8 @@ async fn election_without_a_plan_takes_its_trial_back_and_prints_the_drain() {
         assert_eq!(orders().await, before);
         let leaders = usable_cluster(&admin).await.leader_counts();
         assert_eq!(leaders[&BrokerId(1)], 0);
-        c.expect(text.lines().last().unwrap(), 0, "").await;
+        let drain = text.lines().find(|line| line.contains("klamm drain 1 "));
+        c.expect(drain.expect(&text), 0, "").await;
     };
     let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
     assert!(failed_writes.is_empty(), "{failed_writes:?}");
