@@ -5,6 +5,7 @@ mod check;
 mod coordinators;
 mod evidence;
 mod forgotten;
+mod hidden;
 mod large;
 mod late_responses;
 mod observers;

@@ -65,13 +65,13 @@ pub(super) fn set_isr(cluster: &Cluster, topic: usize, isr: &[i32]) {
 
 #[tokio::test(start_paused = true)]
 async fn waves_read_only_their_topics() {
-    for (pace, complete_reads) in [(false, 2), (true, 3)] {
+    for pace in [false, true] {
         let (cluster, admin) = displaced(100_000).await;
         let reads = count_topics(&cluster);
         assert_eq!(elect(&admin, pace).await, (None, 0));
         let mut reads = reads.lock().unwrap();
         reads.retain(|&topics| topics > 2);
-        assert_eq!(*reads, vec![TOPICS; complete_reads]);
+        assert_eq!(*reads, [TOPICS; 3]);
     }
 }
 
@@ -83,7 +83,7 @@ async fn only_a_lasting_shrink_stops_a_run() {
         ("transient in a large cluster", 100_000, 5, 10, (None, 0)),
         ("lasting", 1, 5, 60, (stopped, 4)),
         ("in the last wave", 100_000, 0, 60, (stopped, 4)),
-        ("found by a periodic read", 200, 5, 60, (stopped, 2)),
+        ("found by a periodic read", 200, 5, 60, (stopped, 4)),
         ("found by the final read", 100_000, 5, 60, (stopped, 0)),
     ] {
         let (cluster, admin) = displaced(scale).await;

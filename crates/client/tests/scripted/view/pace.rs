@@ -198,8 +198,9 @@ impl Fixture {
                 options.strict = self.options.strict;
                 options.batch_size = self.options.batch_size;
                 options.leader_wait = self.options.leader_wait;
+                options.overrides = self.options.overrides.clone();
                 let result = election.run(&partitions, options, |_| {}).await;
-                let unverified = election.unverified().to_vec();
+                let unverified = election.unverified();
                 (
                     result,
                     unverified,
@@ -463,10 +464,27 @@ async fn hung_leader_fails_every_strict_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_replica_keeps_the_leader() {
+async fn stale_follower_keeps_the_leader() {
     let f = Fixture::new();
+    for partition in &mut f.cluster.metadata().topics[0].partitions {
+        let preferred = partition.replica_nodes[0];
+        partition.leader_id = 3 - preferred;
+        partition.replica_nodes = [preferred, partition.leader_id, 3].into_iter().collect();
+        partition.isr_nodes = partition.replica_nodes.clone();
+    }
     set_quorum(&f.cluster, &[3]);
+
     let skipped = Outcome::Skipped(Obstacle::Faulty(BrokerId(3), Stale));
     assert_eq!(f.run(Api::Election).await.count(&skipped), PARTITIONS);
     assert!(f.elections.lock().unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_leader_is_replaced_without_a_trial_or_pacing() {
+    let f = Fixture::new();
+    set_quorum(&f.cluster, &[3]);
+
+    let finished = f.run(Api::Election).await;
+    assert_eq!(finished.count(&Outcome::Changed), PARTITIONS);
+    assert_eq!(f.elections_of(1).first(), f.elections_of(2).last());
 }

@@ -136,13 +136,12 @@ fn requests_retention(resource: &DescribeConfigsResource) -> bool {
 }
 
 /// Compares broker 2 as the preferred leader of `t-0`, in an election that is strict but not paced.
-async fn is_admitted_unpaced(cluster: &Cluster) -> bool {
+async fn is_admitted(cluster: &Cluster) -> bool {
     set_replicas(cluster, 0, &[2, 1]);
     let admin = cluster.admin().await;
     let election = Election::new(&admin, ElectionType::Preferred);
     let view = election.read_view().await.unwrap();
-    let mut options = WaveOptions::default();
-    options.strict = true;
+    let options = WaveOptions::default();
 
     let partitions = [TopicPartition::new("t", 0)];
     let admissions = election.compare_leaders(&view, &partitions, &options).await;

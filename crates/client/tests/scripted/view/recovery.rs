@@ -1,8 +1,9 @@
 //! The recovery of `t-0` on broker 1, after its only in-sync replica, broker 2, was fenced.
 
-use klamm_client::leadership::plan::{RecoveryObstacle, RecoveryOptions};
+use klamm_client::ElectionType;
+use klamm_client::leadership::plan::{Obstacle, RecoveryObstacle, RecoveryOptions};
 use klamm_client::leadership::{
-    JournalFile, LeadershipError, Recovery, RecoveryOutcome, WaveOptions,
+    Election, JournalFile, LeadershipError, Outcome, Recovery, RecoveryOutcome, WaveOptions,
 };
 use klamm_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -10,7 +11,7 @@ use klamm_protocol::messages::describe_cluster::{
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
-use crate::support::elected;
+use crate::support::{elected, partition};
 
 type Change = fn(&Cluster);
 
@@ -184,4 +185,21 @@ async fn silent_replica_outside_the_isr_needs_no_verification() {
     cluster.network.remove(&broker(2));
     cluster.network.swallow(&broker(3));
     assert_eq!(recover(&cluster, true, |_| {}).await, (String::new(), true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
+    let still_serving = Outcome::Skipped(Obstacle::StillServing(BrokerId(2)));
+    for (forced, expected) in [(None, still_serving), (Some(BrokerId(1)), Outcome::Changed)] {
+        let cluster = offline(&modern());
+        let admin = cluster.admin().await;
+        let mut options = WaveOptions::default();
+        options.overrides.brokers.extend(forced);
+
+        let name = partition("t", 0);
+        let mut election = Election::new(&admin, ElectionType::Unclean);
+        let names = std::slice::from_ref(&name);
+        election.run(names, options, drop).await.unwrap();
+        assert_eq!(election.finish()[&name], expected);
+    }
 }

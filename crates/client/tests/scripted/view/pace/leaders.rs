@@ -1,4 +1,4 @@
-//! Paced and strict runs elect only the brokers that may lead.
+//! Runs elect only the brokers that may lead.
 
 use super::*;
 
@@ -6,9 +6,9 @@ const TWO: BrokerId = BrokerId(2);
 const MAX_ADMISSION: Duration = Duration::from_secs(5);
 const FOREVER: Duration = Duration::MAX;
 
-/// Yields a fixture for each API in each mode that checks the leaders.
+/// Yields a fixture for each API with and without pacing and strictness.
 fn modes() -> impl Iterator<Item = (Api, Fixture)> {
-    let modes = [(true, false), (false, true), (true, true)];
+    let modes = [(false, false), (true, false), (false, true), (true, true)];
     let cases = APIS
         .into_iter()
         .flat_map(move |api| modes.map(|it| (api, it)));
@@ -48,8 +48,8 @@ async fn lagging_replica_is_skipped() {
         );
         assert_eq!(finished.count(&Outcome::Changed), PARTITIONS - 1);
         assert_eq!(f.elected_at(1), None);
-        // A paced run first tests both new leaders, after one search for steady traffic.
-        let start = start + u32::from(f.options.pace) * (10 * SECOND + 2 * MAX_ADMISSION);
+        // The run first tests both new leaders, after one search for steady traffic.
+        let start = start + 10 * SECOND + 2 * MAX_ADMISSION;
         assert!(
             f.elected_at(3) < Some(start + 5 * SECOND),
             "the others must not wait"
@@ -95,14 +95,44 @@ async fn one_sample_skips_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn urgent_move_reports_lag() {
-    let (mut f, start) = (Fixture::new(), Instant::now());
-    f.options.pace = false;
-    f.lag(FOREVER);
-    let finished = f.run(Api::Plan).await;
-    finished.assert_complete();
-    assert_eq!(finished.lagging_leaders, [TWO]);
-    assert!(start.elapsed() < 3 * SECOND, "only the first view may wait");
+async fn forced_broker_is_elected_at_once_despite_its_lag() {
+    for api in APIS {
+        let (mut f, start) = (Fixture::with(PARTITIONS, ["1000"; 3]), Instant::now());
+        f.options.pace = false;
+        f.options.overrides.brokers = [BrokerId(1), TWO].into();
+        f.lag(FOREVER);
+
+        let finished = f.run(api).await;
+        finished.assert_complete();
+        assert_eq!(finished.lagging_leaders, [TWO]);
+        assert!(f.elected_at(1) < Some(start + 10 * SECOND));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forcing_another_broker_does_not_accept_a_lag() {
+    for api in APIS {
+        let mut f = Fixture::with(PARTITIONS, ["1000"; 3]);
+        f.options.overrides.brokers = [BrokerId(1)].into();
+        f.lag(FOREVER);
+
+        let skipped = Outcome::Skipped(Obstacle::Lagging(TWO));
+        assert_eq!(f.run(api).await.outcomes[1], skipped);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_forwarded_port_only_warns() {
+    for api in APIS {
+        let f = Fixture::with(PARTITIONS, ["1000"; 3]);
+        for id in [1, 2] {
+            f.cluster.network.remove(&broker(id));
+        }
+
+        let finished = f.run(api).await;
+        finished.assert_complete();
+        assert!(finished.unverified.contains("broker 2"), "{api:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

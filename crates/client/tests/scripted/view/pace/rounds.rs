@@ -139,6 +139,7 @@ async fn second_backoff_extends_the_rest() {
                 match elections.lock().unwrap().get(&requested.partition_index) {
                     Some(at) if at.elapsed() < 3 * SECOND => response.offset = 9,
                     Some(_) => response.offset = 10,
+                    None if requested.timestamp == -2 => response.offset = 10,
                     // An unknown log end counts as written.
                     None => response.error_code = ErrorCode::OFFSET_NOT_AVAILABLE.0,
                 }

@@ -105,7 +105,7 @@ async fn missing_follower_is_not_verified_without_the_min_isr() {
     let f = fixture(|_| Ok(LOG_END), |_, _| LOG_END);
     f.cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 3, 2].into_iter().collect();
     for id in 1..=3 {
-        set_min_isr(&f.cluster, id, Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+        set_min_isr(&f.cluster, id, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     }
 
     let unverified = f.run(Api::Election).await.unverified;

@@ -47,7 +47,7 @@ async fn retention_is_compared_through_the_topic() {
         let mut successors = outcome.successors.iter();
         assert_eq!(successors.any(Admission::deletes_as_follower), is_harmful);
         assert_eq!(outcome.notes[0].subject, "the record limits of broker 1");
-        assert_eq!(is_admitted_unpaced(&cluster).await, !is_harmful);
+        assert_eq!(is_admitted(&cluster).await, !is_harmful);
     }
 }
 
@@ -80,7 +80,7 @@ async fn only_a_failed_read_of_the_topic_refuses() {
 
         let outcome = check(&cluster.admin().await, strict_stop).await;
         assert_eq!(outcome.passed, passes, "{code}");
-        assert_eq!(is_admitted_unpaced(&cluster).await, passes, "{code}");
+        assert_eq!(is_admitted(&cluster).await, passes, "{code}");
     }
 }
 
@@ -97,16 +97,16 @@ async fn zookeeper_mode_reads_no_further_topic_configs() {
     let outcome = check(&cluster.admin().await, strict_stop).await;
     assert!(outcome.notes[0].subject.contains("the retention"));
     preview(&cluster, false).await;
-    assert!(is_admitted_unpaced(&cluster).await);
+    assert!(is_admitted(&cluster).await);
     assert_eq!(reads.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn later_log_start_does_not_refuse_an_unpaced_election() {
+async fn later_log_start_does_not_refuse_an_election() {
     let cluster = healthy(&zookeeper_mode(), 1);
     set_offsets(&cluster, |id, _, timestamp| offset(id == 2, timestamp));
     deny_settings(&cluster, |_| Ok(Vec::new()));
-    assert!(is_admitted_unpaced(&cluster).await);
+    assert!(is_admitted(&cluster).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -138,9 +138,9 @@ fn assert_refused(result: Result<(), LeadershipError>) {
 
 #[tokio::test(start_paused = true)]
 async fn refused_plan_changes_no_order() {
-    for pace in [false, true] {
+    for (pace, strict) in [(false, false), (false, true), (true, false), (true, true)] {
         let site = Site::new([&[1, 3], &[3, 1, 2], &[1, 2]]);
-        let (result, execution) = site.apply(options(pace, true), drain_first).await;
+        let (result, execution) = site.apply(options(pace, strict), drain_first).await;
 
         assert_refused(result);
         assert!(site.reordered().is_empty(), "{:?}", site.reordered());
@@ -148,6 +148,19 @@ async fn refused_plan_changes_no_order() {
         let skipped = Outcome::Skipped(Obstacle::NotAdmitted(BrokerId(2)));
         assert_eq!(execution.outcomes, vec![skipped; 3]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_expected_key_accepts_a_harmful_setting() {
+    let site = Site::new([&[1, 3], &[3, 1, 2], &[1, 2]]);
+    let mut forcing = ExecuteOptions::default();
+    forcing.overrides.brokers.insert(BrokerId(2));
+    assert_refused(site.apply(forcing, drain_first).await.0);
+
+    let mut expecting = ExecuteOptions::default();
+    expecting.overrides.keys = ["log.retention.*".parse().unwrap()].into_iter().collect();
+    site.apply(expecting, drain_first).await.0.unwrap();
+    assert_eq!(site.leaders(), [3, 3, 2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,15 +193,15 @@ async fn refused_election_plan_elects_the_other_brokers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_drain_keeps_the_order_without_a_successor() {
-    for (pace, strict) in [(false, true), (true, true), (true, false)] {
+async fn drain_keeps_the_order_without_a_successor() {
+    for (pace, strict) in [(false, false), (false, true), (true, true), (true, false)] {
         let site = Site::new([&[1, 3], &[1, 2], &[3, 1]]);
         set_isr(&site.cluster, 1, &[1]);
         site.cluster.metadata().brokers.remove(1);
         let (result, execution) = site.apply(options(pace, strict), drain_first).await;
 
         result.unwrap();
-        assert_eq!(site.reordered().contains(&"u".to_owned()), !strict);
+        assert!(!site.reordered().contains(&"u".to_owned()));
         let skipped = Outcome::Skipped(Obstacle::NotInSync(BrokerId(2)));
         assert_eq!(execution.outcomes, [Outcome::Changed, skipped]);
     }

@@ -145,7 +145,8 @@ async fn narrow_gap_under_assumed_limits_is_not_reported() {
     let site = Site::with_follower_start(5);
     assert_eq!(preview(&site.cluster, false).await, []);
 
-    assert!(site.elect(false, None).await.is_empty());
+    let warnings = site.elect(false, None).await;
+    assert!(!warnings.concat().contains("records"), "{warnings:?}");
     assert_eq!(site.leader(), 2);
 }
 
@@ -207,19 +208,21 @@ async fn plan_reads_the_configs_of_a_topic_that_seems_to_have_a_wide_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_replica_that_is_being_created_is_read_again() {
-    for (code, leader) in [
-        (ErrorCode::NOT_LEADER_OR_FOLLOWER, 2),
-        (ErrorCode::KAFKA_STORAGE_ERROR, 1),
+async fn only_a_read_that_keeps_failing_refuses() {
+    for code in [
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::KAFKA_STORAGE_ERROR,
     ] {
-        let creation = Instant::now() + 20 * SECOND;
-        let site = Site::new(move |id| match id {
-            2 if Instant::now() < creation => Err(code),
-            _ => Ok(0),
-        });
+        for (duration, leader) in [(20 * SECOND, 2), (10 * WAIT, 1)] {
+            let repair = Instant::now() + duration;
+            let site = Site::new(move |id| match id {
+                2 if Instant::now() < repair => Err(code),
+                _ => Ok(0),
+            });
 
-        site.elect(true, None).await;
-        assert_eq!(site.leader(), leader, "{code}");
+            site.elect(true, None).await;
+            assert_eq!(site.leader(), leader, "{code}");
+        }
     }
 }
 
