@@ -32,7 +32,8 @@ async fn command_config_and_election_json_files_may_be_utf16_encoded() {
             "{ELECT} --command-config {dir}/client --path-to-json-file {dir}/list"
         ))
         .await;
-        assert_eq!((run.code, &*run.stderr), (Some(0), ""));
+        assert_eq!(run.code, Some(0), "{run}");
+        assert!(!run.stderr.contains(&dir.to_string()), "{run}");
         assert_eq!(cluster.elections(), [Some(1)]);
     }
 }

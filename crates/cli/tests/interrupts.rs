@@ -7,8 +7,8 @@ use klamm_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 use klamm_testkit::eventually;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::process::{ChildStderr, Command};
 use tokio::signal::unix::SignalKind;
 
 use crate::support::{FakeCluster, Signal, finish, interrupt, part, signal, start};
@@ -20,6 +20,16 @@ async fn cluster() -> FakeCluster {
     FakeCluster::start(&[1, 2], &[("a", vec![moved(), moved(), moved()])]).await
 }
 
+async fn await_first_wave(stderr: &mut Lines<BufReader<ChildStderr>>) {
+    for expected in [
+        "checking broker 1 before it receives leadership",
+        "wave 1 of 3: 1 partition, 0 failed",
+    ] {
+        let line = stderr.next_line().await.unwrap();
+        assert_eq!(line.as_deref(), Some(expected));
+    }
+}
+
 #[tokio::test]
 async fn ctrl_c_between_election_batches_reports_partial_results() {
     let cluster = cluster().await;
@@ -29,11 +39,7 @@ async fn ctrl_c_between_election_batches_reports_partial_results() {
     );
     let mut child = start(&line);
     let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
-    let said = talk
-        .next_line()
-        .await
-        .expect("failed to read klamm's stderr");
-    assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
+    await_first_wave(&mut talk).await;
     interrupt(&child);
     let mut finished = finish(child).await;
     while let Some(line) = talk
@@ -98,11 +104,7 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
     let pace = "--batch-size 1 --pause 1h --output json";
     let mut child = start(&format!("elect {} {PREFERRED} {pace}", cluster.flag()));
     let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
-    let said = talk
-        .next_line()
-        .await
-        .expect("failed to read klamm's stderr");
-    assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
+    await_first_wave(&mut talk).await;
     signal(&child, sent);
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(exit_code), "{finished}");
@@ -170,7 +172,7 @@ async fn ctrl_c_during_a_multi_request_election_keeps_completed_results() {
             ..Default::default()
         })
     });
-    let what = "--election-type preferred --topic a --partition all --output json";
+    let what = "--election-type preferred --topic a --partition all --no-pace --output json";
     let child = start(&format!("elect {} {what}", cluster.flag()));
     eventually("two ElectLeaders requests", async || {
         cluster.server.versions_of(ElectLeadersRequest::KEY).len() == 2

@@ -74,7 +74,7 @@ async fn usage_errors_exit_with_code_2_and_print_nothing_to_stdout() {
         $ klamm elect --bootstrap-server 127.0.0.1:1
         error: no partitions are selected
           next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file. This command returns all partitions to their preferred leaders
-            klamm elect --all-topic-partitions --plan elect.json --pace --strict --bootstrap-server 127.0.0.1:1
+            klamm elect --all-topic-partitions --bootstrap-server 127.0.0.1:1
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type unclean
         error: no partitions are selected

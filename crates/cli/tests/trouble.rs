@@ -344,7 +344,10 @@ async fn elect_reports_partial_results_if_its_second_elect_leaders_request_is_re
             ..Default::default()
         })
     });
-    let line = format!("elect {} {PREFERRED} --output json", cluster.flag());
+    let line = format!(
+        "elect {} {PREFERRED} --no-pace --output json",
+        cluster.flag()
+    );
     let finished = klamm(&line).await;
     assert_eq!(finished.code, Some(1), "{}", finished.stderr);
     let counts = r#""counts":{"elected":5000,"not_needed":0,"failed":2}"#;

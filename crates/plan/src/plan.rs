@@ -113,10 +113,6 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// An unclean election would not choose this live replica, which has a better log.
-    BetterLog(BrokerId),
-    /// This broker is cut off from the controllers, and may still acknowledge writes as the leader.
-    StillServing(BrokerId),
     /// The topic was deleted or recreated.
     TopicDeleted,
     /// The topic exists, but has no partition with this index.
@@ -151,6 +147,20 @@ pub enum Obstacle {
         leader: BrokerId,
         /// The link's follower, if it is known.
         follower: Option<BrokerId>,
+    },
+    /// An unclean election would truncate the better log of a live replica.
+    BetterLog {
+        /// The replica that the controller would elect.
+        winner: BrokerId,
+        /// The replica with the best log.
+        better: BrokerId,
+    },
+    /// An unclean election would discard the writes that the old leader may still acknowledge.
+    StillServing {
+        /// The replica that the controller would elect.
+        winner: BrokerId,
+        /// The broker that is cut off from the controllers, but not from the clients.
+        fenced: BrokerId,
     },
 }
 
@@ -725,8 +735,8 @@ impl Obstacle {
             Self::BadAddress(_) => "bad_address",
             Self::NotAdmitted(_) => "not_admitted",
             Self::LinkStalled { .. } => "link_stalled",
-            Self::BetterLog(_) => "better_log",
-            Self::StillServing(_) => "still_serving",
+            Self::BetterLog { .. } => "better_log",
+            Self::StillServing { .. } => "still_serving",
         }
     }
 
@@ -766,9 +776,11 @@ impl fmt::Display for Obstacle {
                 let follower = follower.map_or("a follower".into(), |id| format!("broker {id}"));
                 return write!(f, "{follower} does not replicate from broker {leader}");
             }
-            Self::BetterLog(id) => return write!(f, "broker {id} has a better log"),
-            Self::StillServing(id) => {
-                return write!(f, "broker {id} is fenced, but still serves clients");
+            Self::BetterLog { winner, better } => {
+                return write!(f, "broker {better} has a better log than broker {winner}");
+            }
+            Self::StillServing { fenced, .. } => {
+                return write!(f, "broker {fenced} is fenced, but still serves clients");
             }
             Self::BadAddress(id) => {
                 return write!(f, "broker {id} does not respond at its advertised address");

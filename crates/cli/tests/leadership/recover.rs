@@ -256,14 +256,11 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
         4 partitions would be recovered
     "#]].assert_eq(&without_journal(&f.run(&format!("{RECOVER} --dry-run")).await));
     let elect = "elect --election-type unclean --all-topic-partitions --dry-run";
-    let warning = "t-0: broker 2 (last epoch 0, end offset 10) would be elected, but broker 3 has";
-    f.expect(elect, 0, warning).await;
-    f.expect(
-        elect,
-        0,
-        "2 partitions would not get the best replica; use 'klamm recover --bootstrap-server",
-    )
-    .await;
+    f.expect(elect, 0, "broker 3 has a better log than broker 2")
+        .await;
+    let elect = "elect --election-type unclean --topic t --partition 0,1";
+    f.expect(elect, 1, "Run 'klamm recover --bootstrap-server")
+        .await;
 
     for (flags, status, text) in [
         ("", 1, "repeat this command with --yes"),
@@ -442,7 +439,7 @@ async fn unclean_recovery_fails_if_a_concurrent_election_picks_another_replica()
     let f = Fixture::offline().await;
     let mut terminal = Terminal::start(&f.line(RECOVER), (140, 50));
     terminal.expect("Continue? [y/N] ").await;
-    f.run("elect --election-type unclean --topic t --partition 0")
+    f.run("elect --election-type unclean --topic t --partition 0 --force-broker 2")
         .await;
     terminal.press(&format!("y{ENTER}")).await;
     let (status, text) = terminal.end().await;
@@ -461,7 +458,11 @@ async fn unclean_recovery_ignores_stale_metadata_that_shows_a_partition_as_offli
         let line = format!("{command} --partition 2 --bootstrap-server {server}");
         klamm(&f.expand(&line)).await
     };
-    let elected = through(3, "elect --election-type unclean --topic t").await;
+    let elected = through(
+        3,
+        "elect --election-type unclean --topic t --force-broker 2",
+    )
+    .await;
     assert_eq!(elected.code, Some(0), "{elected}");
     let finished = through(2, &format!("{RECOVER} --yes")).await;
     let result = (finished.code, finished.stdout.as_str());

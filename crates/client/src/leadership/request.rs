@@ -87,6 +87,15 @@ pub(crate) fn avoiding(admin: &Admin, suspects: BTreeSet<BrokerId>) -> Admin {
     Admin { client }
 }
 
+/// Closes the connections after an abandoned request. Responses are ordered, so its broker would
+/// otherwise appear silent for as long as the controller does not respond.
+pub(crate) fn abandon_connections(admin: &Admin) {
+    let pool = admin.client.pool();
+    for server in pool.connected() {
+        pool.disconnect(&server);
+    }
+}
+
 /// Calls ElectLeaders and records the results in `outcomes`, even if the call fails or the future
 /// is dropped. `partitions` must be sorted. With `cluster_wide`, a null list is sent instead, and
 /// `partitions` are only those that are expected to need the election.

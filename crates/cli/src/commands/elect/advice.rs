@@ -189,15 +189,18 @@ fn advice_for_code(code: i16) -> &'static str {
 /// requests that got no response, and requests that were never sent.
 pub(crate) fn advice(outcome: &Outcome) -> String {
     let advice = match outcome {
-        Outcome::Skipped(Obstacle::BetterLog(_)) => {
-            "Kafka would elect the first live replica, and the better log would be truncated to \
-             match it. Run 'klamm recover', which elects the best one. To accept the loss instead, \
-             repeat this command with --force-broker and the first live replica."
+        Outcome::Skipped(Obstacle::BetterLog { winner, .. }) => {
+            return format!(
+                "Run 'klamm recover', which elects the best replica. To truncate the better log \
+                 instead, repeat this command with --force-broker {winner}."
+            );
         }
-        Outcome::Skipped(Obstacle::StillServing(_)) => {
-            "The election would discard the writes that this broker still acknowledges. Reconnect \
-             it to the controllers, or stop it and run 'klamm recover'. To accept the loss instead, \
-             repeat this command with --force-broker and the first live replica."
+        Outcome::Skipped(Obstacle::StillServing { winner, fenced }) => {
+            return format!(
+                "Reconnect broker {fenced} to the controllers, or stop it and run 'klamm recover'. \
+                 To discard the writes that it still acknowledges instead, repeat this command with \
+                 --force-broker {winner}."
+            );
         }
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),
         Outcome::Failed(error) => advice_for_code(error.code.0),

@@ -56,8 +56,8 @@ fn obstacle_name(obstacle: Obstacle) -> &'static str {
         Obstacle::BadAddress(_) => "BAD_ADDRESS",
         Obstacle::NotAdmitted(_) => "NOT_ADMITTED",
         Obstacle::LinkStalled { .. } => "LINK_STALLED",
-        Obstacle::BetterLog(_) => "BETTER_LOG",
-        Obstacle::StillServing(_) => "STILL_SERVING",
+        Obstacle::BetterLog { .. } => "BETTER_LOG",
+        Obstacle::StillServing { .. } => "STILL_SERVING",
         _ => "FAULTY_BROKER",
     }
 }

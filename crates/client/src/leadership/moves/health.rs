@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::batched::{Expiry, Work};
 use crate::leadership::read::view::{Coverage, Focus, Reading, Scope, partitions_where};
+use crate::leadership::request::abandon_connections;
 use crate::leadership::{Event, LeadershipError, Pacing, report_download};
 use crate::retry::Deadline;
 
@@ -227,6 +228,9 @@ impl Gate {
         let expiry = Expiry(may_abandon.then(|| Deadline::after(timeout)));
         let failed = work.apply_until(wave, expiry).await?;
         self.has_timed_out = failed.is_none();
+        if self.has_timed_out {
+            abandon_connections(work.admin());
+        }
         Ok(failed)
     }
 

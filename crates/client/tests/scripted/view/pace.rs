@@ -472,6 +472,9 @@ async fn stale_follower_keeps_the_leader() {
         partition.replica_nodes = [preferred, partition.leader_id, 3].into_iter().collect();
         partition.isr_nodes = partition.replica_nodes.clone();
     }
+    for id in 1..=3 {
+        f.on_probe(id, |_, _| ErrorCode::NONE);
+    }
     set_quorum(&f.cluster, &[3]);
 
     let skipped = Outcome::Skipped(Obstacle::Faulty(BrokerId(3), Stale));

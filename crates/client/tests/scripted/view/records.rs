@@ -104,7 +104,7 @@ type Configs = Result<Vec<(&'static str, &'static str, i8)>, ErrorCode>;
 const TOPIC: i8 = 2;
 
 /// `describe` receives the broker and each requested resource. Every result also has a min ISR.
-fn set_described(
+pub(super) fn set_described(
     cluster: &Cluster,
     describe: impl Fn(usize, &DescribeConfigsResource) -> Configs + Clone + Send + 'static,
 ) {
@@ -135,7 +135,7 @@ fn requests_retention(resource: &DescribeConfigsResource) -> bool {
     resource.resource_type == TOPIC && keys.any(|key| key == "retention.ms")
 }
 
-/// Compares broker 2 as the preferred leader of `t-0`, in an election that is strict but not paced.
+/// Compares broker 2 as the preferred leader of `t-0`, in a default election.
 async fn is_admitted(cluster: &Cluster) -> bool {
     set_replicas(cluster, 0, &[2, 1]);
     let admin = cluster.admin().await;

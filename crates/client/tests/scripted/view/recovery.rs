@@ -189,7 +189,10 @@ async fn silent_replica_outside_the_isr_needs_no_verification() {
 
 #[tokio::test(start_paused = true)]
 async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
-    let still_serving = Outcome::Skipped(Obstacle::StillServing(BrokerId(2)));
+    let still_serving = Outcome::Skipped(Obstacle::StillServing {
+        winner: BrokerId(1),
+        fenced: BrokerId(2),
+    });
     for (forced, expected) in [(None, still_serving), (Some(BrokerId(1)), Outcome::Changed)] {
         let cluster = offline(&modern());
         let admin = cluster.admin().await;
@@ -200,6 +203,7 @@ async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
         let mut election = Election::new(&admin, ElectionType::Unclean);
         let names = std::slice::from_ref(&name);
         election.run(names, options, drop).await.unwrap();
+        assert_eq!(election.unverified(), []);
         assert_eq!(election.finish()[&name], expected);
     }
 }

@@ -113,6 +113,18 @@ impl Finding {
         }
     }
 
+    /// Whether a permission, a version or this client's network has ruled out all settings.
+    pub(super) fn is_ruled_out(&self) -> bool {
+        matches!(
+            self,
+            Self::Unverified {
+                part: Part::Settings,
+                evidence: Evidence::DeniedSettings | Evidence::RuledOut,
+                ..
+            }
+        )
+    }
+
     pub(super) fn is_failed_read(&self) -> bool {
         matches!(
             self,

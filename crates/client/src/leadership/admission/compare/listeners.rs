@@ -66,8 +66,9 @@ pub(super) async fn compare(
         }));
     }
 
+    // The comparison of the settings already names a broker that cannot be read at all.
+    probed.retain(|&id, _| view.status(id).is_some_and(BrokerStatus::responds));
     for unlisted in probed.into_values().filter_map(Result::err) {
-        // The comparison of the settings already names a broker that cannot be read at all.
         findings.push(if unlisted.is_transient {
             Finding::Unverified {
                 part: Part::Listeners,

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    Obstacle, Partition, RecoveryObstacle, RecoveryPlan, ReplicaState, Unverified, View,
+    Cluster, Obstacle, Partition, RecoveryObstacle, RecoveryPlan, ReplicaState, Unverified, View,
 };
 use tokio::time::timeout;
 
 use super::Election;
 use crate::leadership::moves::find;
-use crate::leadership::{Outcome, compare_replicas, observe_with_elr, topic_partition};
-use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
+use crate::leadership::{Outcome, compare_replicas, observe, observe_with_elr, topic_partition};
+use crate::{Admin, BrokerId, ClientError, TopicPartition, TopicSelection};
 
 /// The partitions are offline, so a hung broker must not hold up their election for longer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,11 +41,7 @@ impl Election<'_> {
             return comparison;
         }
 
-        // Responses are ordered, so a cancelled read must not share the election's connections.
-        let admin = Admin {
-            client: self.admin.client.with_own_pool(),
-        };
-        let plans = timeout(TIMEOUT, plan_recoveries(&admin, partitions)).await;
+        let plans = timeout(TIMEOUT, plan_recoveries(self.admin, partitions)).await;
         let plans = plans.unwrap_or_else(|_| Err("the comparison timed out".to_owned()));
 
         let mut unread = Vec::new();
@@ -100,7 +96,7 @@ async fn plan_recoveries(
     partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, String> {
     let topics: BTreeSet<_> = partitions.iter().map(|name| name.topic.clone()).collect();
-    let cluster = observe_with_elr(admin, &TopicSelection::named(topics)).await;
+    let cluster = read_topics(admin, &TopicSelection::named(topics)).await;
     let view = View::new(cluster.map_err(|error| error.to_string())?);
 
     let mut plans = BTreeMap::new();
@@ -114,16 +110,33 @@ async fn plan_recoveries(
         }
     }
 
-    for (id, plan) in compare_replicas(admin, &view, &offline).await {
+    // Responses are ordered, so an abandoned read must not share the election's connections.
+    let separate = Admin {
+        client: admin.client.with_own_pool(),
+    };
+    for (id, plan) in compare_replicas(&separate, &view, &offline).await {
         plans.insert(topic_partition(&id), Ok(plan));
     }
     Ok(plans)
 }
 
+/// The eligible leader replicas are slower to read, and decide an election only without an ISR.
+async fn read_topics(admin: &Admin, topics: &TopicSelection) -> Result<Cluster, ClientError> {
+    let cluster = observe(admin, topics).await?;
+    let has_empty_isr = cluster
+        .partitions()
+        .any(|(.., partition)| partition.reported_isr.is_empty());
+    if has_empty_isr {
+        return observe_with_elr(admin, topics).await;
+    }
+    Ok(cluster)
+}
+
 /// Returns why `winner`, which the controller would choose, must not be elected.
 fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
     if let Some(isolated) = plan.replicas.iter().find(|replica| replica.is_isolated) {
-        return Some(Obstacle::StillServing(isolated.broker));
+        let fenced = isolated.broker;
+        return Some(Obstacle::StillServing { winner, fenced });
     }
 
     // No replica order changes such an election, so a recovery could not do better.
@@ -131,9 +144,9 @@ fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
         return None;
     }
 
-    let best = *plan.ranking().first()?;
+    let better = *plan.ranking().first()?;
     let is_winner_read = plan.replica(winner)?.state.position().is_some();
-    (is_winner_read && best != winner).then_some(Obstacle::BetterLog(best))
+    (is_winner_read && better != winner).then_some(Obstacle::BetterLog { winner, better })
 }
 
 /// Whether more than one replica is online.

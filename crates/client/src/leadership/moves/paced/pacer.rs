@@ -18,7 +18,7 @@ use crate::leadership::pacing::{
     ROUND_TIME, count,
 };
 use crate::leadership::read::view::{evidence_timeout, wait_for_followers};
-use crate::leadership::request::{Outcome, elect};
+use crate::leadership::request::{Outcome, abandon_connections, elect};
 use crate::leadership::{Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, TopicPartition};
 
@@ -179,6 +179,7 @@ impl Pacer {
         if self.has_timed_out {
             // The request may have taken effect.
             self.add_leaders(round);
+            abandon_connections(admin);
             return Ok(RoundEnd::Abandoned);
         }
 

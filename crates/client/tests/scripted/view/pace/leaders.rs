@@ -124,8 +124,13 @@ async fn forcing_another_broker_does_not_accept_a_lag() {
 #[tokio::test(start_paused = true)]
 async fn one_forwarded_port_only_warns() {
     for api in APIS {
-        let f = Fixture::with(PARTITIONS, ["1000"; 3]);
-        for id in [1, 2] {
+        // Broker 1 leads the partitions that prefer broker 2, and only its address works.
+        let f = Fixture::with(2, ["1000"; 3]);
+        f.cluster.metadata().topics[0].partitions[1].replica_nodes = [2, 1].into_iter().collect();
+        f.cluster.metadata().topics[0].partitions[1].isr_nodes = [2, 1].into_iter().collect();
+        f.set_leader(1, 1);
+        f.on_probe(1, |_, _| ErrorCode::NONE);
+        for id in [2, 3] {
             f.cluster.network.remove(&broker(id));
         }
 

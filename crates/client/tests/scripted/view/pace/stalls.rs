@@ -104,9 +104,12 @@ async fn missing_follower_counts_only_below_the_min_isr() {
 async fn missing_follower_is_not_verified_without_the_min_isr() {
     let f = fixture(|_| Ok(LOG_END), |_, _| LOG_END);
     f.cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 3, 2].into_iter().collect();
-    for id in 1..=3 {
-        set_min_isr(&f.cluster, id, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
-    }
+    records::set_described(&f.cluster, |_, resource| {
+        match resource.resource_name.as_str() {
+            "t" => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+            _ => Ok(Vec::new()),
+        }
+    });
 
     let unverified = f.run(Api::Election).await.unverified;
     assert!(unverified.contains("t-0 commits records"), "{unverified}");

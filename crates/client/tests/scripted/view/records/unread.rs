@@ -7,19 +7,19 @@ const FAILED: ErrorCode = ErrorCode::UNKNOWN_SERVER_ERROR;
 #[tokio::test(start_paused = true)]
 async fn strict_alone_refuses_a_failed_comparison() {
     let cluster = healthy(&modern(), 1);
-    assert!(is_admitted_unpaced(&cluster).await);
+    assert!(is_admitted(&cluster).await);
 
     set_described(&cluster, |id, resource| match resource.configuration_keys {
         None if id == 2 => Err(FAILED),
         _ => Ok(Vec::new()),
     });
-    assert!(!is_admitted_unpaced(&cluster).await);
+    assert!(!is_admitted(&cluster).await);
 
     let cluster = two_topics(|id, _, timestamp| match (id, timestamp) {
         (2, -2) => Err(FAILED),
         _ => offset(false, timestamp),
     });
-    assert!(!is_admitted_unpaced(&cluster).await);
+    assert!(!is_admitted(&cluster).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -28,7 +28,7 @@ async fn missing_log_start_hides_no_gap() {
         (2, -2) => Ok(-1),
         _ => offset(id == 2, timestamp),
     });
-    assert!(!is_admitted_unpaced(&cluster).await);
+    assert!(!is_admitted(&cluster).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,7 +75,7 @@ async fn defaults_do_not_stand_in_for_topic_configs_that_have_failed() {
             Ok(Vec::new())
         });
 
-        assert_eq!(is_admitted_unpaced(&cluster).await, passes, "{code}");
+        assert_eq!(is_admitted(&cluster).await, passes, "{code}");
     }
 }
 
