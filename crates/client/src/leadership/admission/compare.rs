@@ -273,12 +273,12 @@ impl Comparison {
 
         let mut findings: Vec<_> = self.findings.iter().filter(concerns).collect();
 
-        // Once a read of the broker itself is ruled out, the same about its leaders adds nothing.
+        // Once the broker's own settings are hidden, the same about its leaders adds nothing.
         if findings
             .iter()
-            .any(|own| own.is_ruled_out() && own.broker() == Some(id))
+            .any(|finding| finding.hidden_broker() == Some(id))
         {
-            findings.retain(|other| !other.is_ruled_out() || other.broker() == Some(id));
+            findings.retain(|finding| finding.hidden_broker().is_none_or(|hidden| hidden == id));
         }
 
         findings.sort_by_key(|finding| finding.step().is_none());

@@ -113,16 +113,16 @@ impl Finding {
         }
     }
 
-    /// Whether a permission, a version or this client's network has ruled out all settings.
-    pub(super) fn is_ruled_out(&self) -> bool {
-        matches!(
-            self,
+    /// Returns the broker whose settings a permission, a version or this client's network hides.
+    pub(super) fn hidden_broker(&self) -> Option<BrokerId> {
+        match self {
             Self::Unverified {
                 part: Part::Settings,
                 evidence: Evidence::DeniedSettings | Evidence::RuledOut,
-                ..
-            }
-        )
+                item,
+            } => item.broker,
+            _ => None,
+        }
     }
 
     pub(super) fn is_failed_read(&self) -> bool {
