@@ -53,6 +53,15 @@ async fn preferred_election_of_all_partitions_reports_elected_and_failed_partiti
 
         preferred election: 2 elected, 0 not needed, 1 failed
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 3
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 1 serves its new partitions: this client cannot reach the broker, so a fixed pause followed each election
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
+        This covers only the topics that this user may describe.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
     assert_eq!(cluster.elections(), [Some(2)]);
@@ -100,6 +109,14 @@ async fn elect_exits_with_code_0_on_success_and_on_election_not_needed() {
 
         preferred election: 1 elected, 0 not needed, 0 failed
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 1
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 1 serves its new partitions: this client cannot reach the broker, so a fixed pause followed each election
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         --- exit 0
     "#]]
     .assert_eq(&klamm(&line).await.shown(cluster.port()));
@@ -114,6 +131,8 @@ async fn elect_exits_with_code_0_on_success_and_on_election_not_needed() {
 
         preferred election: 0 elected, 1 not needed, 0 failed
         --- stderr
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
         --- exit 0
     "#]]
     .assert_eq(&klamm(&line).await.shown(cluster.port()));
@@ -140,6 +159,14 @@ async fn connection_settings_are_read_from_a_properties_file() {
         warning: --admin.config is deprecated: use --command-config
         warning: DIR/elect.properties:4: retires is not a known key: ignored (did you mean retries?)
         warning: DIR/elect.properties:5: sasl.jaas.config is ignored: connections are PLAINTEXT
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 1
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 1 serves its new partitions: this client cannot reach the broker, so a fixed pause followed each election
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         preferred election: 1 elected, 0 not needed, 0 failed
         --- exit 0
     "#]].assert_eq(&shown);
@@ -159,6 +186,14 @@ async fn elect_reads_the_json_partition_list_from_stdin() {
         topic=orders.eu partition=1 result=not_needed error_code=84 error_name=ELECTION_NOT_NEEDED leader_before=2 leader_after=2
         topic=payments partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=1
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 2
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 1 serves its new partitions: this client cannot reach the broker, so a fixed pause followed each election
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         UNKNOWN_TOPIC_OR_PARTITION (3): 1 partition
           nosuch-7
           What to do: The topic or partition does not exist. Check the name and number with
@@ -183,8 +218,16 @@ async fn elect_with_a_topic_glob_reports_the_matching_partitions_as_json() {
         cluster.flag()
     );
     expect![[r#"
-        {"ok":true,"election_type":"preferred","dry_run":false,"interrupted":false,"counts":{"elected":1,"not_needed":1,"failed":0},"partitions":[{"topic":"orders.eu","partition":0,"result":"elected","error_code":0,"error_name":"NONE","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":1},{"topic":"orders.eu","partition":1,"result":"not_needed","error_code":84,"error_name":"ELECTION_NOT_NEEDED","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":2}],"brokers":[{"broker":1,"leaders_before":0,"leaders_after":1},{"broker":2,"leaders_before":2,"leaders_after":1}]}
+        {"ok":true,"election_type":"preferred","dry_run":false,"interrupted":false,"counts":{"elected":1,"not_needed":1,"failed":0},"partitions":[{"topic":"orders.eu","partition":0,"result":"elected","error_code":0,"error_name":"NONE","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":1},{"topic":"orders.eu","partition":1,"result":"not_needed","error_code":84,"error_name":"ELECTION_NOT_NEEDED","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":2}],"brokers":[{"broker":1,"leaders_before":0,"leaders_after":1},{"broker":2,"leaders_before":2,"leaders_after":1}],"admissions":[{"broker":1,"result":"untested","detail":"klamm cannot connect to it","stranded":null,"warnings":["not verified: the retention and the record limits of broker 1: klamm cannot connect to it"]}]}
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 1
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 1 serves its new partitions: this client cannot reach the broker, so a fixed pause followed each election
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         preferred election: 1 elected, 1 not needed, 0 failed
         --- exit 0
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
@@ -236,7 +279,10 @@ async fn election_dry_run_changes_nothing() {
 
         dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 1 would fail
         --- stderr
-        Waves and dry runs cover only the topics that this user may describe.
+        This covers only the topics that this user may describe.
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
         It would take 2 waves.
         --- exit 0
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
@@ -255,9 +301,15 @@ async fn batched_election_prints_a_progress_line_per_batch_if_stderr_is_not_a_te
         topic=orders.us partition=0 result=failed error_code=80 error_name=PREFERRED_LEADER_NOT_AVAILABLE leader_before=2 leader_after=2
         topic=payments partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=1
         --- stderr
+        checking broker 1 before it receives leadership
         wave 1 of 2: 2 partitions, 1 failed
         wave 2 of 2: 1 partition, 0 failed
-        Waves and dry runs cover only the topics that this user may describe.
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 1 serves its new partitions: this client cannot reach the broker, so a fixed pause followed each election
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
+        This covers only the topics that this user may describe.
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
@@ -300,6 +352,7 @@ async fn unclean_election_warns_but_does_not_prompt_without_a_terminal() {
         unclean election: 1 elected, 0 not needed, 1 failed
         --- stderr
         warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
+        This covers only the topics that this user may describe.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
 }
@@ -343,6 +396,7 @@ async fn election_through_bootstrap_controller_works_without_the_metadata_api() 
 
         preferred election: 2 elected, 0 not needed, 1 failed
         --- stderr
+        warning: not verified: the new leaders: nothing is compared, because controllers serve no topic metadata; use --bootstrap-server with a broker
         Controllers serve no metadata: leaders before and after are not known.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));

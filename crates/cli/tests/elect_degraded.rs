@@ -38,9 +38,11 @@ async fn broker_failure_stops_waves_only_on_request() {
         topic=a partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=1
         topic=a partition=1 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
         --- stderr
+        checking broker 1 before it receives leadership
         wave 1 of 2: 1 partition, 0 failed
         waiting for the cluster to recover: broker_down
-        Waves and dry runs cover only the topics that this user may describe.
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
+        This covers only the topics that this user may describe.
         NOT_ASKED: 1 partition
           a-1
           What to do: The command stopped before requesting these elections. Run it again; completed

@@ -58,7 +58,12 @@ async fn ctrl_c_between_election_batches_reports_partial_results() {
         topic=a partition=1 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
         topic=a partition=2 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
         --- stderr
-        Waves and dry runs cover only the topics that this user may describe.
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 1 serves its new partitions: this client cannot reach the broker, so a fixed pause followed each election
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
+        This covers only the topics that this user may describe.
         NOT_ASKED: 2 partitions
           a-1
           a-2
@@ -136,6 +141,14 @@ async fn ctrl_c_before_the_elect_leaders_response_reports_the_results_as_unknown
         topic=a partition=1 result=failed error_code=- error_name=OUTCOME_UNKNOWN leader_before=2 leader_after=2
         topic=a partition=2 result=failed error_code=- error_name=OUTCOME_UNKNOWN leader_before=2 leader_after=2
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 3
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
+        This covers only the topics that this user may describe.
         OUTCOME_UNKNOWN: 3 partitions
           a-0
           a-1

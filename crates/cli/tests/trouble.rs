@@ -232,6 +232,14 @@ async fn elect_reports_partial_results_if_the_controller_returns_request_timed_o
         topic=a partition=1 result=failed error_code=7 error_name=REQUEST_TIMED_OUT leader_before=2 leader_after=2
         topic=a partition=2 result=failed error_code=7 error_name=REQUEST_TIMED_OUT leader_before=2 leader_after=2
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 3
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that the brokers keep up with the metadata log: 127.0.0.1:PORT: the server closed the connection while DescribeQuorum (55) version 2 was in flight; check the server's log; gave up after 0 ms and 1 try, the retry limit
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         REQUEST_TIMED_OUT (7): 2 partitions
           a-1
           a-2
@@ -252,6 +260,13 @@ async fn unsupported_elect_leaders_api_is_reported() {
     let line = format!("elect {} {PREFERRED}", cluster.flag());
     expect![[r#"
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 3
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         error: no leader was elected
           cause: 127.0.0.1:PORT: this server does not support ElectLeaders (43): it is too old, or not a Kafka broker or controller
           next step: connect to a Kafka broker, version 2.4 or later
@@ -300,6 +315,13 @@ async fn top_level_elect_leaders_error_code_is_reported_with_troubleshooting_adv
     let refused = refused_with(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await;
     expect![[r#"
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 1
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         error: no leader was elected
           cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); the ALTER permission on the cluster is required
           next step: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant it.
@@ -308,6 +330,13 @@ async fn top_level_elect_leaders_error_code_is_reported_with_troubleshooting_adv
     let refused = refused_with(ErrorCode::POLICY_VIOLATION).await;
     expect![[r#"
         --- stderr
+        checking broker 1 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice. The present value is assumed, because reading it needs DESCRIBE_CONFIGS on the cluster and a connection to every broker
+        paced elections: 0 of 1
+        warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
+        warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
+        note: broker 1 was not tested as a leader: klamm cannot connect to it
         error: no leader was elected
           cause: 127.0.0.1:PORT: ElectLeaders (43) failed with POLICY_VIOLATION (44)
           next step: The request exceeds the cluster's limit on elections (Apache Kafka: 10,000). Use waves: --batch-size 1000.
