@@ -577,14 +577,12 @@ impl Work for Election<'_> {
         if self.compares_replicas {
             Box::pin(self.skip_lossy(&mut partitions)).await;
         }
-        elect(
-            self.admin,
-            self.election_type,
-            &partitions,
-            false,
-            &mut self.outcomes,
-        )
-        .await?;
+
+        // An empty wave checks the authorization.
+        if wave.is_empty() || !partitions.is_empty() {
+            let outcomes = &mut self.outcomes;
+            elect(self.admin, self.election_type, &partitions, false, outcomes).await?;
+        }
 
         Ok(wave.iter().filter(|id| self.has_failed(id)).count())
     }

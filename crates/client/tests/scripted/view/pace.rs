@@ -476,6 +476,7 @@ async fn stale_follower_keeps_the_leader() {
         f.on_probe(id, |_, _| ErrorCode::NONE);
     }
     set_quorum(&f.cluster, &[3]);
+    tokio::time::sleep(20 * SECOND).await;
 
     let skipped = Outcome::Skipped(Obstacle::Faulty(BrokerId(3), Stale));
     assert_eq!(f.run(Api::Election).await.count(&skipped), PARTITIONS);
@@ -486,6 +487,7 @@ async fn stale_follower_keeps_the_leader() {
 async fn stale_leader_is_replaced_without_a_trial_or_pacing() {
     let f = Fixture::new();
     set_quorum(&f.cluster, &[3]);
+    tokio::time::sleep(20 * SECOND).await;
 
     let finished = f.run(Api::Election).await;
     assert_eq!(finished.count(&Outcome::Changed), PARTITIONS);

@@ -11,7 +11,9 @@ use tokio::time::timeout;
 
 use super::Election;
 use crate::leadership::moves::find;
-use crate::leadership::{Outcome, compare_replicas, observe, observe_with_elr, topic_partition};
+use crate::leadership::{
+    Outcome, compare_replicas, observe_merged, observe_with_elr, topic_partition,
+};
 use crate::{Admin, BrokerId, ClientError, TopicPartition, TopicSelection};
 
 /// The partitions are offline, so a hung broker must not hold up their election for longer.
@@ -122,7 +124,7 @@ async fn plan_recoveries(
 
 /// The eligible leader replicas are slower to read, and decide an election only without an ISR.
 async fn read_topics(admin: &Admin, topics: &TopicSelection) -> Result<Cluster, ClientError> {
-    let cluster = observe(admin, topics).await?;
+    let (cluster, _) = observe_merged(admin, topics).await?;
     let has_empty_isr = cluster
         .partitions()
         .any(|(.., partition)| partition.reported_isr.is_empty());
