@@ -151,7 +151,7 @@ impl Change {
         })
     }
 
-    /// Returns the reason to confirm this change, if there is one.
+    /// Returns why this change is risky on a broker, if it is.
     pub fn hazard(&self) -> Option<Hazard> {
         let Self { before, after, .. } = self;
         // A negative retention is unlimited.
@@ -172,6 +172,12 @@ impl Change {
         }
     }
 
+    /// Like [`Self::hazard`], for any node. The retention has no effect on a dedicated controller.
+    pub(crate) fn hazard_on(&self, is_broker: bool) -> Option<Hazard> {
+        self.hazard()
+            .filter(|hazard| is_broker || *hazard != Hazard::ShorterRetention)
+    }
+
     /// Whether this change adds compaction to the default cleanup policy.
     pub fn enables_compaction(&self) -> bool {
         self.key == "log.cleanup.policy"
@@ -184,16 +190,6 @@ impl Change {
             &*self.key,
             "log.retention.ms" | "log.retention.bytes" | "log.cleanup.policy"
         )
-    }
-
-    /// Whether `other` is this change on another node, which may have had another old value.
-    pub fn is_like(&self, other: &Self) -> bool {
-        if self.kind != other.kind || self.key != other.key {
-            return false;
-        }
-
-        // Each node has its own directory id.
-        self.kind == ChangeKind::Directory || is_same(&self.key, &self.after, &other.after)
     }
 }
 

@@ -325,12 +325,18 @@ impl BadChange {
         )
     }
 
-    /// Whether only `--expect` stops this change.
-    pub(crate) fn needs_expectation(self) -> bool {
-        matches!(
-            self,
-            Self::MissesSetting | Self::ShortensRetention | Self::Compacts | Self::AddsSetting
-        )
+    /// Whether this is a change of settings, which shows in a comparison with the node's baseline.
+    pub(crate) fn is_in_settings(self) -> bool {
+        self.deletes_records() || self.is_only_unintended()
+    }
+
+    pub(crate) fn deletes_records(self) -> bool {
+        matches!(self, Self::ShortensRetention | Self::Compacts)
+    }
+
+    /// Whether the node works, and differs only from what the operator has declared.
+    pub(crate) fn is_only_unintended(self) -> bool {
+        matches!(self, Self::MissesSetting | Self::AddsSetting)
     }
 
     /// Returns the fault that a process with this change has.

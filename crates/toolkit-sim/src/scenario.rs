@@ -454,7 +454,7 @@ impl RollSpec {
         is_external: false,
         parallel: 1,
         settle: Duration::from_secs(2),
-        drain: false,
+        drain: true,
         expects: false,
     };
 }

@@ -23,9 +23,15 @@ pub(crate) fn file_retention(fixture: &mut Fixture) {
     assert!(!report.contains(KAFKA_DEFAULT), "{report}");
 
     // The roll must see the change in the file, although Kafka reports 168 before and after it.
-    let output = operator.roll("3", 3_000, 0);
+    // The dynamic value overrides that change, which stops the roll.
+    let output = operator.roll("3", 3_000, 1);
     for value in [format!("{hours} h"), "3000 h".to_owned()] {
         assert!(output.contains(&value), "{output}");
     }
     assert!(!output.contains(KAFKA_DEFAULT), "{output}");
+
+    operator.run(
+        "klamm roll 3 --expect log.retention.ms --plan roll.json --settle 1s --restart false",
+        0,
+    );
 }

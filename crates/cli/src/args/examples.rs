@@ -33,10 +33,10 @@ const EXAMPLES: &[(&str, &str)] = &[
   Execute the plan of a dry run:
     klamm apply balance.json -b kafka-1:9092"),
     ("roll", r#"
-  Restart all brokers, and stop if a setting changes (--dry-run previews it):
-    klamm roll --plan roll.json --expect none --strict -b kafka-1:9092 \
+  Restart all brokers, and stop at a risky change (--dry-run previews it):
+    klamm roll --plan roll.json -b kafka-1:9092 \
         --restart 'ssh "$KLAMM_NODE_HOST" sudo systemctl restart kafka'
-  To roll out a setting, use --expect KEY=VALUE instead of --expect none."#),
+  To require a new setting and stop at any other, add --expect KEY=VALUE."#),
     ("reassignments", r"
   Give the new broker 4 its share of the replicas:
     klamm reassignments --generate --add-broker 4 -b kafka-1:9092 > add-4.json

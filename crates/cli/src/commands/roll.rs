@@ -14,6 +14,7 @@ mod report;
 mod shell;
 mod status;
 mod terminal;
+mod waiver;
 mod warnings;
 
 use std::path::Path;

@@ -91,6 +91,13 @@ async fn under_load<T>(
     (result, failures)
 }
 
+/// Returns the printed command below the comment that contains `heading`.
+#[track_caller]
+fn printed<'a>(text: &'a str, heading: &str) -> &'a str {
+    let mut lines = text.lines().skip_while(|line| !line.contains(heading));
+    lines.nth(1).unwrap_or_else(|| panic!("{text}")).trim()
+}
+
 fn is_full() -> bool {
     std::env::var("KLAMM_FULL").is_ok_and(|it| it != "0")
 }
@@ -106,6 +113,7 @@ impl Fixture {
             .controllers(3)
             .skip_fsync()
             .property("min.insync.replicas", "2")
+            .property("replica.fetch.backoff.ms", "50")
             .property("broker.rack", "$(exit);'");
         let builder =
             (properties.iter()).fold(builder, |it, &(key, value)| it.property(key, value));
@@ -243,7 +251,7 @@ async fn rolling_restart_aborts_if_the_restart_command_fails_hangs_or_has_no_eff
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_restart_does_not_mistake_an_idle_disconnect_for_a_broker_restart() {
     let f = Fixture::rollable_with(&[("connections.max.idle.ms", "2000")]).await;
-    let mut roll = start(&f.line(&format!("{ROLL} 1 --wait 6s")));
+    let mut roll = start(&f.line(&format!("{ROLL} 1 --no-drain --wait 6s")));
     f.request_of(&mut roll).await.unwrap().exit(0);
     f.run("drain 1 --plan @drain.json").await;
     let finished = finish(roll).await;

@@ -55,7 +55,9 @@ use std::time::Duration;
 use klamm_plan::{Cluster, Partition, View};
 
 use self::compare::compare_listeners;
-pub(super) use self::compare::{Comparison, Finding, Part, Role, compare, is_retention, logs};
+pub(super) use self::compare::{
+    Comparison, Finding, Part, Role, compare, is_retention, logs, relaxes_limit,
+};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords, PossibleLoss};

@@ -32,7 +32,7 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use klamm_plan::{Change, Cluster, Controllers, Partition, RollNode, RollPlan, RollState, View};
+use klamm_plan::{Cluster, Controllers, Partition, RollNode, RollPhase, RollPlan, RollState, View};
 use klamm_protocol::BrokerId;
 
 pub use self::advice::{RollAdvice, RollChoice, Waiver};
@@ -58,7 +58,9 @@ pub enum RestartError {
     Disconnected(String),
 }
 
-/// A rolling restart.
+/// A rolling restart. By default, it drains each broker before its restart, and stops at a risky
+/// change, such as a shorter retention. This example also requires one new value, and stops at any
+/// other change.
 ///
 /// ```no_run
 /// use klamm_client::Admin;
@@ -69,7 +71,6 @@ pub enum RestartError {
 /// # async fn roll(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
 /// let mut options = RollOptions::default();
 /// options.expect = Expectations::from_iter(["num.io.threads=16".parse()?]);
-/// options.strict = true;
 ///
 /// let mut file = RollFile::open("roll.json")?;
 /// let mut roll = Roll::plan(admin, options, |_topic| true, file.plan()).await?;
@@ -94,12 +95,10 @@ pub struct Roll<'a> {
     active_controller: Option<BrokerId>,
     /// The last known address of each node.
     addresses: BTreeMap<BrokerId, ServerAddress>,
-    /// The listeners whose removal the caller has accepted.
-    removable: BTreeSet<String>,
-    /// The hazardous changes that the caller has accepted.
-    confirmed: Vec<Change>,
     new_keys: Vec<String>,
     stop_cause: Option<StopCause>,
+    /// The waiver of the wait that has expired.
+    expired_waiver: Option<Waiver>,
     /// The evidence for [`StopCause::IncompleteReplicas`].
     missing_records: Option<MissingRecords>,
     /// See [`RollAdvice::not_restarted`].
@@ -155,10 +154,9 @@ impl<'a> Roll<'a> {
             views: ViewPoller::new(ViewOptions::HEALTH),
             active_controller: None,
             addresses: BTreeMap::new(),
-            removable: BTreeSet::new(),
-            confirmed: Vec::new(),
             new_keys: Vec::new(),
             stop_cause: None,
+            expired_waiver: None,
             missing_records: None,
             not_restarted: BTreeSet::new(),
         };
@@ -166,7 +164,7 @@ impl<'a> Roll<'a> {
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners(|_| true).await?;
-        roll.validate_expectations().await?;
+        roll.record_baselines().await?;
         Ok(roll)
     }
 
@@ -201,16 +199,6 @@ impl<'a> Roll<'a> {
     /// The names of the listeners that a broker lacks since its restart.
     pub fn removed_listeners(&self) -> BTreeSet<&str> {
         self.plan.listeners.removed()
-    }
-
-    /// Lets the next run continue after [`StopCause::ListenerRemoved`].
-    pub fn allow_removal(&mut self, listener: impl Into<String>) {
-        self.removable.insert(listener.into());
-    }
-
-    /// Lets the next run continue after [`StopCause::Hazard`], with this change on any node.
-    pub fn allow_change(&mut self, change: Change) {
-        self.confirmed.push(change);
     }
 
     /// The expected keys that no node has yet. They may be misspelt, or be added by the restart.
@@ -294,6 +282,7 @@ impl<'a> Roll<'a> {
         V: Future<Output = Result<(), String>>,
     {
         self.stop_cause = None;
+        self.expired_waiver = None;
         self.missing_records = None;
         self.not_restarted.clear();
 
@@ -415,6 +404,12 @@ impl<'a> Roll<'a> {
 
     fn is_touched(&self, id: BrokerId) -> bool {
         self.plan.node(id).is_some_and(RollNode::is_touched)
+    }
+
+    /// Whether the roll has requested a restart of node `id`, which has not reached `phase` since.
+    fn is_restarted_before(&self, id: BrokerId, phase: RollPhase) -> bool {
+        let node = self.plan.node(id);
+        node.is_some_and(|node| node.is_touched() && node.phase() < phase)
     }
 
     fn brokers_in(&self, nodes: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {

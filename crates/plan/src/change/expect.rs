@@ -27,7 +27,8 @@ pub enum Expectation {
     Key(String),
 }
 
-/// A declared change. If it has any [`Expectation`], it rejects all other changes.
+/// A declared change. If it has any [`Expectation`], it rejects all other changes. Otherwise, it
+/// rejects only the [risky](Change::hazard) ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expectations(BTreeSet<Expectation>);
 
@@ -45,9 +46,18 @@ pub struct Mismatch {
 }
 
 impl Expectations {
-    /// Whether no change is declared, so that any change passes.
+    /// Whether no change is declared, so that any harmless change passes.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether a result is required, which only a readable node can show. The other expectations
+    /// merely allow a change.
+    pub fn has_requirement(&self) -> bool {
+        self.iter().any(|expectation| match expectation {
+            Expectation::Nothing | Expectation::Release(_) | Expectation::Value(..) => true,
+            Expectation::Directory | Expectation::Key(_) => false,
+        })
     }
 
     /// Iterates over the expectations.
@@ -112,19 +122,19 @@ impl Expectations {
         changes: &[Change],
         is_broker: bool,
     ) -> Result<(), Mismatch> {
-        if self.is_empty() {
-            return Ok(());
-        }
+        let is_unexpected = |change: &&Change| {
+            if self.is_empty() {
+                change.hazard_on(is_broker).is_some()
+            } else {
+                !self.allows(change)
+            }
+        };
 
         let unmet: Vec<_> = self
             .iter()
             .filter_map(|expectation| expectation.unmet(profile, is_broker))
             .collect();
-        let unexpected: Vec<_> = changes
-            .iter()
-            .filter(|change| !self.allows(change))
-            .cloned()
-            .collect();
+        let unexpected: Vec<_> = changes.iter().filter(is_unexpected).cloned().collect();
         if unmet.is_empty() && unexpected.is_empty() {
             return Ok(());
         }
@@ -152,6 +162,37 @@ impl Expectations {
         subjects
     }
 
+    /// Extends these expectations so that they allow the `changes` of a node, if that is possible.
+    /// Apart from a longer retention, this requires no new value, because the other nodes may
+    /// differ from that one.
+    pub fn allowing<'c>(
+        mut self,
+        changes: impl IntoIterator<Item = &'c Change>,
+        is_broker: bool,
+    ) -> Option<Self> {
+        self.0.remove(&Expectation::Nothing);
+
+        for change in changes {
+            if self.allows(change) {
+                continue;
+            }
+
+            let retains_longer =
+                is_broker && change.concerns_retention() && change.hazard().is_none();
+
+            let expectation = match change.kind {
+                ChangeKind::Release => format!("release={}", change.after).parse().ok()?,
+                ChangeKind::Directory => Expectation::Directory,
+                // The key alone would also accept a shorter retention on the next broker.
+                _ if retains_longer => Expectation::Value(change.key.clone(), change.after.clone()),
+                _ => Expectation::Key(change.key.clone()),
+            };
+            self.0.insert(expectation);
+        }
+
+        Some(self)
+    }
+
     fn releases(&self) -> impl Iterator<Item = &str> {
         self.iter().filter_map(|expectation| match expectation {
             Expectation::Release(release) => Some(release.as_str()),
@@ -172,12 +213,9 @@ impl Expectations {
         }
     }
 
-    /// Returns the expectations that would accept a node, if there are any. Apart from a longer
-    /// retention, they require no new value, because the other nodes may differ from this one.
+    /// Returns the expectations that would accept a node, if there are any.
     fn widened(&self, profile: &NodeProfile, changes: &[Change], is_broker: bool) -> Option<Self> {
         let mut widened = self.clone();
-        widened.0.remove(&Expectation::Nothing);
-
         for expectation in self.iter() {
             if expectation.unmet(profile, is_broker).is_some() {
                 // A release has no key, so nothing accepts a missed upgrade.
@@ -187,25 +225,7 @@ impl Expectations {
             }
         }
 
-        for change in changes {
-            if widened.allows(change) {
-                continue;
-            }
-
-            let retains_longer =
-                is_broker && change.concerns_retention() && change.hazard().is_none();
-
-            let expectation = match change.kind {
-                ChangeKind::Release => format!("release={}", change.after).parse().ok()?,
-                ChangeKind::Directory => Expectation::Directory,
-                // The key alone would also accept a shorter retention on the next broker.
-                _ if retains_longer => Expectation::Value(change.key.clone(), change.after.clone()),
-                _ => Expectation::Key(change.key.clone()),
-            };
-            widened.0.insert(expectation);
-        }
-
-        Some(widened)
+        widened.allowing(changes, is_broker)
     }
 }
 

@@ -58,7 +58,7 @@ impl Expectations {
     /// Checks the expectations against each other, and against the `profiles` of the nodes.
     ///
     /// Returns the keys and patterns that no node has yet, but that the restart may add: those of a
-    /// listener, a plugin or a new release.
+    /// listener, a plugin or a new release. Without a profile, any key passes.
     pub fn validate(&self, profiles: &[&NodeProfile]) -> Result<Vec<String>, ExpectationError> {
         self.require_consistency()?;
 
@@ -78,7 +78,7 @@ impl Expectations {
             }
 
             let is_known = known.iter().any(|known| matches_glob(key, known));
-            if !is_known {
+            if !is_known && !profiles.is_empty() {
                 require_plausible_key(expectation, key, &known)?;
                 new_keys.push(key.to_owned());
             }

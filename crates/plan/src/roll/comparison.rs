@@ -36,12 +36,9 @@ impl RollNode {
     /// Iterates over the changes that are probably mistakes.
     pub fn hazards(&self) -> impl Iterator<Item = (Hazard, &Change)> {
         let changes = self.changes().unwrap_or_default();
-
-        // The retention settings have no effect on a dedicated controller.
         changes
             .iter()
-            .filter_map(|change| Some((change.hazard()?, change)))
-            .filter(|(hazard, _)| self.is_broker || *hazard != Hazard::ShorterRetention)
+            .filter_map(|change| Some((change.hazard_on(self.is_broker)?, change)))
     }
 
     /// Returns the partitions, as `topic-index`, of which the broker has deleted, or may have
@@ -55,12 +52,18 @@ impl RollNode {
 #[doc(hidden)]
 impl RollNode {
     /// Records the current profile, or that it is unknown. The first one before the first restart
-    /// becomes the baseline.
+    /// becomes the baseline, and follows the dynamic changes until that restart.
     pub(super) fn record_profile(&mut self, profile: Option<&NodeProfile>) {
+        let profiles = profile.zip(self.baseline());
+        let changes = profiles.map(|(new, old)| new.changes_since(old));
         if self.is_touched() {
-            let profiles = profile.zip(self.baseline());
-            self.comparison.changes = profiles.map(|(new, old)| new.changes_since(old));
-        } else if self.baseline().is_none() {
+            self.comparison.changes = changes;
+            return;
+        }
+
+        let is_dynamic = |change: &Change| change.kind == ChangeKind::Dynamic;
+        let has_only_dynamic_changes = changes.is_some_and(|all| all.iter().all(is_dynamic));
+        if self.baseline().is_none() || has_only_dynamic_changes {
             self.comparison.baseline = profile.cloned().map(Box::new);
         }
     }

@@ -87,6 +87,24 @@ impl ListenerBaseline {
         removed.map(|(name, _)| name.as_str()).collect()
     }
 
+    /// Iterates over the names of the listeners that `broker` lacks since its restart.
+    pub fn removed_from(&self, broker: BrokerId) -> impl Iterator<Item = &str> {
+        let listeners = self.of(broker).into_iter().flatten();
+        listeners
+            .filter(|(_, listener)| listener.is_removed)
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the names of the listeners that all brokers except `broker` have had.
+    pub fn common_to_peers(&self, broker: BrokerId) -> BTreeSet<&str> {
+        self.0
+            .iter()
+            .filter(|&(&id, _)| id != broker.0)
+            .map(|(_, listeners)| listeners.keys().map(String::as_str).collect())
+            .reduce(|common: BTreeSet<_>, names| &common & &names)
+            .unwrap_or_default()
+    }
+
     /// Fails with a new fault in the `current` listeners of a restarted broker. Otherwise returns
     /// the old faults, and the changes that may be intended.
     pub fn compare(

@@ -99,7 +99,7 @@ fn harmful_changes_are_hazards() {
 #[test]
 fn declared_changes_pass() {
     for (expected, before, after) in [
-        ("", "", "log.retention.hours=1 directory=B"),
+        ("", "level=21 a.b=1", "a.b=2 log.retention.hours=720"),
         ("none", "a.b=1", "a.b=1"),
         ("a.b=1", "a.b=1", "a.b=1"),
         ("a.b=", "a.b=1", ""),
@@ -124,6 +124,15 @@ fn declared_changes_pass() {
 #[test]
 fn mismatch_names_the_expectations_that_accept_it() {
     for (expected, before, after, cause, accepting) in [
+        (
+            "",
+            "a.b=1",
+            "a.b=2 log.retention.hours=1",
+            "-> 3600000 (1 h)",
+            "a.b log.retention.ms",
+        ),
+        ("", "", "directory=B", "directory: A -> B", "directory"),
+        ("", "broker.rack=a", "", "a -> (unset)", "broker.rack"),
         (
             "none",
             "",
@@ -175,6 +184,14 @@ fn mismatch_names_the_expectations_that_accept_it() {
         assert_eq!(mismatch.accepted_by, Some(expect(accepting)));
         assert_eq!(expect(accepting).judge(&after, &changes, true), Ok(()));
     }
+}
+
+#[test]
+fn retention_of_a_dedicated_controller_is_no_risk() {
+    let after = profile("log.retention.hours=1");
+    let changes = after.changes_since(&profile(""));
+
+    assert_eq!(expect("").judge(&after, &changes, false), Ok(()));
 }
 
 #[test]

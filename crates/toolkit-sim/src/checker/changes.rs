@@ -317,7 +317,7 @@ fn evidence_of(cluster: &Cluster, change: BadChange) -> Evidence {
     match change {
         BadChange::Isolates | BadChange::CutsLink => Evidence::Followers,
         BadChange::AdvertisesWrongHost if is_anonymous => Evidence::Identity,
-        _ if change.needs_expectation() => Evidence::Settings,
+        _ if change.is_in_settings() => Evidence::Settings,
         BadChange::ClosesSecondPort => Evidence::Listeners,
         BadChange::ClosesControllerPort => Evidence::ControllerListener,
         _ => Evidence::Liveness,

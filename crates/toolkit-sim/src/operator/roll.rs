@@ -64,7 +64,7 @@ impl Operator {
             reads_view: true,
             is_careful: true,
             is_strict: self.scenario.strict,
-            drained: if spec.drain || spec.expects {
+            drained: if spec.drain {
                 options.nodes.clone()
             } else {
                 BTreeSet::new()

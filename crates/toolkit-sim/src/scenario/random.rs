@@ -426,8 +426,9 @@ impl RollSpec {
             is_external: false,
             parallel: if rng.u8(..6) == 0 { 2 } else { 1 },
             settle: Duration::from_secs(if is_patient { 10 } else { 2 }),
-            drain: rng.u8(..5) < 2,
-            expects: rng.u8(..6) == 0 || change.is_some_and(BadChange::needs_expectation),
+            // `--no-drain` accepts that Kafka's rebalancer elects a broker that deletes records.
+            drain: rng.u8(..5) < 4 || change.is_some_and(BadChange::deletes_records),
+            expects: rng.u8(..6) == 0 || change.is_some_and(BadChange::is_only_unintended),
         }
     }
 }

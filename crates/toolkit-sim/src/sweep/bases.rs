@@ -386,20 +386,20 @@ fn roll(nodes: &[i32], vary: impl FnOnce(&mut RollSpec)) -> Scenario {
 }
 
 fn good_rolls() -> Vec<Base> {
-    let plain = roll(&[1, 2], |_| {});
-    let drain = roll(&[1, 2], |it| it.drain = true);
+    let bare = roll(&[1, 2], |_| {});
+    let undrained = roll(&[1, 2], |it| it.drain = false);
     let expect = roll(&[1], |it| it.expects = true);
     let patient = roll(&[1], |it| it.settle = RollOptions::default().settle);
-    let parallel = roll(&[1, 4], |it| (it.parallel, it.drain) = (2, true));
+    let parallel = roll(&[1, 4], |it| it.parallel = 2);
     let halves = roll(&[1, 2], |it| it.is_external = true);
     let killing = roll(&[1, 2], |it| {
         (it.restart, it.is_blocking) = (Restart::Kill, false);
     });
     let failing = roll(&[1], |it| it.failure = Some((0, CommandFailure::Error)));
     vec![
-        base("roll", 0.3, &plain, |_| {}),
-        base("roll-drain", 1.0, &drain, |_| {}),
-        base("roll-idle", 1.0, &drain, make_idle),
+        base("roll", 1.0, &bare, |_| {}),
+        base("roll-no-drain", 0.3, &undrained, |_| {}),
+        base("roll-idle", 1.0, &bare, make_idle),
         base("roll-expect", 0.3, &expect, |it| it.strict = true),
         base("roll-upgrade", 0.1, &expect, |it| {
             it.cluster.change = Change::Release;
@@ -437,7 +437,7 @@ fn bad_rolls() -> Vec<Base> {
             let scenario = roll(&[1, 2], |it| {
                 (it.change, it.corrects) = (Some(change), corrects);
                 it.mistake = corrects.then_some(Mistake::Continues);
-                it.expects = change.needs_expectation();
+                it.expects = change.is_only_unintended();
                 it.spares_first = corrects;
             });
             let name = format!("roll-{change:?}-{ending}");

@@ -109,7 +109,7 @@ pub(super) fn disruptions(
 fn ways_back(base: &Scenario) -> &'static [Reaction] {
     match base.command {
         Command::Roll(roll) if roll.is_external || roll.change.is_some() => &[],
-        Command::Roll(roll) if roll.drain || roll.expects => &[Reaction::Undo, Reaction::Revert],
+        Command::Roll(roll) if roll.drain => &[Reaction::Undo, Reaction::Revert],
         Command::Roll(_) => &[Reaction::Revert],
         Command::DrainAndRestore | Command::BalanceAndRestore => &[Reaction::Undo],
         Command::Reassign(_) => &[Reaction::Undo, Reaction::Revert],

@@ -22,11 +22,7 @@ fn second_reorder(report: &Report) -> Duration {
 
 #[test]
 fn lost_reorder_is_not_repeated_while_a_broker_may_hold_it() {
-    let draining = RollSpec {
-        drain: true,
-        ..RollSpec::GOOD
-    };
-    let roll = Scenario::new(Command::Roll(draining), &[1], &[3]);
+    let roll = Scenario::new(Command::Roll(RollSpec::GOOD), &[1], &[3]);
     let mut replace = Scenario::new(
         Command::Reassign(Placement::Replace(BrokerId(1))),
         &[4],

@@ -16,7 +16,6 @@ const DEFAULT: RollSpec = RollSpec {
 fn broker_that_rejects_writes_stays_drained() {
     let spec = RollSpec {
         change: Some(BadChange::RejectsWrites),
-        drain: true,
         ..DEFAULT
     };
     let report = Scenario::new(Command::Roll(spec), &[1, 2], &[3]).pass(0);
@@ -39,11 +38,7 @@ fn search_for_steady_traffic_overlaps_the_settling() {
 
 #[test]
 fn drain_tries_a_broken_successor_only_once() {
-    let spec = RollSpec {
-        drain: true,
-        ..DEFAULT
-    };
-    let mut roll = Scenario::new(Command::Roll(spec), &[1], &[3]);
+    let mut roll = Scenario::new(Command::Roll(DEFAULT), &[1], &[3]);
     roll.cluster.topics[0].partitions = 1;
     for successor in [2, 3] {
         roll.inject(Fault::FollowerCut, successor, Duration::ZERO, 3_600);

@@ -1,4 +1,4 @@
-//! Rolls that declare their change.
+//! Rolls that change the brokers' settings.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ fn scenario(change: BadChange, corrects: bool) -> Scenario {
         change: Some(change),
         mistake: Some(Mistake::Continues),
         spares_first: change == BadChange::MissesSetting,
-        expects: true,
+        expects: change.is_only_unintended(),
         corrects,
         ..RollSpec::GOOD
     };

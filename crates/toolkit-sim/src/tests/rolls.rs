@@ -28,7 +28,6 @@ fn tunnel_hides_no_restart() {
         let spec = RollSpec {
             restart: Restart::Kill,
             parallel: 2,
-            drain: true,
             ..GOOD
         };
         let mut roll = scenario(spec, &[1, 4], &[3]);
@@ -396,7 +395,6 @@ fn revert_repairs_several_cut_links() {
     // The short trial of an idle partition lets the change reach both brokers.
     let spec = RollSpec {
         change: Some(BadChange::CutsLink),
-        drain: true,
         ..GOOD
     };
     let mut roll = scenario(spec, &[1, 2], &[3, 3]);

@@ -9,15 +9,12 @@ use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
 
 use super::args::{RollArgs, expect_flags};
+use super::waiver;
 use crate::engines::leadership::{Drain, Fault, Procedure};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::table::{abridged, id_list};
-use crate::ui::unverified::LENIENT_RISK;
-
-/// The number of topics that a comment names.
-const MAX_TOPICS: usize = 5;
+use crate::ui::table::id_list;
 
 pub(super) struct Advisor<'a> {
     pub(super) args: &'a RollArgs,
@@ -55,11 +52,15 @@ impl Advisor<'_> {
                 Some(_) => format!("stop no other broker; {}", procedure.advice()),
                 None => procedure.advice(),
             }
-        } else if let Some(StopCause::Mismatch(_) | StopCause::Hazard(_)) = roll.stop_cause() {
+        } else if roll.stop_cause().is_some_and(is_unwanted_change) {
             commands.clear();
             format!(
                 "check the configuration and the installation of node {node}, and choose how to continue:"
             )
+        } else if roll.stop_cause() == Some(&StopCause::DrainRejected) {
+            "remove the cause, such as a cordoned or an unregistered broker, and choose how to \
+             continue:"
+                .to_owned()
         } else if advice.not_restarted.contains(&node) {
             "check the cluster, correct --restart, and choose how to continue:".to_owned()
         } else if self.has_failed_command(roll) {
@@ -117,8 +118,7 @@ impl Advisor<'_> {
         };
         procedure.last_step = "continue the roll";
 
-        let drained = roll.drained();
-        if drained.contains(&broker) {
+        if roll.drained().contains(&broker) {
             procedure.drain = Drain::NotNeeded;
         }
         Some(procedure)
@@ -132,7 +132,7 @@ impl Advisor<'_> {
             lines.push(format!("# if node {id} has restarted and works, check it"));
             lines.push(self.args.command_for_part(RollPart::After(id)));
         }
-        lines.extend(self.lines(&RollChoice::Correct([id].into()), false));
+        lines.extend(self.lines(&RollChoice::Correct([id].into()), None, false));
         lines
     }
 
@@ -155,11 +155,18 @@ impl Advisor<'_> {
     /// last, unless that cause is only a harmless change that was not declared.
     pub(super) fn continuations(&self, roll: &Roll<'_>) -> Vec<String> {
         let advice = roll.advice();
+        let cause = roll.stop_cause();
+        let has_failed_command = !advice.not_restarted.is_empty();
+
+        // An unchanged roll would stop at the same change again, so its repairs come first.
+        let mut choices = advice.choices.clone();
+        if cause.is_some_and(is_unwanted_change) {
+            choices.sort_by_key(|choice| *choice == RollChoice::Continue);
+        }
+
         let mut lines = Vec::new();
-        for choice in &advice.choices {
-            let has_failed_command = !advice.not_restarted.is_empty();
-            let revert = self.unreadable_revert(choice, &advice.unreadable);
-            lines.extend(revert.unwrap_or_else(|| self.lines(choice, has_failed_command)));
+        for choice in &choices {
+            lines.extend(self.lines(choice, cause, has_failed_command));
             if let RollChoice::Recopy(id) = *choice
                 && roll.current_plan().refusals.may_be_compacted(id)
             {
@@ -169,64 +176,41 @@ impl Advisor<'_> {
                 lines.insert(lines.len() - 1, comment);
             }
         }
+
         let next = advice.choices.first().unwrap_or(&RollChoice::Continue);
-        let accepting = advice.waiver.and_then(|it| self.accepting_lines(&it, next));
-        let accepting = accepting.unwrap_or_default();
-        match roll.stop_cause() {
+        let accepting = advice
+            .waiver
+            .and_then(|waiver| self.accepting_lines(&waiver, cause, next))
+            .unwrap_or_default();
+        match cause {
             Some(StopCause::Mismatch(it)) if is_harmless(it) => [accepting, lines].concat(),
             _ => [lines, accepting].concat(),
         }
     }
 
-    /// Returns the lines of a strict roll's revert without `--strict`, if a broker is `unreadable`.
-    fn unreadable_revert(
+    /// Returns the command that continues with a `waiver`, below a comment that says what it loses.
+    fn accepting_lines(
         &self,
-        choice: &RollChoice,
-        unreadable: &BTreeSet<BrokerId>,
+        waiver: &Waiver,
+        cause: Option<&StopCause>,
+        next: &RollChoice,
     ) -> Option<Vec<String>> {
-        let is_revert = matches!(choice, RollChoice::Revert(_));
-        if !is_revert || unreadable.is_empty() || !self.args.options().strict {
-            return None;
-        }
-
-        let args = &self.args.with_waiver(&Waiver::OmitStrict)?;
-        let mut lines = Advisor { args, ..*self }.lines(choice, false);
-        *lines.first_mut()? += &format!(
-            "; this omits --strict, which could refuse it because klamm cannot read {}; \
-             {LENIENT_RISK}",
-            named(unreadable)
-        );
-        Some(lines)
-    }
-
-    /// Returns the command that continues with a `waiver`, below a comment that says what it accepts.
-    fn accepting_lines(&self, waiver: &Waiver, next: &RollChoice) -> Option<Vec<String>> {
-        let mut comment = match waiver {
-            Waiver::ExcludeListener(name) => {
-                format!("if no client needs listener {name}, accept its faults and continue")
-            }
-            Waiver::ExcludeTopics(topics) => format!(
-                "to accept an outage of {} during each restart, continue without checking it",
-                abridged(topics, MAX_TOPICS)
-            ),
-            Waiver::Expect(_) => {
-                "if you intend this difference, accept it on every node and continue".to_owned()
-            }
-            Waiver::OmitStrict => {
-                format!("to accept this, continue without --strict; {LENIENT_RISK}")
-            }
-            _ => return None,
-        };
+        let mut comment = waiver::comment(waiver, cause)?;
         if self.args.part() != RollPart::Whole {
             comment += "; use the same flags for the other nodes";
         }
-        let args = self.args.with_waiver(waiver)?;
-        let options = next.options(&args.options())?;
-        Some(vec![format!("# {comment}"), args.command_for(&options)])
+
+        let command = self.args.command_with(waiver, next)?;
+        Some(vec![format!("# {comment}"), command])
     }
 
     /// Returns the command of a choice, below a comment that says when it applies.
-    fn lines(&self, choice: &RollChoice, is_command_wrong: bool) -> Vec<String> {
+    fn lines(
+        &self,
+        choice: &RollChoice,
+        cause: Option<&StopCause>,
+        is_command_wrong: bool,
+    ) -> Vec<String> {
         let mut lines = Vec::new();
         let comment = match choice {
             RollChoice::Continue if is_command_wrong => {
@@ -236,6 +220,9 @@ impl Advisor<'_> {
             RollChoice::Continue if !self.args.expect.is_empty() => {
                 "if the nodes are running and now match --expect, repair any fault and continue"
                     .to_owned()
+            }
+            RollChoice::Continue if cause.is_some_and(is_unwanted_change) => {
+                "if the nodes are running and no longer have that change, continue".to_owned()
             }
             RollChoice::Continue => {
                 "if the change is good and the nodes are running, repair any fault and continue"
@@ -317,7 +304,6 @@ fn hint(cause: &StopCause) -> Option<String> {
                 .filter(|it| it.hazard().is_some());
             consequence(hazardous.min_by_key(|it| it.hazard())?)?.to_owned()
         }
-        StopCause::Hazard(change) => consequence(change)?.to_owned(),
         StopCause::ListenerBroken(_) | StopCause::ListenerRemoved(_) => {
             "a health check does not test this listener".to_owned()
         }
@@ -326,7 +312,7 @@ fn hint(cause: &StopCause) -> Option<String> {
     })
 }
 
-pub(super) fn consequence(change: &Change) -> Option<&'static str> {
+fn consequence(change: &Change) -> Option<&'static str> {
     Some(match change.hazard()? {
         Hazard::ShorterRetention if change.enables_compaction() => {
             "the broker now compacts every topic without its own cleanup.policy, even as a \
@@ -344,6 +330,13 @@ pub(super) fn consequence(change: &Change) -> Option<&'static str> {
         Hazard::Overridden => "to apply the value, change the dynamic one with kafka-configs.sh",
         _ => return None,
     })
+}
+
+fn is_unwanted_change(cause: &StopCause) -> bool {
+    matches!(
+        cause,
+        StopCause::Mismatch(_) | StopCause::ListenerRemoved(_)
+    )
 }
 
 fn is_harmless(mismatch: &Mismatch) -> bool {

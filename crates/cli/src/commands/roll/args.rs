@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use klamm_client::leadership::{RollFile, RollOptions, RollPart, Waiver};
+use klamm_client::leadership::{RollChoice, RollFile, RollOptions, RollPart, Waiver};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Expectation, Expectations};
 
@@ -35,17 +35,18 @@ const WHOLE_ROLL: [&str; 8] = [
 
 /// Restart brokers and controllers in turn, without making a partition unavailable.
 ///
-/// Each step waits until its nodes can stop, and runs the restart command. Once the new process is
-/// in sync and its listeners work, klamm returns its leadership, and waits until the cluster is
-/// stable. If a restarted node fails a check, klamm drains it and stops. The active controller goes
+/// Each step waits until its nodes can stop, drains them, and runs the restart command. Once the
+/// new process is in sync and has passed its checks, klamm returns its leadership, and waits until
+/// the cluster is stable. The roll stops at a node that fails a check or has a risky change, such
+/// as a shorter retention or a lost listener; that broker stays drained. The active controller goes
 /// last.
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
     after_long_help = "\
 More examples:
-  klamm roll --expect none --strict --dry-run --bootstrap-server kafka-1:9092
-  klamm roll --plan roll.json --expect message.max.bytes=4000000 --strict \\
+  klamm roll --dry-run --bootstrap-server kafka-1:9092
+  klamm roll --plan roll.json --expect message.max.bytes=4000000 \\
       --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka' \\
       --bootstrap-server kafka-1:9092,kafka-2:9092
   klamm roll --plan roll.json --status
@@ -74,12 +75,12 @@ pub(crate) struct RollArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(super) restart: Option<String>,
 
-    /// Require this change, and stop at any other; implies --drain; may be repeated.
+    /// Accept or require this change, and stop at any other; may be repeated.
     ///
     /// KEY=VALUE requires an effective value. KEY, or a pattern of keys (* and ?), lets settings
     /// change. release=4.4 requires a Kafka release, and lets defaults change. 'directory' allows
-    /// an empty log directory, and 'none' allows no change. This also refuses a successor that
-    /// would lose records. Without this flag, a script spreads any change, even a shorter retention.
+    /// an empty log directory, and 'none' allows no change. A key also accepts a new leader
+    /// whose value deletes or rejects records. Without this flag, only a risky change stops the roll.
     #[arg(long, value_name = "CHANGE")]
     pub(super) expect: Vec<Expectation>,
 
@@ -127,7 +128,8 @@ pub(crate) struct RollArgs {
     /// Show the progress in the plan file, even while the roll runs. This needs no connection.
     #[arg(long, group = "mode", requires = "plan", conflicts_with_all = WHOLE_ROLL)]
     #[arg(conflicts_with_all = ["verify", "exclude_topic", "exclude_listener", "wait", "settle"])]
-    #[arg(conflicts_with_all = ["drain", "pace", "no_pace", "strict", "expect"])]
+    #[arg(conflicts_with_all = ["drain", "no_drain", "pace", "no_pace", "strict"])]
+    #[arg(conflicts_with_all = ["expect", "force_broker"])]
     pub(super) status: bool,
 
     /// Restart all controllers too.
@@ -143,9 +145,17 @@ pub(crate) struct RollArgs {
     #[arg(long, value_name = "PATTERN")]
     pub(super) exclude_topic: Vec<TopicArg>,
 
-    /// Accept that this listener changes or fails; may be repeated.
+    /// Accept that this listener changes, fails or is removed; may be repeated.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(super) exclude_listener: Vec<String>,
+
+    /// Let this broker take over without a trial or a wait, even at a loss; may be repeated.
+    ///
+    /// Accepts a gap in its logs, a lag, a stalled link, an address that refuses connections, a
+    /// failed trial and a failed read. The other replicas delete the records that the broker lacks.
+    /// After its own restart, the broker must still pass every check.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
+    pub(super) force_broker: Vec<BrokerId>,
 
     /// Limit of each wait: for a safe stop, for each command, and for the node to be in sync.
     #[arg(long, value_name = "DURATION", default_value = "30m")]
@@ -159,12 +169,16 @@ pub(crate) struct RollArgs {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     settle: Duration,
 
-    /// Drain each broker before its restart, and restore it afterwards.
-    ///
-    /// Under heavy traffic, this delays applications less than a graceful shutdown alone. It
-    /// reorders replica lists until the broker has passed its checks.
-    #[arg(long)]
+    /// Drain each broker before its restart, and restore it afterwards. This is the default.
+    #[arg(long, conflicts_with = "no_drain")]
     drain: bool,
+
+    /// Restart each broker without a drain, for a cluster that rejects new replica orders.
+    ///
+    /// Kafka's rebalancer can then elect a restarted broker before klamm has compared it, so a
+    /// shorter retention can delete records. The graceful shutdown moves all leaders at once.
+    #[arg(long)]
+    no_drain: bool,
 
     /// Pace the elections, so that applications stall less. This is the default.
     #[arg(long, conflicts_with = "no_pace")]
@@ -182,9 +196,6 @@ pub(crate) struct RollArgs {
     pub(super) dry_run: bool,
 
     /// Do not prompt for confirmation. There is no prompt without a terminal.
-    ///
-    /// This also skips the prompts about a removed listener, and about a risky change in a roll
-    /// without --expect. Both then only cause a warning.
     #[arg(long, short)]
     pub(super) yes: bool,
 
@@ -224,6 +235,7 @@ impl RollArgs {
         options
             .excluded_listeners
             .extend(self.exclude_listener.clone());
+        options.forced_brokers.extend(&self.force_broker);
         options.verify_each = self.verify_each;
         options.part = self.part();
         options.controllers = self.controllers;
@@ -232,7 +244,7 @@ impl RollArgs {
         options.settle = self.settle;
         options.strict = self.evidence.strict;
         options.pace = self.pace || !self.no_pace;
-        options.drain = self.drain;
+        options.drain = self.drain || !self.no_drain;
         options.expect = self.expect.iter().cloned().collect();
         options
     }
@@ -259,9 +271,10 @@ impl RollArgs {
         !self.exclude_topic.iter().any(|it| it.matches(topic))
     }
 
-    /// Returns these arguments with the flags of a `waiver`.
-    pub(super) fn with_waiver(&self, waiver: &Waiver) -> Option<Self> {
+    /// Returns the command of `choice` with the flags of a `waiver`.
+    pub(super) fn command_with(&self, waiver: &Waiver, choice: &RollChoice) -> Option<String> {
         let mut args = self.clone();
+        let mut forced = None;
         match waiver {
             Waiver::ExcludeListener(name) => args.exclude_listener.push(name.clone()),
             Waiver::ExcludeTopics(topics) => {
@@ -269,14 +282,22 @@ impl RollArgs {
                     .extend(topics.iter().cloned().map(TopicArg::Name));
             }
             Waiver::Expect(expect) => args.expect = expect.iter().cloned().collect(),
-            Waiver::OmitStrict => args.evidence.strict = false,
+            Waiver::ForceBroker(id) => forced = Some(*id),
+            Waiver::NoDrain => args.no_drain = true,
             _ => return None,
         }
-        Some(args)
+
+        let mut words = args.words_for(&choice.options(&args.options())?);
+        words.extend(forced.map(|id| format!("--force-broker {id}")));
+        Some(command::klamm(&format!("roll {}", words.join(" "))))
     }
 
     /// Returns this command with the selection of nodes and the expectations in `options`.
     pub(super) fn command_for(&self, options: &RollOptions) -> String {
+        command::klamm(&format!("roll {}", self.words_for(options).join(" ")))
+    }
+
+    fn words_for(&self, options: &RollOptions) -> Vec<String> {
         let RollOptions { nodes, again, .. } = options;
         let mut words = match options.part {
             RollPart::Before(id) => vec![format!("--before {id}")],
@@ -289,7 +310,7 @@ impl RollArgs {
         words.extend(options.verify_each.then(|| "--verify-each".to_owned()));
         words.extend(expect_flags(&options.expect));
         words.extend(self.common_flags());
-        command::klamm(&format!("roll {}", words.join(" ")))
+        words
     }
 
     /// Returns this command for half a step.
@@ -299,8 +320,8 @@ impl RollArgs {
         self.command_for(&options)
     }
 
-    /// Omits `--yes` and `--output`, because a person runs the command. Omits `--recopied`, so that
-    /// a pasted command never confirms a copy.
+    /// Omits `--yes` and `--output`, because a person runs the command. Omits `--recopied` and
+    /// `--force-broker`, so that a pasted command neither confirms a copy nor accepts another loss.
     fn common_flags(&self) -> Vec<String> {
         let defaults = RollOptions::default();
         let changed = |value, default| (value != default).then(|| Shown(value).to_string());
@@ -339,7 +360,7 @@ impl RollArgs {
         );
         flags.extend(self.evidence.strict.then(|| "--strict".to_owned()));
         flags.extend(self.no_pace.then(|| "--no-pace".to_owned()));
-        flags.extend(self.drain.then(|| "--drain".to_owned()));
+        flags.extend(self.no_drain.then(|| "--no-drain".to_owned()));
         flags
     }
 }
@@ -367,7 +388,7 @@ mod tests {
     fn printed_command_keeps_every_option() {
         let words = "roll|1|3|--controllers|--again=1|--plan=-a b|--restart=x\n\t'$y'|--verify=z|\
             --parallel=2|--wait=90s|--settle=0s|--timeout=1m|--exclude-topic=t*|--strict|\
-            --exclude-listener=A|--no-pace|--drain|--verify-each|--expect=a.b=c d|--expect=e.f";
+            --exclude-listener=A|--no-pace|--no-drain|--verify-each|--expect=a.b=c d|--expect=e.f";
         let line = Line::parse_from(words.split('|'));
         let printed = line.args.command_for(&line.args.options());
         let script = printed.replacen("klamm", "printf '%s|'", 1);

@@ -9,7 +9,7 @@ use klamm_client::leadership::{
 };
 use klamm_plan::{BrokerId, Expectation};
 
-use super::advice::{Advisor, consequence, extent};
+use super::advice::{Advisor, extent};
 use super::args::RollArgs;
 use super::progress::Progress;
 use super::report::Report;
@@ -35,7 +35,7 @@ pub(super) async fn run(
     let args = advisor.args;
     let trials = Trials::new(out);
     let mut progress = Progress::new(&trials, out);
-    let restarted = restart_nodes(args, roll, &mut file, &mut progress, out);
+    let restarted = restart_nodes(args, roll, &mut file, &mut progress);
     let result = trials.race(advisor.admin, interrupt, restarted).await;
 
     let mut report = Report::new(roll.current_plan(), &progress.steps, false);
@@ -66,13 +66,12 @@ pub(super) async fn run(
     conclude(result, shown, out)
 }
 
-/// Runs the roll with the user's commands, and continues after each change that the user accepts.
+/// Runs the roll with the user's commands.
 async fn restart_nodes(
     args: &RollArgs,
     roll: &mut Roll<'_>,
     file: &mut RollFile,
     progress: &mut Progress<'_>,
-    out: &Output,
 ) -> Result<(), LeadershipError> {
     let shell = Shell::new(args.parallel.get() == 1);
     let restart = |node: &_| {
@@ -80,37 +79,9 @@ async fn restart_nodes(
         shell.restart(command.expect("a whole roll requires --restart"), node)
     };
     let verify = |node: &_| shell.verify(args.verify.as_deref(), node);
+    let notify = |event| progress.update(event);
 
-    loop {
-        let notify = |event| progress.update(event);
-        let result = roll.run_verified(file, restart, verify, notify).await;
-        if !confirm_change(roll, out).await {
-            return result;
-        }
-    }
-}
-
-/// Prompts for a change that has stopped the roll, but may be intended. Returns whether it is.
-async fn confirm_change(roll: &mut Roll<'_>, out: &Output) -> bool {
-    match roll.stop_cause().cloned() {
-        Some(StopCause::ListenerRemoved(name)) => {
-            out.warn(&format!(
-                "the restart has removed listener {name}, so its clients cannot connect"
-            ));
-            roll.allow_removal(name);
-            out.confirm("Continue without this listener?").await
-        }
-        Some(StopCause::Hazard(change)) => {
-            out.warn(&format!("the restart has changed {change}"));
-            if let Some(consequence) = consequence(&change) {
-                out.warn(consequence);
-            }
-            roll.allow_change(change);
-            out.confirm("Continue with this change on every node?")
-                .await
-        }
-        _ => false,
-    }
+    roll.run_verified(file, restart, verify, notify).await
 }
 
 /// Returns the brokers that appear drained now. The roll's own view is older than its restores.
@@ -146,9 +117,8 @@ fn warn_about_changes(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     }
 
     // A pattern may cover more than the operator had in mind.
-    let may_be_unintended =
-        args.expect.is_empty() || args.expect.iter().any(Expectation::is_pattern);
-    if may_be_unintended && let Some(hazards) = changes::hazards(roll.current_plan()) {
+    let has_pattern = args.expect.iter().any(Expectation::is_pattern);
+    if has_pattern && let Some(hazards) = changes::hazards(roll.current_plan()) {
         out.warn(&hazards);
     }
 }

@@ -22,14 +22,10 @@ pub(super) async fn plan<'a>(
     let Advisor { args, admin } = *advisor;
     let stored = file.and_then(RollFile::plan);
 
-    let mut options = args.options();
-    options.confirm_hazards = !args.yes && out.can_ask();
-    options.keep_listeners = options.confirm_hazards && !options.strict;
-
     loop {
         let planned = Roll::plan(
             admin,
-            options.clone(),
+            args.options(),
             |topic| args.is_checked(topic),
             stored,
         );

@@ -34,21 +34,10 @@ pub(super) async fn show_dry_run(
     show(&forecast.render(args.output, out.look()), out)
 }
 
-/// Prompts before the first restart. An unattended roll only warns if it lacks `--expect`.
+/// Prompts before the first restart.
 pub(super) async fn confirm(args: &RollArgs, roll: &Roll<'_>, out: &Output) -> Result<(), Problem> {
     let steps = roll.forecast();
-    if steps.is_empty() {
-        return Ok(());
-    }
-
-    let is_unattended = args.yes || !out.can_ask();
-    if is_unattended {
-        if args.expect.is_empty() {
-            out.warn(
-                "without --expect, this roll will not stop a bad change of settings, even one \
-                 that deletes records; for a plain restart, add --expect none",
-            );
-        }
+    if steps.is_empty() || args.yes || !out.can_ask() {
         return Ok(());
     }
 
@@ -68,12 +57,12 @@ pub(super) async fn confirm(args: &RollArgs, roll: &Roll<'_>, out: &Output) -> R
 /// Returns one line about the expected changes, and one about the drain.
 fn describe_intent(args: &RollArgs, roll: &Roll<'_>) -> String {
     let expected = match args.expect.is_empty() {
-        true => "not declared; --expect would stop the roll at any other change".to_owned(),
+        true => "not declared; only a risky change stops the roll".to_owned(),
         false => Vec::from_iter(args.expect.iter().map(ToString::to_string)).join(", "),
     };
     let drain = if roll.view().cluster.broker_ids().len() == 1 {
         "none, because the cluster has only one broker"
-    } else if args.options().drain || !args.expect.is_empty() {
+    } else if args.options().drain {
         "each broker before its restart; its leaders return after its checks"
     } else {
         "only a broker that fails a check"

@@ -9,13 +9,13 @@ use klamm_plan::{BrokerId, RollPhase, RollProgress};
 
 use super::advice::named;
 use super::changes::Printed;
+use super::waiver;
 use crate::engines::leadership::{Trials, harm, warnings};
 use crate::ui::command::{self, flag};
 use crate::ui::output::Output;
 use crate::ui::progress::left_suffix;
 use crate::ui::table::{plural, printable, reflowed};
 use crate::ui::unverified;
-use crate::ui::unverified::LENIENT_RISK;
 
 /// How long a wait lasts before it is reported, and again.
 const FIRST_REPORT: Duration = Duration::from_secs(2);
@@ -189,12 +189,7 @@ impl<'a> Progress<'a> {
                 format!("  {}", command::klamm("check")),
                 format!("  {check_stop}"),
             ],
-            (_, WaitReason::Unverified) => {
-                vec![
-                    "to accept this, press Ctrl-C and continue without --strict;".to_owned(),
-                    LENIENT_RISK.to_owned(),
-                ]
-            }
+            (Some(waiver), _) => waiver::shortcut(waiver).into_iter().collect(),
             _ => return,
         };
         if remedy != self.remedy {

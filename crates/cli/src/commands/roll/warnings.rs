@@ -8,6 +8,7 @@ use klamm_plan::{BrokerStatus, Controllers, RollNode, RollState};
 use super::advice::named;
 use super::args::RollArgs;
 use super::lost_plan;
+use super::waiver::UNDRAINED_RISK;
 use crate::engines::leadership::warn_if_unmatched;
 use crate::ui::duration::Shown;
 use crate::ui::output::Output;
@@ -17,6 +18,10 @@ pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     print_node_states(roll, out);
     print_unmatched_names(args, roll, out);
     print_ineffective_flags(args, roll, out);
+
+    if !args.options().drain {
+        out.warn(&format!("with --no-drain, {UNDRAINED_RISK}"));
+    }
 
     let full_settle = RollOptions::default().settle;
     if args.options().settle < full_settle {
@@ -87,9 +92,6 @@ fn print_unmatched_names(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
 fn print_ineffective_flags(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     if args.controllers && roll.view().controllers == Controllers::Unknown {
         out.warn("--controllers has no effect: the cluster has no KRaft quorum");
-    }
-    if args.options().drain && roll.view().cluster.broker_ids().len() == 1 {
-        out.warn("--drain has no effect: the cluster has only one broker");
     }
 
     for &id in &args.recopied {

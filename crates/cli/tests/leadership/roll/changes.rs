@@ -220,6 +220,7 @@ impl Campaign {
              listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,\
              APP:PLAINTEXT
              auto.leader.rebalance.enable=false
+             replica.fetch.backoff.ms=50
              {properties}
              {role}"
         );
@@ -363,7 +364,8 @@ async fn isolated_leader_is_drained_and_reverted() {
     // A premature restore leaves the broker alone in an ISR, which must not prevent the revert.
     let dir = c.dir.path().display();
     klamm(&format!(
-        "restore {dir}/roll.json --bootstrap-server {servers}"
+        "restore {dir}/roll.json --force-broker 1 --exclude-listener APP \
+         --bootstrap-server {servers}"
     ))
     .await;
     eventually("an ISR of one", async || {
@@ -382,28 +384,30 @@ async fn isolated_leader_is_drained_and_reverted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn removed_listener_is_confirmed_once() {
+async fn removed_listener_stops_the_roll_until_it_is_excluded() {
     let mut c = Campaign::start(0, Change::RemovedListener, "").await;
     let admin = c.create_topic().await;
-    let (dir, servers) = (c.dir.path().display(), c.servers());
-    let line = format!(
-        "roll 1 2 --restart {dir}/hook --plan {dir}/roll.json --settle 0s \
-         --bootstrap-server {servers}"
+    let line = format!("klamm {}", c.roll_line("1 2 --yes"));
+
+    let (code, text, restarted) = c.roll(&admin, &line, Change::RemovedListener, 1).await;
+    let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
+    assert_eq!((code, restarted, led), (Some(1), vec![1], 0), "{text}");
+    assert!(text.contains("no longer has listener APP"), "{text}");
+
+    let accepting = printed(&text, "if no client needs listener APP");
+    assert_eq!(text.lines().last().map(str::trim), Some(accepting));
+    let (code, text, restarted) = c.roll(&admin, accepting, Change::RemovedListener, 1).await;
+    assert_eq!((code, restarted), (Some(0), vec![2]), "{text}");
+    assert!(
+        text.contains("this roll has removed listener APP"),
+        "{text}"
     );
-    let mut terminal = Terminal::start(&line, (200, 50));
-    for (id, question) in [(1, "Continue?"), (2, "Continue without this listener?")] {
-        terminal.expect(question).await;
-        let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
-        assert_eq!(led, usize::from(id == 1));
-        terminal.press(&format!("y{ENTER}")).await;
-        let request = eventually("a restart", async || Request::next(c.dir.path())).await;
-        c.stop_node(id, Signal::TERM).await;
-        c.nodes.get_mut(&id).unwrap().change = Change::RemovedListener;
-        c.start_node(id);
-        request.exit(0);
-    }
-    terminal.expect("2 of 2 nodes restarted").await;
-    terminal.expect("this roll has removed listener APP").await;
+
+    // The finished brokers do not excuse the next one.
+    let line = format!("klamm {}", c.roll_line("3"));
+    let (code, text, restarted) = c.roll(&admin, &line, Change::RemovedListener, 1).await;
+    assert_eq!((code, restarted), (Some(1), vec![]), "{text}");
+    assert!(text.contains("no longer has listener APP"), "{text}");
 }
 
 /// Forwards each connection to the next of the `backends`.
@@ -461,9 +465,9 @@ async fn listeners_outside_the_step_are_checked() {
     assert_eq!(check.code, Some(0), "{check}");
     for (arguments, expected, evidence) in [
         (
-            "--plan b.json --strict --wait 3s",
+            "--plan b.json --wait 3s",
             vec![],
-            "that broker 1 can take over",
+            "broker 1 cannot take over",
         ),
         ("--plan a.json", vec![2], "the roll stopped at node 1"),
     ] {
@@ -474,5 +478,6 @@ async fn listeners_outside_the_step_are_checked() {
             text.contains(evidence) && text.contains("expired"),
             "{text}"
         );
+        assert!(text.contains("--exclude-listener SSL"), "{text}");
     }
 }

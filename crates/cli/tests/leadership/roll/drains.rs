@@ -1,4 +1,7 @@
-//! `klamm roll --drain`, and steps with several brokers.
+//! The drains of a roll, and steps with several brokers.
+
+use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use klamm_testkit::Client;
 
 use super::*;
 
@@ -30,7 +33,7 @@ async fn final_report_names_a_broker_that_another_plan_has_drained() {
     f.run("drain 1 --plan @drain.json").await;
 
     // The roll's own drain of broker 2 has ended by then.
-    let text = f.serve("2 --drain", 0, 0, &[2]).await;
+    let text = f.serve("2", 0, 0, &[2]).await;
     let last_line = text.lines().rfind(|line| line.starts_with("roll: "));
     assert!(
         last_line.is_some_and(|line| line.ends_with("broker 1 still appears drained")),
@@ -53,11 +56,12 @@ async fn parallel_roll_fails_no_write() {
         .brokers(6)
         .racks(["a", "b", "c", "a", "b", "c"])
         .skip_fsync()
+        .property("replica.fetch.backoff.ms", "50")
         .property("min.insync.replicas", "2");
     let mut f = Fixture::on(builder.start().await.unwrap(), assignment).await;
     write_script(f.expand("@hook"), HOOK);
     let before = f.partitions().await;
-    for flag in ["", "--drain"] {
+    for flag in ["--no-drain", ""] {
         let mut roll = start(&f.line(&format!("{ROLL} --parallel 2 --settle 0s {flag}")));
         let (steps, failed_writes) = under_load(f.config.clone(), 6, async {
             let mut steps = Vec::new();
@@ -95,4 +99,28 @@ async fn only_broker_restarts_without_a_drain() {
         .serve("--expect none --exclude-topic t --wait 30s", 0, 0, &[1])
         .await;
     assert!(text.contains("nothing visible changed on node 1"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_drain_prints_the_roll_without_one() {
+    let mut f = Fixture::rollable_with(&[("min.insync.replicas", "1")]).await;
+
+    // Kafka rejects every new order of a list that has an unregistered broker.
+    f.stop_node(BrokerId(3)).await;
+    let address = &usable_cluster(&f.admin).await.addresses[&BrokerId(1)];
+    let request = UnregisterBrokerRequest {
+        broker_id: 3,
+        ..Default::default()
+    };
+    let broker = Client::connect(&address.parse().unwrap()).await;
+    assert_eq!(broker.call_version(0, &request).await.error_code, 0);
+
+    let text = f.serve("1", 0, 1, &[]).await;
+    let command = printed(&text, "rebalancer can elect a restarted broker");
+    assert!(command.contains(" --no-drain "), "{text}");
+
+    let text = f.serve("1 --no-drain", 0, 0, &[1]).await;
+    assert!(text.contains("warning: with --no-drain, Kafka's"), "{text}");
+    assert_eq!(f.status().await["status"], "finished");
+    assert_eq!(f.counts().await[0], 2);
 }

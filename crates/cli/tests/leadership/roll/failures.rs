@@ -86,7 +86,7 @@ async fn failed_command_offers_a_restore_only_for_the_original_process() {
 
     // The third command fails after it has signalled the broker, which may then get the change.
     for (stops, is_offered) in [(false, true), (false, true), (true, false), (false, false)] {
-        let mut roll = start(&f.line(&format!("{ROLL} 1 --drain --settle 0s")));
+        let mut roll = start(&f.line(&format!("{ROLL} 1 --settle 0s")));
         let request = f.request_of(&mut roll).await.unwrap();
         request.exit(1);
         if stops {

@@ -8,7 +8,7 @@ const HALF: &str = "roll --plan @roll.json --settle 0s --wait 1m";
 async fn halves_enclose_one_restart_at_a_time() {
     let mut f = Fixture::rollable().await;
     let partitions = f.partitions().await;
-    let before = |id| format!("{HALF} --before {id}");
+    let before = |id| format!("{HALF} --before {id} --no-drain");
     let after = |id| format!("{HALF} --after {id}");
     f.expect(&after(1), 2, "no prepared restart of node 1")
         .await;
@@ -34,7 +34,7 @@ async fn halves_enclose_one_restart_at_a_time() {
         .await;
 
     // A finished node starts again. Once it is drained, no leader epoch shows its restart.
-    f.run(&format!("{} --drain", before(1))).await;
+    f.run(&format!("{HALF} --before 1")).await;
     assert_eq!(f.counts().await, [0, 3, 3]);
     f.restart_node(BrokerId(1)).await;
     f.wait(|it| it.partitions().all(|(.., it)| it.isr.len() == 3))
@@ -85,7 +85,8 @@ async fn old_process_passes_only_if_it_needs_no_restart() {
 async fn leader_epochs_replace_a_missing_fetch_session() {
     let mut f = Fixture::rollable_with(&[("max.incremental.fetch.session.cache.slots", "0")]).await;
     let after = format!("{HALF} --after 1");
-    f.run(&format!("{HALF} --before 1")).await;
+    // A drained broker would lead no partition whose epoch could show its restart.
+    f.run(&format!("{HALF} --before 1 --no-drain")).await;
     f.expect(&after, 1, "broker 1 still runs its old process")
         .await;
 

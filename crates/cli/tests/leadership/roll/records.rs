@@ -4,7 +4,6 @@
 mod continued;
 mod evidence;
 mod orders;
-mod prompt;
 
 use klamm_client::ConfigResource;
 use klamm_client::ReplicaOffsetKind::{self, LogEnd, LogStart};
@@ -14,20 +13,21 @@ use crate::support::Finished;
 
 const PLAIN_ROLL: &str = "roll 1 --plan @p --restart @hook --settle 0s";
 
-/// Each command, with the flags of its paced form and of its safe form.
-#[rustfmt::skip]
-const COMMANDS: [(&str, &str, &str); 9] = [
-    ("elect --all --plan @p",                               "--pace", "--pace --strict"),
-    ("elect --topic t --partition 0 --plan @p",             "--pace", "--strict"),
-    ("drain 1 --plan @p",                                   "--pace", "--pace --strict"),
-    ("restore @p",                                          "--pace", "--pace --strict"),
-    ("transfer --topic t --partition all --to 2 --plan @p", "--pace", "--strict"),
-    ("balance --topic t --plan @p",                         "--pace", "--pace --strict"),
-    ("apply @p",                                            "--pace", "--pace --strict"),
-    (PLAIN_ROLL,                                            "--drain", "--expect none"),
-    (PLAIN_ROLL,                                            "", "--strict"),
+/// Each command. Some have a flag that must not weaken the policy.
+const COMMANDS: [&str; 9] = [
+    "elect --all --plan @p",
+    "elect --topic t --partition 0 --plan @p --no-pace",
+    "drain 1 --plan @p",
+    "restore @p",
+    "transfer --topic t --partition all --to 2 --plan @p --no-pace",
+    "balance --topic t --plan @p",
+    "apply @p",
+    PLAIN_ROLL,
+    "roll 1 --plan @p --restart @hook --settle 0s --no-drain",
 ];
 
+const EXPECT: &str = "--expect log.retention.ms";
+const FORCE: &str = "--force-broker 2";
 const RECORDS: i64 = 4;
 const DAY_MS: i64 = 86_400_000;
 const SHORTER: &str = "broker 2 would delete records of t: its log.retention.ms";
@@ -134,7 +134,18 @@ impl Case {
         .await
     }
 
-    /// Runs the command, and performs the restarts of a roll.
+    /// Runs a command line, and performs the restarts of a roll.
+    async fn serve(&mut self, line: &str) -> Finished {
+        let mut child = start(line);
+        while let Some(request) = self.f.request_of(&mut child).await {
+            self.f.stop_node(request.node).await;
+            self.f.start_node(request.node).await;
+            request.exit(0);
+        }
+        finish(child).await
+    }
+
+    /// Runs the command with `--yes`, which accepts nothing.
     async fn run(&mut self, flags: &str, status: i32, text: &str) -> Finished {
         let yes = if self.command.starts_with("check") {
             ""
@@ -142,13 +153,7 @@ impl Case {
             "-y"
         };
         let line = self.f.line(&format!("{} {flags} {yes}", self.command));
-        let mut child = start(&line);
-        while let Some(request) = self.f.request_of(&mut child).await {
-            self.f.stop_node(request.node).await;
-            self.f.start_node(request.node).await;
-            request.exit(0);
-        }
-        let finished = finish(child).await;
+        let finished = self.serve(&line).await;
         assert_eq!(finished.code, Some(status), "{line}\n{finished}");
         assert!(finished.to_string().contains(text), "{line}\n{finished}");
         finished
@@ -180,47 +185,42 @@ impl Case {
 }
 
 /// Runs `test` for each command, with a proven and an unproven broker.
-async fn for_each_case(test: impl AsyncFn(Case, (&str, &str), bool)) {
-    for (command, paced, safe) in COMMANDS {
-        let run = async |is_proven| {
-            test(
-                Case::new(command, is_proven).await,
-                (paced, safe),
-                is_proven,
-            )
-            .await;
-        };
+async fn for_each_case(test: impl AsyncFn(Case, bool)) {
+    for command in COMMANDS {
+        let run = async |is_proven| test(Case::new(command, is_proven).await, is_proven).await;
         tokio::join!(Box::pin(run(true)), Box::pin(run(false)));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn safe_form_keeps_the_records() {
-    for_each_case(async |mut case, (paced, safe), is_proven| {
-        case.keep("--dry-run", 0, SHORTER).await;
-        case.keep(&format!("{safe} --dry-run"), 0, "would refuse broker 2")
-            .await;
-        case.keep(safe, 1, SHORTER).await;
+async fn bare_command_keeps_the_records() {
+    for_each_case(async |mut case, is_proven| {
+        let preview = case.keep("--dry-run", 0, SHORTER).await;
+        assert!(
+            preview.stderr.contains("would refuse broker 2"),
+            "{preview}"
+        );
+        case.keep(FORCE, 1, SHORTER).await;
+        case.keep("", 1, SHORTER).await;
         assert!(case.has_refusal());
 
         case.set_retention(7).await;
         case.keep("--dry-run", 0, INCOMPLETE).await;
-        case.keep(paced, 1, INCOMPLETE).await;
-        let refusal = case.keep(safe, 1, INCOMPLETE).await;
+        let refusal = case.keep("", 1, INCOMPLETE).await;
 
         // Each command takes both of the printed ways out.
         if is_proven {
-            let mut lines = refusal.stderr.lines();
-            lines.find(|it| it.contains("alternative: to accept the loss"));
-            let line = lines.next().unwrap().trim();
-            assert!(line.contains("--yes"), "{line}");
-            let accepted = klamm(line.strip_prefix("klamm ").unwrap()).await;
+            let mut lines = refusal.stderr.lines().map(str::trim);
+            let line = lines.find(|line| line.starts_with("klamm ") && line.contains(FORCE));
+            let line = line.unwrap_or_else(|| panic!("{refusal}"));
+
+            let accepted = case.serve(line.strip_prefix("klamm ").unwrap()).await;
             assert_eq!(accepted.code, Some(0), "{accepted}");
             assert!(case.records().await < RECORDS, "{accepted}");
-            case.run(safe, 0, "").await;
+            case.run("", 0, "").await;
         } else {
             case.recopy().await;
-            case.keep(safe, 0, "").await;
+            case.keep("", 0, "").await;
             assert!(!case.has_refusal(), "{}", case.command);
         }
     })
@@ -228,28 +228,24 @@ async fn safe_form_keeps_the_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paced_form_warns() {
-    for_each_case(async |mut case, (paced, _), is_proven| {
-        let finished = case.run(paced, 0, SHORTER).await;
+async fn expected_key_accepts_the_loss() {
+    for_each_case(async |mut case, is_proven| {
+        let finished = case.run(EXPECT, 0, "").await;
         let last = finished.stdout.lines().last().unwrap();
-        let caveats = "broker 2 deletes or rejects records (log.retention.ms)";
-        assert!(last.contains(caveats), "{finished}");
         let remarks = [
             last.contains("no producer trial"),
             finished.stderr.contains("was not tested as a leader"),
         ];
-        let is_roll = case.command == PLAIN_ROLL;
+        let is_roll = case.command.starts_with("roll");
         assert_eq!(remarks, [is_roll, !is_roll && !is_proven], "{finished}");
         assert!(case.records().await < RECORDS, "{finished}");
-        let is_undeclared = finished.stderr.contains("will not stop a bad change");
-        assert_eq!(is_undeclared, case.command == PLAIN_ROLL);
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusal_outlasts_other_topics_and_plans() {
-    let mut case = Case::new("elect --plan @p --pace --strict", false).await;
+    let mut case = Case::new("elect --plan @p", false).await;
     let refusal = case.keep("--all", 1, SHORTER).await;
     let f = &case.f;
     f.set_config(ConfigResource::topic("other"), "retention.ms", "-1")
@@ -268,10 +264,7 @@ async fn refusal_outlasts_other_topics_and_plans() {
     let mut printed = lines.filter_map(|it| it.trim().strip_prefix("klamm "));
     for (verb, status) in [("drain 2", 0), ("restore", 0), ("restore", 1)] {
         let line = printed.next().unwrap();
-        assert!(
-            line.starts_with(verb) && line.contains("--pace --strict"),
-            "{line}"
-        );
+        assert!(line.starts_with(verb), "{line}");
         assert_eq!(klamm(line).await.code, Some(status), "{line}");
         assert_eq!(case.records().await, RECORDS);
     }
@@ -281,9 +274,8 @@ async fn refusal_outlasts_other_topics_and_plans() {
 async fn roll_compares_a_returning_leader() {
     let mut case = Case::new("roll 2 --plan @p --restart @hook --settle 0s", false).await;
     case.f.reassign(0, &[2, 1]).await;
-    let waiver = "--expect log.retention.ms";
-    case.keep("--expect none", 1, waiver).await;
-    case.run(waiver, 0, "").await;
+    case.keep("", 1, EXPECT).await;
+    case.run(EXPECT, 0, "").await;
     assert_eq!(case.f.counts().await, [1, 1, 0]);
 }
 
@@ -291,15 +283,12 @@ async fn roll_compares_a_returning_leader() {
 async fn printed_apply_keeps_the_flags() {
     let mut case = Case::new("drain 1 --plan @p --dry-run", true).await;
     for (flags, kept) in [
-        ("", "--pace --strict"),
+        ("--no-pace", "--no-pace"),
         (
             "--pace --strict --wait 9s --batch-size 2",
-            "--batch-size 2 --wait 9s --pace --strict",
+            "--batch-size 2 --wait 9s --strict --pace",
         ),
-        (
-            "--batch-size 1 --pause 1s",
-            "--batch-size 1 --pause 1s --strict",
-        ),
+        ("--batch-size 1 --pause 1s", "--batch-size 1 --pause 1s"),
     ] {
         let preview = case.run(flags, 0, kept).await;
         let mut lines = preview.stderr.lines();
@@ -315,7 +304,6 @@ async fn printed_apply_keeps_the_flags() {
     }
 }
 
-/// A reassignment has only the strict form, and accepts a loss by `--expect`.
 #[tokio::test(flavor = "multi_thread")]
 async fn reassignment_keeps_the_records() {
     for is_proven in [true, false] {
@@ -331,7 +319,7 @@ async fn reassignment_keeps_the_records() {
         case.set_retention(7).await;
         case.keep("", 1, INCOMPLETE).await;
         if is_proven {
-            case.run("--expect log.retention.ms", 0, "").await;
+            case.run(FORCE, 0, "").await;
             assert_eq!(case.records().await, RECORDS - 1);
         } else {
             case.recopy().await;
@@ -349,7 +337,7 @@ async fn reassignment_keeps_the_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_reassignment_protects_from_elections() {
-    let mut case = Case::new("elect --all --plan @e --pace --strict", false).await;
+    let mut case = Case::new("elect --all --plan @e", false).await;
     case.f.create("new", &[&[1, 3]]).await;
     let file = r#"{"partitions": [{"topic": "new", "partition": 0, "replicas": [1, 2]}]}"#;
     fs::write(case.f.expand("@file"), file).unwrap();
@@ -367,7 +355,7 @@ async fn refused_reassignment_protects_from_elections() {
     }
     case.set_retention(7).await;
     case.keep("", 0, "").await;
-    case.command = "restore @p --pace --strict";
+    case.command = "restore @p";
     case.keep("", 1, INCOMPLETE).await;
     case.recopy().await;
     case.keep("", 0, "").await;
@@ -375,8 +363,8 @@ async fn refused_reassignment_protects_from_elections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strict_preview_records_its_refusal() {
-    let mut case = Case::new("drain 1 --plan @p --pace --strict", true).await;
+async fn preview_records_its_refusal() {
+    let mut case = Case::new("drain 1 --plan @p", true).await;
     case.keep("--dry-run", 0, SHORTER).await;
     case.set_retention(7).await;
     case.keep("", 1, INCOMPLETE).await;
@@ -385,10 +373,10 @@ async fn strict_preview_records_its_refusal() {
 #[tokio::test(flavor = "multi_thread")]
 async fn correction_is_no_change_of_the_roll() {
     let mut case = Case::new("roll 1 2 --plan @p --restart @hook --settle 0s", true).await;
-    case.keep("--expect none", 1, SHORTER).await;
+    case.keep("", 1, SHORTER).await;
     case.set_retention(7).await;
     case.recopy().await;
-    let finished = case.keep("--expect none", 0, "").await;
+    let finished = case.keep("", 0, "").await;
     assert!(!finished.stdout.contains("log.retention.ms"), "{finished}");
 }
 
@@ -404,4 +392,15 @@ async fn one_repair_excuses_no_other_broker() {
     case.f.start_node(BrokerId(3)).await;
     case.keep("--after 3", 0, key).await;
     case.keep("--before 1", 1, SHORTER).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forced_successor_passes_its_own_restart() {
+    let mut case = Case::new("roll 1 2 --plan @p --restart @hook --settle 0s", true).await;
+    case.keep("", 1, SHORTER).await;
+    case.set_retention(7).await;
+
+    let stopped = case.run(&format!("{FORCE} --verify false"), 1, "").await;
+    assert!(!stopped.stderr.contains(FORCE), "{stopped}");
+    case.run(FORCE, 0, "2 of 2 nodes restarted").await;
 }

@@ -46,9 +46,9 @@ async fn transactions_prove_no_producer() {
         }
     };
     let commands = async {
-        let drain = "drain 1 --exclude-broker 3 --plan @p --pace --output json";
+        let drain = "drain 1 --exclude-broker 3 --plan @p --output json";
         f.expect(drain, 0, "its followers replicate plain-0").await;
-        let transfer = "transfer --topic t --partition 0 --to 3 --pace";
+        let transfer = "transfer --topic t --partition 0 --to 3";
         f.expect(transfer, 0, "no producer trial on broker 3").await;
     };
     tokio::select! {

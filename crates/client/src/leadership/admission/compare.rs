@@ -14,7 +14,7 @@ use klamm_plan::{BrokerStatus, Cluster, ReassignmentPlan, Refusals, View};
 use klamm_protocol::SmallString;
 
 pub(crate) use self::finding::{Finding, Part};
-pub(crate) use self::settings::{is_deleting, is_retention};
+pub(crate) use self::settings::{is_deleting, is_retention, relaxes_limit};
 use super::{Admission, AdmissionResult, Incoming, Policy, find};
 use crate::leadership::boxed;
 use crate::{Admin, BrokerId, TopicPartition};

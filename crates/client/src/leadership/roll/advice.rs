@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Expectations, PlanError, RollNode, RollPhase};
+use klamm_plan::{Expectation, Expectations, PlanError, RollNode, RollPhase};
 use klamm_protocol::BrokerId;
 
 use super::{Roll, RollOptions, RollPart, StopCause, WaitReason};
-use crate::leadership::MissingRecords;
+use crate::leadership::{Admission, AdmissionStep, MissingRecords};
 
 /// What an operator can do after a run has failed, or was cancelled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,9 +23,6 @@ pub struct RollAdvice {
     pub waiver: Option<Waiver>,
     /// What the broker lacks, after [`StopCause::IncompleteReplicas`].
     pub missing_records: Option<MissingRecords>,
-    /// The brokers that have become unreadable with their restart. A strict run refuses to compare
-    /// any successor with them, so a revert must clear [`RollOptions::strict`].
-    pub unreadable: BTreeSet<BrokerId>,
 }
 
 /// A way to continue with the same plan file.
@@ -59,8 +56,10 @@ pub enum Waiver {
     ExcludeListener(String),
     /// Do not check these topics. Committed records may be lost if their leader does not return.
     ExcludeTopics(BTreeSet<String>),
-    /// Clear [`RollOptions::strict`].
-    OmitStrict,
+    /// Add this broker to [`RollOptions::forced_brokers`].
+    ForceBroker(BrokerId),
+    /// Clear [`RollOptions::drain`].
+    NoDrain,
     /// Replace [`RollOptions::expect`] with this.
     Expect(Expectations),
 }
@@ -118,7 +117,7 @@ impl Roll<'_> {
             .nodes()
             .iter()
             .any(|node| node.is_touched() && node.phase() != RollPhase::Verified);
-        // Once any node has the change, a strict restore could refuse a broker for lacking it.
+        // Once any node has the change, a restore could refuse a broker for lacking it.
         let may_restore = !has_unverified_node || self.has_restarted_no_node();
         if !self.drained().is_empty() && may_restore {
             choices.push(RollChoice::Restore);
@@ -130,7 +129,6 @@ impl Roll<'_> {
             choices,
             waiver: self.waiver(),
             missing_records: self.missing_records.clone(),
-            unreadable: self.unreadable_brokers(),
         }
     }
 
@@ -188,14 +186,44 @@ impl Roll<'_> {
             StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name) => {
                 Some(Waiver::ExcludeListener(name.clone()))
             }
-            StopCause::Refused(refusal) => self.waive_settings(refusal),
-            StopCause::Mismatch(mismatch) => mismatch.accepted_by.clone().map(Waiver::Expect),
-            StopCause::Unverified | StopCause::Expired(WaitReason::Unverified) => {
-                Some(Waiver::OmitStrict)
-            }
+            StopCause::Refused(refusal) => self.waive_refusal(refusal),
+            StopCause::NotAdmitted(id) => self.waive_broker(*id),
+            StopCause::Mismatch(mismatch) => self.waive_changes(mismatch.accepted_by.clone()?),
+            StopCause::DrainRejected => Some(Waiver::NoDrain),
             StopCause::Expired(WaitReason::NoSuccessor) => self.waive_missing_successors(),
+            StopCause::Expired(_) => self.expired_waiver.clone(),
             _ => None,
         }
+    }
+
+    fn waive_refusal(&self, refusal: &Admission) -> Option<Waiver> {
+        if refusal.step != Some(AdmissionStep::Settings) {
+            return self.waive_broker(refusal.broker);
+        }
+
+        let keys = refusal.settings.iter();
+        let added = keys.map(|&key| Expectation::Key(key.to_owned()));
+        self.waive_changes(self.options.expect.iter().cloned().chain(added).collect())
+    }
+
+    /// Any expectation rejects the undeclared changes, so `expect` must also allow the harmless
+    /// ones that the nodes already have.
+    fn waive_changes(&self, mut expect: Expectations) -> Option<Waiver> {
+        for node in self.nodes() {
+            let changes = node.changes().unwrap_or_default();
+            let harmless = changes
+                .iter()
+                .filter(|&change| node.hazards().all(|(_, risky)| risky != change));
+            expect = expect.allowing(harmless, node.is_broker)?;
+        }
+        Some(Waiver::Expect(expect))
+    }
+
+    /// Forces broker `id`, unless it is forced already, or its restart may be the cause.
+    pub(super) fn waive_broker(&self, id: BrokerId) -> Option<Waiver> {
+        let would_apply = !self.options.forced_brokers.contains(&id)
+            && !self.is_restarted_before(id, RollPhase::Verified);
+        would_apply.then_some(Waiver::ForceBroker(id))
     }
 
     /// Excludes the topics that lack a successor for a leader which is to restart again.

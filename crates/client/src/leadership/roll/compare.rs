@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Change, NodeProfile, RollNode, RollPhase, Unverified, View};
+use klamm_plan::{BrokerStatus, NodeProfile, RollNode, RollPhase, Unverified, View};
 use klamm_protocol::BrokerId;
 
 use super::baseline::{NO_BASELINE, unreadable};
 use super::run::Run;
-use super::{Roll, RollEvent, StopCause, WaitReason};
+use super::{Roll, RollEvent, RollPart, StopCause, WaitReason};
 use crate::leadership::{LeadershipError, Poller};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -81,7 +81,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// Reads the profile of node `id`. The inner error says why it cannot be compared: it has no
-    /// baseline, or is unreadable. A roll with expectations waits for an unreadable one instead.
+    /// baseline, or no attempt could read it.
     pub(super) async fn await_profile(
         &mut self,
         id: BrokerId,
@@ -94,7 +94,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         loop {
             let mut profiles = self.roll.read_profiles(&self.view, &[id].into()).await;
             match profiles.remove(&id).expect("each node has a result") {
-                Err(reason) if !self.roll.options.expect.is_empty() => {
+                Err(reason) if self.roll.must_read_again(id, &reason) => {
                     self.retry_comparison(&mut poller, id, unreadable(id, &reason))
                         .await?;
                 }
@@ -113,29 +113,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Fails if node `id` differs from the expectations, or has a hazard that is not confirmed.
+    /// Fails if node `id` differs from the expectations, or has a risky change without any.
     fn judge(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
         let node = self.node(id);
         let changes = node.changes().unwrap_or_default();
 
-        if let Err(mismatch) = self
-            .roll
-            .options
-            .expect
+        let expect = &self.roll.options.expect;
+        expect
             .judge(profile, changes, node.is_broker)
-        {
-            let detail = mismatch.to_string();
-            return Err(self.fail(id, StopCause::Mismatch(mismatch), detail));
-        }
-
-        let unconfirmed = node
-            .hazards()
-            .find(|(_, change)| self.roll.needs_confirmation(change));
-        if let Some((hazard, change)) = unconfirmed {
-            let detail = format!("node {id} has returned with {hazard} ({change})");
-            return Err(self.fail(id, StopCause::Hazard(change.clone()), detail));
-        }
-        Ok(())
+            .map_err(|mismatch| {
+                let detail = mismatch.to_string();
+                self.fail(id, StopCause::Mismatch(mismatch), detail)
+            })
     }
 
     fn note_unverifiable(&mut self, id: BrokerId, profile: &NodeProfile) {
@@ -171,20 +160,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 }
 
 impl Roll<'_> {
-    /// A change is confirmed once: by the caller, or by an earlier run that has let a node pass.
-    fn needs_confirmation(&self, change: &Change) -> bool {
-        if !self.options.confirm_hazards || !self.options.expect.is_empty() {
-            return false;
+    /// Returns the verified nodes with a risky change or a removed listener that this run does not
+    /// accept, and would spread. An earlier run had other options, or was one of klamm 0.12.
+    pub(super) fn finished_with_unaccepted_change(&self) -> BTreeSet<BrokerId> {
+        let has_untouched_node = self.nodes().iter().any(|node| !node.is_touched());
+        if self.options.part != RollPart::Whole || !has_untouched_node {
+            return BTreeSet::new();
         }
 
-        let passed = self
-            .nodes()
-            .iter()
-            .filter(|node| node.phase() >= RollPhase::Compared)
-            .flat_map(RollNode::hazards)
-            .map(|(_, passed)| passed);
-        let mut confirmed = passed.chain(&self.confirmed);
+        self.select(|node| {
+            // A run with expectations has judged the finished nodes when it was planned.
+            let is_risky = self.options.expect.is_empty() && node.hazards().next().is_some();
+            let mut removed = self.plan.listeners.removed_from(node.id);
+            let lacks_listener = removed.any(|name| self.checks_listener(name));
 
-        !confirmed.any(|confirmed| confirmed.is_like(change))
+            node.phase() == RollPhase::Verified && (is_risky || lacks_listener)
+        })
     }
 }

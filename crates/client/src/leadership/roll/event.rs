@@ -71,8 +71,7 @@ pub enum StopCause {
     NotReplicating,
     /// The listener with this name is broken.
     ListenerBroken(String),
-    /// A restarted broker lacks the listener with this name; see
-    /// [`RollOptions::keep_listeners`](super::RollOptions::keep_listeners).
+    /// A restarted broker lacks the listener with this name.
     ListenerRemoved(String),
     /// A strict roll lacks evidence about a listener.
     Unverified,
@@ -84,11 +83,11 @@ pub enum StopCause {
     /// This broker was to take over in a drain, and was not
     /// [admitted](crate::leadership::Admission) as a leader.
     NotAdmitted(BrokerId),
-    /// A restarted node differs from [`RollOptions::expect`](super::RollOptions::expect).
+    /// A restarted node differs from [`RollOptions::expect`](super::RollOptions::expect), or has a
+    /// risky change that is not declared.
     Mismatch(Mismatch),
-    /// A restarted node has this change; see
-    /// [`RollOptions::confirm_hazards`](super::RollOptions::confirm_hazards).
-    Hazard(Change),
+    /// The controller rejects the replica orders of a drain, as for a cordoned broker.
+    DrainRejected,
     /// A broker has [incomplete replicas](klamm_plan::RollNode::incomplete_replicas).
     IncompleteReplicas,
     /// A broker was to receive leadership, but would delete or reject records that the present
@@ -122,13 +121,13 @@ pub enum WaitReason {
     Unreadable,
     /// The next node is not running, or cannot stop safely.
     UnsafeStop,
-    /// A strict roll lacks evidence.
+    /// A read keeps failing, or a strict roll lacks other evidence.
     Unverified,
     /// The restart command has not returned, or the old process was not seen to end.
     Restart,
     /// A restarted node is not in sync.
     NotInSync,
-    /// A listener of a restarted broker cannot be reached.
+    /// A listener is broken on a restarted node, or on a broker that may have to take over.
     Listener,
     /// Leadership could not be returned.
     Election,
@@ -164,5 +163,11 @@ impl WaitReason {
             detail: detail.to_string(),
             waiver: None,
         }
+    }
+}
+
+impl RollWait {
+    pub(super) fn waived_by(self, waiver: Option<Waiver>) -> Self {
+        Self { waiver, ..self }
     }
 }

@@ -1,21 +1,23 @@
 //! Executes a roll's drains and elections, and decides whether an incomplete one is retried.
 //!
-//! It is retried until the wait expires, unless a permission, a policy or a missing API rules it
-//! out.
+//! It is retried until the wait expires, unless a permission, a policy, a missing API or an invalid
+//! replica list rules it out.
 
 use std::time::Duration;
 
-use klamm_plan::{Obstacle, Operation, Plan, PlanError, RollNode, Step, Unverified, View};
-use klamm_protocol::{BrokerId, ErrorCode};
+use klamm_plan::{
+    Obstacle, Operation, Plan, PlanError, RollNode, RollPhase, Step, Unverified, View,
+};
+use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
 use tokio::time::Instant;
 
 use super::run::{Run, first};
-use super::{Roll, RollEvent, StopCause};
+use super::{Roll, RollEvent, RollWait, StopCause};
 use crate::error::is_authorization;
 use crate::leadership::admission::Terms;
 use crate::leadership::{
     Admission, AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError,
-    Outcome,
+    Outcome, PlatformError,
 };
 use crate::{ClientError, ElectLeadersError, TopicPartition};
 
@@ -33,7 +35,24 @@ pub(super) enum Purpose {
 pub(super) enum Setback {
     /// Another attempt may succeed.
     Retry(String),
+    /// Like [`Self::Retry`], because of evidence against this broker that forcing it would accept.
+    Held(BrokerId, String),
     Stop(LeadershipError),
+}
+
+impl Setback {
+    /// Returns the wait that precedes another attempt, which `describe` makes from the cause.
+    pub(super) fn into_wait(
+        self,
+        roll: &Roll<'_>,
+        describe: impl FnOnce(String) -> RollWait,
+    ) -> Result<RollWait, LeadershipError> {
+        match self {
+            Self::Retry(cause) => Ok(describe(cause)),
+            Self::Held(broker, cause) => Ok(describe(cause).waived_by(roll.waive_broker(broker))),
+            Self::Stop(error) => Err(error),
+        }
+    }
 }
 
 impl<E: Into<LeadershipError>> From<E> for Setback {
@@ -70,12 +89,30 @@ fn is_permanent(error: &LeadershipError) -> bool {
     }
 }
 
+/// Whether `error`, which has ended a drain, says that the cluster accepts no such replica orders. A
+/// missing permission would keep leadership from returning too.
+pub(super) fn rejects_reorder(error: &LeadershipError) -> bool {
+    const REORDER: ApiKey = ApiKey::ALTER_PARTITION_REASSIGNMENTS;
+    let is_rejection = |code| is_refusal(code) && !is_authorization(code);
+
+    match error {
+        LeadershipError::Client(ClientError::Unsupported { .. }) => true,
+        LeadershipError::Client(cause) => cause.code().is_some_and(is_rejection),
+        LeadershipError::Election(ElectLeadersError::Partition { error, .. }) => {
+            is_rejection(error.code)
+        }
+        LeadershipError::Platform(PlatformError::MissingApi { api, .. }) => *api == REORDER,
+        _ => false,
+    }
+}
+
 /// Whether the controller refuses such a request, whatever the state of the partition.
 fn is_refusal(code: ErrorCode) -> bool {
     is_authorization(code)
         || matches!(
             code,
             ErrorCode::INVALID_REQUEST
+                | ErrorCode::INVALID_REPLICA_ASSIGNMENT
                 | ErrorCode::POLICY_VIOLATION
                 | ErrorCode::UNSUPPORTED_VERSION
         )
@@ -230,6 +267,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     let error = error.clone();
                     return Err(ElectLeadersError::Partition { partition, error }.into());
                 }
+                Outcome::Skipped(Obstacle::Lagging(id) | Obstacle::BadAddress(id)) => {
+                    let cause = Execution::describe_omission(change, outcome);
+                    return Err(Setback::Held(*id, cause));
+                }
                 _ => {
                     let cause = Execution::describe_omission(change, outcome);
                     return Err(Setback::Retry(cause));
@@ -265,6 +306,7 @@ impl Roll<'_> {
     fn terms(&self, purpose: Purpose, drained: Option<BrokerId>) -> Terms {
         let mut terms = Terms {
             checks_result: purpose == Purpose::Move,
+            forced: self.forced_from(RollPhase::Verified),
             ..Default::default()
         };
 

@@ -94,6 +94,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Ends the run after a wait has expired.
     pub(super) fn expire(&mut self, wait: RollWait) -> LeadershipError {
         let cause = StopCause::Expired(wait.reason);
+        self.roll.expired_waiver = wait.waiver;
+
         let waited = klamm_net::seconds(self.roll.options.wait);
         let detail = format!("after {waited}, {}", wait.detail);
 

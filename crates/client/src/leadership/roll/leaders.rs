@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::execute::{Purpose, Setback};
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
-use crate::leadership::{AdmissionStep, LeadershipError, Poller, postcondition, read_view};
+use crate::leadership::{LeadershipError, Poller, postcondition, read_view};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
@@ -41,11 +41,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.emit(RollEvent::Draining(brokers));
         let result = self.execute(plan, view.clone(), Purpose::Move).await;
 
-        // Nothing has moved if a successor was refused for its settings, so the drain is discarded.
-        // After a refusal for its logs the drain stays, because applying it is the override.
-        if let Some(StopCause::Refused(refusal)) = self.roll.stop_cause()
-            && refusal.step == Some(AdmissionStep::Settings)
-        {
+        // Nothing has moved if a successor was refused, so the drain is discarded.
+        if let Some(StopCause::Refused(_)) = self.roll.stop_cause() {
             self.drain_record().reset(earlier, &view.cluster)?;
         }
 
@@ -58,14 +55,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut poller = Poller::new(self.roll.options.wait);
 
         while let Some(&id) = self.roll.drained().first() {
-            match self.restore(&brokers).await {
-                Ok(()) => {}
-                Err(Setback::Stop(error)) => return Err(error),
-                Err(Setback::Retry(cause)) => {
-                    let detail = format!("failed to restore broker {id}: {cause}");
-                    self.retry(&mut poller, WaitReason::Election.at(id, detail))
-                        .await?;
-                }
+            if let Err(setback) = self.restore(&brokers).await {
+                let wait = setback.into_wait(self.roll, |cause| {
+                    WaitReason::Election.at(id, format!("failed to restore broker {id}: {cause}"))
+                })?;
+                self.retry(&mut poller, wait).await?;
             }
         }
         Ok(())
@@ -167,16 +161,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         setback: Setback,
         time_left: &mut Duration,
     ) -> Result<(), LeadershipError> {
-        let detail = match setback {
-            Setback::Stop(error) => return Err(error),
-            Setback::Retry(cause) => format!("failed to return leadership: {cause}"),
-        };
-
         let node = first(brokers);
+        let wait = setback.into_wait(self.roll, |cause| {
+            WaitReason::Election.at(node, format!("failed to return leadership: {cause}"))
+        })?;
+
         let started = Instant::now();
         let mut poller = Poller::new(*time_left);
-        self.retry(&mut poller, WaitReason::Election.at(node, detail))
-            .await?;
+        self.retry(&mut poller, wait).await?;
 
         let settle = self.roll.options.settle.max(SETTLE_INTERVAL);
         self.wait_until(&mut poller, node, Topics::Awaited, settle, |_, _| Ok(()))

@@ -2,10 +2,10 @@
 //! that this client uses, and applications may use others.
 //!
 //! The probes run before the roll, after each restart, and at the end. Before each stop, the roll
-//! warns if a listener works on all brokers except one that may have to take over. It stops if,
+//! waits if a listener works on all brokers except one that may have to take over. It stops if,
 //! after the restart:
 //!
-//! - a listener is unreachable for a minute, or has another broker's address;
+//! - a listener is missing, is unreachable for a minute, or has another broker's address;
 //! - a certificate is now expired, untrusted or for another host;
 //! - a listener without TLS leads to a controller;
 //! - this client's listener has moved to a load balancer, or is missing or unreachable for a minute
@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{ListenerFault, Listeners, Unverified, View};
 use klamm_protocol::BrokerId;
 
-use super::run::Run;
-use super::{Roll, RollEvent, StopCause, WaitReason};
+use super::run::{Run, first};
+use super::{Roll, RollEvent, RollWait, StopCause, WaitReason, Waiver};
 use crate::leadership::LeadershipError;
 use crate::leadership::read::listeners::{LISTENER_TIMEOUT, Unlisted, probe_brokers};
 use crate::retry::Deadline;
@@ -41,7 +41,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             for (id, result) in results {
                 let compared = match result {
                     Ok(current) => self.roll.accept_listeners(id, current),
-                    Err(unlisted) if unlisted.is_transient => {
+                    Err(unlisted) if self.roll.must_list_again(id, &unlisted) => {
                         Err(Rejection::unlisted(unlisted.item))
                     }
                     Err(unlisted) => Ok(vec![unlisted.item]),
@@ -117,56 +117,94 @@ impl Roll<'_> {
         &mut self,
         view: &View,
         is_selected: impl Fn(BrokerId) -> bool,
-    ) -> Vec<Unverified> {
+    ) -> BTreeMap<BrokerId, Unlisted> {
         let mut brokers = self.untouched_brokers(view);
         brokers.retain(|&id| is_selected(id) && self.plan.listeners.of(id).is_none());
 
-        let mut unverified = Vec::new();
+        let mut failures = BTreeMap::new();
         for (id, result) in self.probe_brokers(view, brokers).await {
             match result {
                 Ok(listeners) => self.plan.listeners.record(id, listeners),
-                Err(unlisted) => unverified.push(unlisted.item),
+                Err(unlisted) => _ = failures.insert(id, unlisted),
             }
         }
-        unverified
+        failures
     }
 
-    /// Names each broker outside `step` with a listener that has not worked since before the roll,
-    /// although it does on all other brokers. The step's partitions may fail over to that broker.
-    pub(super) async fn doubtful_successors(
+    /// Records the listeners of `step`, whose removal could not be seen otherwise. Returns the
+    /// brokers whose listeners no further request would list.
+    pub(super) async fn record_step_listeners(
+        &mut self,
+        view: &View,
+        step: &BTreeSet<BrokerId>,
+    ) -> Result<Vec<Unverified>, RollWait> {
+        let mut unverified = Vec::new();
+        for (id, unlisted) in self.record_listeners(view, |id| step.contains(&id)).await {
+            if self.must_list_again(id, &unlisted) {
+                let detail = format!("failed to list {}", unlisted.item);
+                let wait = WaitReason::Unreadable.at(id, detail);
+                return Err(wait.waived_by(self.waive_broker(id)));
+            }
+            unverified.push(unlisted.item);
+        }
+        Ok(unverified)
+    }
+
+    /// Forcing a broker accepts a failed request only if that request has never succeeded.
+    fn must_list_again(&self, id: BrokerId, unlisted: &Unlisted) -> bool {
+        let is_forced = self.options.forced_brokers.contains(&id);
+        let is_accepted = is_forced && self.plan.listeners.of(id).is_none();
+        unlisted.is_transient && !is_accepted
+    }
+
+    /// Fails if a broker that may take over from `step` has a listener that has not worked since
+    /// before the roll, although it does on all other brokers. As in any move, a proven leader may
+    /// lack a listener altogether.
+    pub(super) async fn require_working_successors(
         &self,
         view: &View,
         step: &BTreeSet<BrokerId>,
-    ) -> Vec<Unverified> {
+    ) -> Result<(), RollWait> {
         let baseline = &self.plan.listeners;
-        let doubt = |id, listeners: &Listeners| {
-            let compared = baseline.compare(id, listeners, |name| self.checks_listener(name));
-            let (_, detail) = compared.err()?;
+        let proven = view.proven_leaders(|_, _| true);
+        let find_fault = |id, listeners: &Listeners| {
+            let mut names = baseline.common_to_peers(id);
+            names.retain(|name| self.checks_listener(name));
 
-            let subject = format!("that broker {id} can take over leadership");
-            let reason = format!("{detail}; repair or roll that broker first");
-            Some(Unverified::new(Some(id), subject, reason))
+            names.into_iter().find_map(|name| {
+                let detail = if listeners.contains_key(name) {
+                    let compared = baseline.compare(id, listeners, |other| other == name);
+                    compared.err().map(|(_, detail)| detail)
+                } else {
+                    (!proven.contains(&id)).then(|| format!("it lacks listener {name}"))
+                };
+                Some((name.to_owned(), detail?))
+            })
         };
+        let find_recorded_fault = |id| find_fault(id, baseline.of(id)?);
 
         // Only the brokers with a fault in their baselines are probed again.
         let mut brokers = &self.untouched_brokers(view) - step;
-        brokers.retain(|&id| {
-            baseline
-                .of(id)
-                .and_then(|recorded| doubt(id, recorded))
-                .is_some()
-        });
+        brokers.retain(|&id| find_recorded_fault(id).is_some() && shares_partition(view, step, id));
 
-        let results = self.probe_brokers(view, brokers).await;
-        results
-            .into_iter()
-            .filter_map(|(id, result)| match result {
-                Ok(current) => doubt(id, &current),
+        for (id, result) in self.probe_brokers(view, brokers).await {
+            let fault = match result {
+                Ok(current) => find_fault(id, &current),
                 // A failed request does not show that the listener was repaired.
-                Err(unlisted) if unlisted.is_transient => doubt(id, baseline.of(id)?),
+                Err(unlisted) if unlisted.is_transient => find_recorded_fault(id),
                 Err(_) => None,
-            })
-            .collect()
+            };
+
+            if let Some((name, detail)) = fault {
+                let detail = format!(
+                    "broker {id} cannot take over leadership: {detail}; repair or roll that broker \
+                     first"
+                );
+                let wait = WaitReason::Listener.at(first(step), detail);
+                return Err(wait.waived_by(Some(Waiver::ExcludeListener(name))));
+            }
+        }
+        Ok(())
     }
 
     fn untouched_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
@@ -177,7 +215,7 @@ impl Roll<'_> {
             .collect()
     }
 
-    fn checks_listener(&self, name: &str) -> bool {
+    pub(super) fn checks_listener(&self, name: &str) -> bool {
         let mut excluded = self.options.excluded_listeners.iter();
         !excluded.any(|excluded| excluded.eq_ignore_ascii_case(name))
     }
@@ -203,10 +241,7 @@ impl Roll<'_> {
 
         let mut unverified = Vec::new();
         for name in names {
-            let is_removable = !self.options.keep_listeners
-                || self.removable.contains(name)
-                || baseline.removed().contains(name.as_str());
-            if !current.contains_key(name) && !is_removable {
+            if !current.contains_key(name) {
                 return Err(Rejection {
                     cause: StopCause::ListenerRemoved(name.clone()),
                     detail: format!("broker {id} no longer has listener {name}"),
@@ -224,4 +259,12 @@ impl Roll<'_> {
         }
         Ok(unverified)
     }
+}
+
+/// Whether broker `id` has a replica of a partition that is also on `step`.
+fn shares_partition(view: &View, step: &BTreeSet<BrokerId>, id: BrokerId) -> bool {
+    view.cluster.partitions().any(|(.., partition)| {
+        let replicas = &partition.replicas;
+        replicas.contains(&id) && replicas.iter().any(|replica| step.contains(replica))
+    })
 }

@@ -25,7 +25,8 @@ pub struct RollOptions {
     /// clients to forget a broker's old address, and for an idle partition's ISR to hold. It
     /// omits the test for [rejected writes](super::StopCause::NotWritten).
     pub settle: Duration,
-    /// Whether missing evidence keeps a node from being stopped, or from finishing.
+    /// Whether evidence that a permission, a version or the network rules out keeps a node from
+    /// being stopped, or from finishing.
     pub strict: bool,
     /// Whether to [pace](crate::leadership::ExecuteOptions::pace) the elections. The default is
     /// true.
@@ -41,19 +42,17 @@ pub struct RollOptions {
     pub recopied: BTreeSet<BrokerId>,
     /// The part of the roll to run. Half a step replaces the selection of nodes.
     pub part: RollPart,
-    /// The names of the listeners whose faults and changes are accepted.
+    /// The names of the listeners whose faults, changes and removal are accepted.
     pub excluded_listeners: BTreeSet<String>,
-    /// Whether to drain each broker before its restart, and restore it afterwards.
+    /// The brokers that may receive leadership despite a gap, a lag, a stalled link or a failing
+    /// read, and without a trial. A broker that the roll restarts must still pass its own checks.
+    pub forced_brokers: BTreeSet<BrokerId>,
+    /// Whether to drain each broker before its restart, and restore it afterwards. The default is
+    /// true. Otherwise, Kafka's automatic rebalancer can elect a broker before its comparison.
     pub drain: bool,
-    /// Whether a removed listener stops the roll, until
-    /// [`Roll::allow_removal`](super::Roll::allow_removal) accepts it.
-    pub keep_listeners: bool,
     /// The declared change. If there is one, a node that lacks it or has any other fails before it
-    /// leads. This implies [`Self::drain`].
+    /// leads. Otherwise, only a node with a [risky change](klamm_plan::Hazard) does.
     pub expect: Expectations,
-    /// Whether, without a declared change, a [hazard](klamm_plan::Hazard) stops the roll until
-    /// [`Roll::allow_change`](super::Roll::allow_change) accepts it.
-    pub confirm_hazards: bool,
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]
     pub clock: fn() -> SystemTime,
@@ -87,10 +86,9 @@ impl Default for RollOptions {
             recopied: BTreeSet::new(),
             part: RollPart::Whole,
             excluded_listeners: BTreeSet::new(),
-            drain: false,
-            keep_listeners: false,
+            forced_brokers: BTreeSet::new(),
+            drain: true,
             expect: Expectations::default(),
-            confirm_hazards: false,
             clock: SystemTime::now,
         }
     }

@@ -24,7 +24,8 @@
 //!   [`Run::new`] returns it to `Starting`, and it repeats every check, including the trial. If
 //!   `AwaitSync` finds the old process after all, the run fails and leaves the node in `Stopping`.
 //! - **`Verified`:** The node is neither restarted nor tested again, but each wait requires it to
-//!   be in sync. If it fails, the run ends and leaves it in `Starting`.
+//!   be in sync. If it fails, the run ends and leaves it in `Starting`. It also returns there if it
+//!   has a risky change that the options of this run do not accept.
 //!
 //! The next run also drains a broker in `Starting` to `Leading` that leads and serves no follower,
 //! as after an interrupted trial. That takes one stalled follower before `Tested`, and two from

@@ -131,6 +131,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 && node.is_broker
                 && roll.partitions_of(roll.latest_view(), node.id).is_empty()
         });
+
+        // The caller has accepted what these brokers lack so far. Any later record is the restart's.
+        let mut refusals = roll.plan.refusals.clone();
+        for &id in step.intersection(&roll.options.forced_brokers) {
+            if !roll.is_touched(id) {
+                refusals.remove(id);
+            }
+        }
+        roll.plan.set_refusals(refusals);
+
         let is_external = roll.options.part != RollPart::Whole;
         let view = roll.views.view().unwrap_or(&self.view);
 

@@ -60,11 +60,13 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         let untested =
             roll.select(|node| (RollPhase::Starting..RollPhase::Tested).contains(&node.phase()));
 
+        let unaccepted = roll.finished_with_unaccepted_change();
+
         // Nothing has watched the nodes in `Starting` to `Leading` since the previous run, so all
         // their checks are repeated.
         for node in &mut roll.plan.nodes {
             node.interrupt_observation();
-            if node.state == RollState::Restarted {
+            if node.state == RollState::Restarted || unaccepted.contains(&node.id) {
                 node.enter(RollPhase::Starting);
             }
         }

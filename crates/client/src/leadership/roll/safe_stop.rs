@@ -14,12 +14,12 @@ use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::execute::Setback;
+use super::execute::{Setback, rejects_reorder};
 use super::exit_proof::Watch;
 use super::monitor::leads_followers;
 use super::rivals::QUIET_PERIODS;
 use super::run::{Run, first};
-use super::{Roll, RollEvent, RollPart, RollWait, Topics, WaitReason};
+use super::{Roll, RollEvent, RollPart, RollWait, StopCause, Topics, WaitReason};
 use crate::leadership::read::view::{Scope, confirm_voters, forwarder, reread_brokers};
 use crate::leadership::{LeadershipError, Poller};
 
@@ -48,8 +48,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         id: BrokerId,
     ) -> Result<Option<Watch>, LeadershipError> {
-        // Kafka could elect the broker as soon as it returns, before its logs are compared.
-        if self.roll.endangers_records(id) && !self.roll.drained().contains(&id) {
+        // Kafka could elect the broker as soon as it returns, before it is compared.
+        if self.roll.needs_drain(&[id].into()) && !self.roll.drained().contains(&id) {
             let result = self.drain(&[id].into()).await;
 
             // The repair proceeds even if the drain is incomplete, or the controller refuses it.
@@ -141,24 +141,24 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         };
 
         if self.roll.needs_drain(&step.nodes) && step.nodes != *drained {
+            let describe = |cause| format!("failed to drain: {cause}");
             return match self.drain(&step.nodes).await {
                 Ok(()) => Ok(Preparation::Drained(step.nodes)),
-                Err(Setback::Retry(cause)) => {
-                    let wait = WaitReason::Drain.at(first, format!("failed to drain: {cause}"));
-                    Ok(Preparation::Blocked(wait))
+                Err(Setback::Stop(error)) if rejects_reorder(&error) => {
+                    Err(self.stop(first, StopCause::DrainRejected, describe(error.to_string())))
                 }
-                Err(Setback::Stop(error)) => Err(error),
+                Err(setback) => setback
+                    .into_wait(self.roll, |cause| {
+                        WaitReason::Drain.at(first, describe(cause))
+                    })
+                    .map(Preparation::Blocked),
             };
         }
 
-        match self.screen_stop(&step.nodes).await {
-            Ok(()) => {}
-            Err(Setback::Retry(cause)) => {
-                return Ok(Preparation::Blocked(
-                    WaitReason::Unverified.at(first, cause),
-                ));
-            }
-            Err(Setback::Stop(error)) => return Err(error),
+        if let Err(setback) = self.screen_stop(&step.nodes).await {
+            return setback
+                .into_wait(self.roll, |cause| WaitReason::Unverified.at(first, cause))
+                .map(Preparation::Blocked);
         }
 
         match self.watch_and_confirm(first, step, &view).await {
@@ -182,7 +182,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .await
             .map_err(unreadable)?;
 
-        unverified.extend(self.roll.doubtful_successors(view, &nodes).await);
+        self.roll.require_working_successors(view, &nodes).await?;
+        unverified.extend(self.roll.record_step_listeners(view, &nodes).await?);
         unverified.extend(self.roll.doubtful_voters(&nodes).await);
         self.roll.require_evidence(first, &unverified)?;
 
@@ -207,11 +208,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         } = step;
 
         self.record_old_addresses(&nodes).await;
-        let unlisted = self
-            .roll
-            .record_listeners(view, |id| nodes.contains(&id))
-            .await;
-        unverified.extend(unlisted);
 
         let view = if self.roll.views.is_large() {
             &self
@@ -263,16 +259,7 @@ impl Roll<'_> {
     /// Whether `step` is drained before its stop.
     pub(super) fn needs_drain(&self, step: &BTreeSet<BrokerId>) -> bool {
         let has_other_broker = !self.latest_view().cluster.broker_ids().is_subset(step);
-        if !has_other_broker {
-            return false;
-        }
-
-        // Without a drain, Kafka's automatic rebalancer could elect a broker before its comparison.
-        let must_compare_first = !self.options.expect.is_empty()
-            || !self.plan.refusals.is_empty()
-            || step.iter().any(|&id| self.endangers_records(id));
-
-        self.options.drain || must_compare_first
+        self.options.drain && has_other_broker
     }
 
     fn start_watches(&self, step: &BTreeSet<BrokerId>, view: &View) -> JoinSet<Watch> {
@@ -281,12 +268,6 @@ impl Roll<'_> {
             .filter(|node| step.contains(&node.id))
             .map(|node| Watch::start(self.admin, node, self.addresses.get(&node.id), view))
             .collect()
-    }
-
-    fn endangers_records(&self, id: BrokerId) -> bool {
-        self.plan
-            .node(id)
-            .is_some_and(|node| self.plan.endangers_records(node))
     }
 
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{
-    BrokerStatus, Change, Expectation, Expectations, Refusals, RollNode, RollPhase, RollState, View,
+    BrokerStatus, Change, Expectation, Refusals, RollNode, RollPhase, RollState, View,
 };
 use klamm_protocol::BrokerId;
 use tokio::time::{Sleep, sleep};
 
 use super::execute::Setback;
 use super::run::Run;
-use super::{Roll, RollEvent, StopCause, WaitReason, Waiver};
+use super::{Roll, RollEvent, StopCause};
 use crate::leadership::admission::{
-    Finding, Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, is_retention, logs, replicas_of,
-    screen, successors,
+    Finding, Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, logs, relaxes_limit,
+    replicas_of, screen, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
@@ -81,7 +81,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         };
         self.pause_before_comparison().await;
-        Err(Setback::Retry(inconclusive.detail))
+
+        // No override gets a strict roll past a read that is ruled out.
+        if self.roll.options.strict && !inconclusive.may_pass_later {
+            return Err(Setback::Retry(inconclusive.detail));
+        }
+        Err(Setback::Held(inconclusive.broker, inconclusive.detail))
     }
 
     /// Updates the plan after a screening, and saves it if it may have changed.
@@ -144,6 +149,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut refusals = self.roll.plan.refusals.clone();
         refusals.insert(id, false);
 
+        // The broker has not passed its comparison yet, so this policy does not force it.
         let policy = self.roll.policy();
         let mut poller = Poller::new(self.roll.options.wait);
         let objection = loop {
@@ -167,7 +173,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 break objection;
             };
 
-            // A mere suspicion stops only a strict roll, but a gap in another replica stops any.
+            // A gap in another replica stops the roll, whatever the read would show.
             if !has_refusal && (objection.is_some() || !policy.refuses(evidence, id)) {
                 self.emit(RollEvent::Inconclusive(item));
                 break objection;
@@ -249,84 +255,51 @@ impl Roll<'_> {
         successors(view, step)
     }
 
-    /// Returns how to accept the settings for which a broker was refused.
-    pub(super) fn waive_settings(&self, refusal: &Admission) -> Option<Waiver> {
-        if refusal.settings.is_empty() {
-            return None;
-        }
-        if self.options.expect.is_empty() {
-            return Some(Waiver::OmitStrict);
-        }
-
-        let keys = refusal.settings.iter().copied();
-        Some(Waiver::Expect(self.expecting(keys)))
+    /// Returns the forced brokers, except those that have not reached `phase` since their restart,
+    /// which may be the cause of any evidence against them.
+    pub(super) fn forced_from(&self, phase: RollPhase) -> BTreeSet<BrokerId> {
+        let mut forced = self.options.forced_brokers.clone();
+        forced.retain(|&id| !self.is_restarted_before(id, phase));
+        forced
     }
 
-    /// Returns the brokers that could be read before their restart, and cannot be compared since.
-    pub(super) fn unreadable_brokers(&self) -> BTreeSet<BrokerId> {
-        let has_expired = self.stop_cause() == Some(&StopCause::Expired(WaitReason::Comparison));
-
-        self.select(|node| {
-            let is_unreachable =
-                self.latest_view().status(node.id) == Some(BrokerStatus::Unreachable);
-            let lacks_comparison = match node.phase() {
-                RollPhase::InSync => has_expired,
-                phase => phase > RollPhase::InSync && node.changes().is_none(),
-            };
-            let was_readable = node.is_broker && node.is_touched() && node.baseline().is_some();
-
-            was_readable && (is_unreachable || lacks_comparison)
-        })
-    }
-
-    /// A roll accepts the keys that it expects, and those that it has changed itself.
     fn policy(&self) -> Policy {
-        let changed_keys = self
-            .nodes()
-            .iter()
-            .filter_map(RollNode::changes)
-            .flatten()
-            .filter(|change| !self.is_repair(change))
-            .map(|change| change.key.as_str());
+        let relaxed = self.relaxed_limits().map(Expectation::Key);
 
         let mut overrides = Overrides::default();
-        overrides.keys = self.expecting(changed_keys);
+        overrides.keys = self.options.expect.iter().cloned().chain(relaxed).collect();
+        overrides
+            .listeners
+            .clone_from(&self.options.excluded_listeners);
+        overrides.brokers = self.forced_from(RollPhase::Compared);
+
+        let rules = Rules {
+            strict: self.options.strict,
+            overrides,
+            is_urgent: false,
+        };
         Policy {
-            rules: Rules {
-                strict: self.options.strict,
-                overrides,
-                is_urgent: false,
-            },
-            clock: self.options.clock,
             zookeeper_topic_configs: TopicConfigs::Always,
-            compared: BTreeSet::new(),
+            ..Policy::new(rules, self.options.clock)
         }
     }
 
-    /// Whether `change` gives a broker the longer retention that another already had. That excuses
-    /// no broker which still lacks it.
-    fn is_repair(&self, change: &Change) -> bool {
-        let is_longer_retention = is_retention(&change.key) && change.hazard().is_none();
-        let mut baselines = self
-            .nodes()
-            .iter()
-            .filter(|node| node.is_broker)
-            .filter_map(RollNode::baseline);
+    /// Iterates over the limits that the roll has only relaxed, from one common value. A correction
+    /// or a revert must be able to move leaders back to the brokers that have that value.
+    fn relaxed_limits(&self) -> impl Iterator<Item = String> {
+        let brokers = || self.nodes().iter().filter(|node| node.is_broker);
+        let changes = move || brokers().filter_map(RollNode::changes).flatten();
 
-        is_longer_retention
-            && baselines.any(|baseline| baseline.value(&change.key) == Some(&change.after))
-    }
+        let is_only_relaxed = move |change: &&Change| {
+            let had_common_value = brokers()
+                .filter_map(RollNode::baseline)
+                .all(|baseline| baseline.value(&change.key) == Some(&change.before));
+            let mut same_key = changes().filter(|other| other.key == change.key);
 
-    /// Returns the roll's expectations, extended by `keys`.
-    fn expecting<'k>(&self, keys: impl Iterator<Item = &'k str>) -> Expectations {
-        let added = keys.map(|key| Expectation::Key(key.to_owned()));
-
-        self.options
-            .expect
-            .iter()
-            .cloned()
-            .chain(added)
-            .filter(|expectation| *expectation != Expectation::Nothing)
-            .collect()
+            had_common_value && same_key.all(relaxes_limit)
+        };
+        changes()
+            .filter(is_only_relaxed)
+            .map(|change| change.key.clone())
     }
 }

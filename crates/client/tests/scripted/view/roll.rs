@@ -3,7 +3,9 @@
 use klamm_client::leadership::plan::{self, PlanError, RollNode, RollPhase, RollPlan};
 use klamm_client::leadership::{
     LeadershipError, Roll, RollChoice, RollFile, RollOptions, RollPart, StopCause, WaitReason,
+    Waiver,
 };
+use klamm_protocol::SmallString;
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
@@ -23,6 +25,7 @@ struct Fixture {
     plan: RollPlan,
     /// The advice of the last run.
     choices: Vec<RollChoice>,
+    waiver: Option<Waiver>,
 }
 
 impl Fixture {
@@ -44,6 +47,7 @@ impl Fixture {
             options,
             plan,
             choices: Vec::new(),
+            waiver: None,
         }
     }
 
@@ -76,6 +80,7 @@ impl Fixture {
         assert_eq!(result.is_err(), roll.stop_cause().is_some(), "{result:?}");
         self.plan = roll.current_plan().clone();
         self.choices = roll.advice().choices;
+        self.waiver = roll.advice().waiver;
         roll.stop_cause().cloned()
     }
 }
@@ -340,12 +345,13 @@ async fn only_a_transient_error_is_retried() {
     for (code, is_permanent) in [
         (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, true),
         (ErrorCode::POLICY_VIOLATION, true),
+        (ErrorCode::INVALID_REPLICA_ASSIGNMENT, true),
         (ErrorCode::UNSUPPORTED_VERSION, true),
         (ErrorCode::NOT_CONTROLLER, false),
         (ErrorCode::UNKNOWN_SERVER_ERROR, false),
     ] {
         let cluster = healthy(&modern(), 1);
-        let mut f = Fixture::new(&cluster, 1).await;
+        let f = Fixture::new(&cluster, 1).await;
         for server in &cluster.brokers {
             server.on(move |_, _: AlterPartitionReassignmentsRequest| {
                 Reply::Answer(AlterPartitionReassignmentsResponse {
@@ -354,7 +360,6 @@ async fn only_a_transient_error_is_retried() {
                 })
             });
         }
-        f.options.drain = true;
         let dir = tempfile::tempdir().unwrap();
         let mut file = RollFile::open(dir.path().join("roll.json")).unwrap();
         let mut roll = Roll::plan(&f.admin, f.options, |_| true, None)
@@ -365,6 +370,11 @@ async fn only_a_transient_error_is_retried() {
         let error = roll.run(&mut file, restart, |_| {}).await.unwrap_err();
         assert!(error.to_string().contains(&code.to_string()), "{error}");
         assert_eq!(started.elapsed() < WAIT / 10, is_permanent, "{error}");
+
+        // Without the permission, leadership could not return either.
+        let is_rejection = is_permanent && code != ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+        let expected = is_rejection.then_some(Waiver::NoDrain);
+        assert_eq!(roll.advice().waiver, expected, "{error}");
     }
 }
 
@@ -384,34 +394,19 @@ async fn failed_probe_keeps_the_doubt_about_a_successor() {
         f.plan.listeners.record(BrokerId(id), listeners);
     }
 
-    // Broker 2 describes everything except its listeners.
-    cluster.broker(2).on(|_, request: DescribeConfigsRequest| {
-        let results = request.resources.into_iter().map(|resource| {
-            let mut keys = resource.configuration_keys.iter().flatten();
-            let fails = keys.any(|key| *key == *"listener.security.protocol.map");
-            let min_isr = DescribeConfigsResourceResult {
-                name: "min.insync.replicas".into(),
-                value: Some("1".into()),
-                ..Default::default()
-            };
-            DescribeConfigsResult {
-                error_code: i16::from(fails) * ErrorCode::INVALID_REQUEST.0,
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name,
-                configs: vec![min_isr],
-                ..Default::default()
-            }
-        });
-        Reply::Answer(DescribeConfigsResponse {
-            results: results.collect(),
-            ..Default::default()
-        })
+    fail_settings(&cluster, 2, |keys| {
+        keys.contains(&"listener.security.protocol.map".into())
     });
 
     f.options.part = RollPart::Before(BrokerId(1));
-    assert_eq!(f.run().await, None);
-    let subject = "that broker 2 can take over leadership";
-    assert!(f.plan.unverified().any(|item| item.subject == subject));
+    assert_eq!(
+        f.run().await,
+        Some(StopCause::Expired(WaitReason::Listener))
+    );
+    assert_eq!(
+        f.waiver,
+        Some(Waiver::ExcludeListener("EXTERNAL".to_owned()))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -436,4 +431,66 @@ async fn unreadable_node_that_finished_without_expectations_meets_none() {
         matches!(error, LeadershipError::Plan(PlanError::Incomparable(id, _)) if id == finished),
         "{error}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_read_refuses_a_restart_unless_the_broker_is_forced() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 3).await;
+    f.node().enter(RollPhase::Waiting);
+    f.options.part = RollPart::Before(BrokerId(3));
+    fail_settings(&cluster, 3, <[_]>::is_empty);
+
+    let expired = StopCause::Expired(WaitReason::Unreadable);
+    assert_eq!(f.run().await, Some(expired));
+    assert_eq!(f.waiver, Some(Waiver::ForceBroker(BrokerId(3))));
+
+    f.options.forced_brokers.insert(BrokerId(3));
+    let started = Instant::now();
+    assert_eq!(f.run().await, None);
+    assert!(started.elapsed() < WAIT / 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn forcing_accepts_no_read_that_fails_since_the_restart() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 3).await;
+    f.node().enter(RollPhase::Waiting);
+    f.options.forced_brokers.insert(BrokerId(3));
+    f.options.part = RollPart::Before(BrokerId(3));
+    assert_eq!(f.run().await, None);
+
+    fail_settings(&cluster, 3, <[_]>::is_empty);
+    f.node().old_session = None;
+    f.options.part = RollPart::After(BrokerId(3));
+    let expired = StopCause::Expired(WaitReason::Comparison);
+    assert_eq!(f.run().await, Some(expired));
+    assert_eq!(f.waiver, None);
+}
+
+/// Makes broker `id` reject the requests whose keys match `is_failing`. One for all keys has none.
+fn fail_settings(cluster: &Cluster, id: usize, is_failing: fn(&[SmallString]) -> bool) {
+    cluster
+        .broker(id)
+        .on(move |_, request: DescribeConfigsRequest| {
+            let results = request.resources.into_iter().map(|resource| {
+                let fails = is_failing(resource.configuration_keys.as_deref().unwrap_or_default());
+                let min_isr = DescribeConfigsResourceResult {
+                    name: "min.insync.replicas".into(),
+                    value: Some("1".into()),
+                    ..Default::default()
+                };
+                DescribeConfigsResult {
+                    error_code: i16::from(fails) * ErrorCode::UNKNOWN_SERVER_ERROR.0,
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name,
+                    configs: vec![min_isr],
+                    ..Default::default()
+                }
+            });
+            Reply::Answer(DescribeConfigsResponse {
+                results: results.collect(),
+                ..Default::default()
+            })
+        });
 }

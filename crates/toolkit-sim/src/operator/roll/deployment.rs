@@ -160,10 +160,6 @@ impl<'a> Deployment<'a> {
             return;
         };
         self.options = choice.options(&self.options).expect("the choice is a run");
-        if matches!(choice, RollChoice::Revert(_)) && !advice.unreadable.is_empty() {
-            self.options.strict = false;
-            self.operator.world.checker().election_rules.is_strict = false;
-        }
         if let RollChoice::Recopy(id) = choice {
             self.options.recopied.insert(*id);
         }
@@ -439,7 +435,7 @@ impl<'a> Deployment<'a> {
             !text.contains(SECRET),
             "the plan file has a secret",
         );
-        if (self.spec.drain || self.spec.expects) && cluster.nodes[id].is_serving() {
+        if self.spec.drain && cluster.nodes[id].is_serving() {
             checker.check_drained_for_stop(cluster, id);
         }
         let has_just_started = cluster.nodes[id].is_serving()

@@ -1,13 +1,12 @@
-//! Paced commands after broker 1 has returned, outside a roll, with a closed inter-broker port.
+//! Moves after broker 1 has returned, outside a roll, with a closed inter-broker port.
 
 use klamm_client::ReplicaOffsetKind::LogEnd;
 use klamm_client::TopicPartition;
 
 use super::*;
 
-const ELECT: &str = "klamm elect --election-type preferred --all-topic-partitions --pace --strict";
-const PROPERTIES: &str =
-    "inter.broker.listener.name=APP\nmin.insync.replicas=2\nreplica.fetch.backoff.ms=50";
+const ELECT: &str = "klamm elect --election-type preferred --all-topic-partitions";
+const PROPERTIES: &str = "inter.broker.listener.name=APP\nmin.insync.replicas=2";
 
 impl Campaign {
     async fn restart_first(&mut self, admin: &Admin, change: Change) {
@@ -35,6 +34,13 @@ impl Campaign {
     }
 }
 
+fn printed_restore(text: &str) -> &str {
+    let restore = text
+        .lines()
+        .find(|line| line.starts_with("    klamm restore"));
+    restore.unwrap_or_else(|| panic!("{text}"))
+}
+
 async fn partitions(admin: &Admin) -> Vec<Partition> {
     usable_cluster(admin).await.topics["t"].partitions.clone()
 }
@@ -53,8 +59,7 @@ async fn failed_broker_stays_drained_until_its_repair() {
         let text = c.expect(&elect, 1, r#""result":"drained""#).await;
         assert!(!text.contains("testing broker"), "{text}");
 
-        let restore = text.lines().last().unwrap();
-        assert!(restore.contains("--pace --strict"), "{restore}");
+        let restore = printed_restore(&text);
         c.expect(restore, 1, "has taken the partition back").await;
         for partition in partitions(&admin).await {
             assert!(partition.is_led_by_preferred() && partition.isr.len() == 3);
@@ -165,8 +170,8 @@ async fn idle_partitions_excuse_no_broken_leader() {
     let (text, failed_writes) = under_load(config(&servers), 3, election).await;
     assert!(failed_writes.is_empty(), "{failed_writes:?}");
 
-    // With --strict, the broken listener would decide first.
-    let restore = text.lines().last().unwrap().replace("--strict", "");
+    // The broken listener would decide first.
+    let restore = format!("{} --exclude-listener APP", printed_restore(&text));
     c.expect(&restore, 1, "it has failed a trial").await;
     let leaders = usable_cluster(&admin).await.leader_counts();
     assert_eq!(leaders[&BrokerId(1)], 0);
@@ -181,7 +186,7 @@ async fn interrupted_roll_finishes_its_trial() {
             async || (partitions(&admin).await.iter()).any(|it| it.leader == Some(BrokerId(1)));
         let commands = async {
             let roll = c.spawn(&format!(
-                "klamm roll 1 --plan roll.json --restart ./hook --drain --settle 1s \
+                "klamm roll 1 --plan roll.json --restart ./hook --settle 1s \
                  --exclude-listener APP --bootstrap-server {servers}"
             ));
             let request = eventually("a restart", async || Request::next(c.dir.path())).await;
@@ -220,12 +225,8 @@ async fn failed_broker_that_still_leads_gets_the_urgent_drain() {
     c.restart_first(&admin, Change::ClosedPort).await;
 
     let commands = async {
-        c.expect(
-            &line("elect --all --pace --plan elect.json"),
-            1,
-            "stays drained",
-        )
-        .await;
+        c.expect(&line("elect --all --plan elect.json"), 1, "stays drained")
+            .await;
         // This partition stands for the trial of a restore that was killed.
         let idle = [NewTopic {
             placement: Placement::Assigned(vec![ids(&[1, 2, 3])]),
@@ -238,7 +239,7 @@ async fn failed_broker_that_still_leads_gets_the_urgent_drain() {
 
         let text = c
             .expect(
-                &line("restore elect.json --pace"),
+                &line("restore elect.json --exclude-listener APP"),
                 1,
                 "urgent: drain the broker",
             )

@@ -25,7 +25,7 @@ async fn retry_without_its_plan_restarts_no_broker() {
 
     // Nor may the recommended balance elect it.
     let servers = c.servers();
-    let balance = format!("balance --weight bytes --sample 1s --pace --strict -b {servers}");
+    let balance = format!("balance --weight bytes --sample 1s -b {servers}");
     let (finished, _) = under_load(config(&servers), 3, klamm(&balance)).await;
     let is_named = finished.stderr.contains("broker 1 still appears drained");
     assert!(finished.code == Some(0) && is_named, "{finished}");

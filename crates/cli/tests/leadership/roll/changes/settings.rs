@@ -86,26 +86,44 @@ async fn unexpected_change_stops_before_the_election() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shorter_retention_is_confirmed_once() {
+async fn risky_change_stops_the_roll_until_it_is_expected() {
     let mut c = Campaign::start(0, Change::None, "log.retention.hours=720").await;
     let admin = c.create_topic().await;
-    c.properties = "";
-    let mut terminal = Terminal::start(&c.roll_line("1 2"), (200, 60));
-    for (id, question) in [(1, "Continue?"), (2, "Continue with this change")] {
-        terminal.expect(question).await;
-        let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
-        assert_eq!(led, usize::from(id == 1));
-        terminal.press(&format!("y{ENTER}")).await;
-        let request = eventually("a restart", async || Request::next(c.dir.path())).await;
-        c.stop_node(id, Signal::TERM).await;
-        c.start_node(id);
-        request.exit(0);
-    }
-    terminal.expect("the same as on node 1").await;
-    terminal.expect("2 of 2 nodes restarted").await;
-    terminal
-        .expect("left nodes 1,2 with a shorter retention")
-        .await;
+    c.properties = "num.partitions=3";
+
+    // A terminal gets no prompt that could accept the change.
+    let mut terminal = Terminal::start(&c.roll_line("1 2 --force-broker 1"), (400, 60));
+    terminal.expect("Continue?").await;
+    terminal.press(&format!("y{ENTER}")).await;
+    let request = eventually("a restart", async || Request::next(c.dir.path())).await;
+    c.stop_node(1, Signal::TERM).await;
+    c.start_node(1);
+    request.exit(0);
+
+    let (status, text) = terminal.end().await;
+    let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
+    assert_eq!((status.code(), led), (Some(1), 0), "{text}");
+    assert!(!text.contains("--force-broker"), "{text}");
+
+    let line = format!("klamm {}", c.roll_line("1 2 --yes"));
+    let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(1), vec![]), "{text}");
+
+    let first = text.lines().find(|line| line.contains("klamm roll"));
+    assert!(
+        first.is_some_and(|line| line.contains("--again 1")),
+        "{text}"
+    );
+    let accepting = printed(&text, "all replicas then delete the older records");
+    let (code, text, restarted) = c.roll(&admin, accepting, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(0), vec![2]), "{text}");
+    assert!(text.contains("the same as on node 1"), "{text}");
+
+    // The finished brokers do not excuse the next one.
+    let line = format!("klamm {}", c.roll_line("3"));
+    let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(1), vec![]), "{text}");
+    assert!(text.contains("change of log.retention.ms"), "{text}");
 
     let check = klamm(&format!("check --bootstrap-server {}", c.servers())).await;
     assert!(check.stdout.contains("(720 h) on node 3"), "{check}");
@@ -186,8 +204,12 @@ async fn compacted_broker_copies_from_an_intact_leader() {
     let admin = c.create_topic().await;
     write_record(&admin, 0).await;
     for (args, properties, status) in [
-        ("1,2", "log.cleanup.policy=compact", 0),
-        ("1,2 --again 1,2", "", 1),
+        (
+            "1,2 --expect log.cleanup.policy",
+            "log.cleanup.policy=compact",
+            0,
+        ),
+        ("1,2 --again 1,2 --expect none", "", 1),
     ] {
         c.properties = properties;
         let line = format!("klamm {}", c.roll_line(args));
@@ -220,4 +242,34 @@ async fn first_printed_command_accepts_a_harmless_change() {
         usable_cluster(&admin).await.leader_counts()[&BrokerId(1)],
         1
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stricter_limit_stops_the_roll_until_it_is_expected() {
+    let mut c = Campaign::start(0, Change::None, "").await;
+    let admin = c.create_topic().await;
+    let led = async || usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
+    c.properties = "message.max.bytes=5000\nnum.partitions=3";
+
+    let line = format!("klamm {}", c.roll_line("1"));
+    let (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, led().await), (Some(1), 0), "{text}");
+    assert!(text.contains("broker 1 would reject records"), "{text}");
+
+    let accepting = printed(&text, "if you intend this difference");
+    let (code, text, _) = c.roll(&admin, accepting, Change::None, 1).await;
+    assert_eq!((code, led().await), (Some(0), 1), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn relaxed_limit_is_reverted_without_an_override() {
+    let mut c = Campaign::start(0, Change::None, "").await;
+    let admin = c.create_topic().await;
+
+    for (args, properties) in [("1", "message.max.bytes=4000000"), ("1 --again 1", "")] {
+        c.properties = properties;
+        let line = format!("klamm {}", c.roll_line(args));
+        let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+        assert_eq!((code, restarted), (Some(0), vec![1]), "{text}");
+    }
 }

@@ -46,7 +46,7 @@ async fn refusal_names_the_network_only_if_that_is_its_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_revert_of_an_unreadable_broker_omits_strict() {
+async fn strict_revert_repairs_an_unreadable_broker() {
     let mut c = Campaign::start(0, Change::None, "").await;
     let admin = c.create_topic().await;
     let line = format!(
@@ -57,14 +57,9 @@ async fn only_the_revert_of_an_unreadable_broker_omits_strict() {
     let (code, text, _) = c.roll(&admin, &line, Change::ClosedPort, 1).await;
     assert_eq!(code, Some(1), "{text}");
 
-    let printed = |heading| {
-        let mut lines = text.lines().skip_while(|line| !line.contains(heading));
-        lines.nth(1).unwrap_or_else(|| panic!("{text}"))
-    };
-    assert!(printed("# after correcting").contains("--strict"), "{text}");
-    let revert = printed("klamm cannot read node 1");
+    let revert = printed(&text, "# after reverting");
     assert!(revert.contains("--again 1"), "{text}");
-    assert!(!revert.contains("--strict"), "{text}");
+    assert!(revert.contains("--strict"), "{text}");
 
     c.broken_at = None;
     let (code, text, restarted) = c.roll(&admin, revert, Change::None, 1).await;

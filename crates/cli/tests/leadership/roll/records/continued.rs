@@ -28,9 +28,12 @@ async fn narrow_gap_after_observed_restarts_only_warns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wide_gap_after_observed_restarts_stops_a_plain_roll() {
+async fn wide_gap_after_observed_restarts_stops_even_a_forced_roll() {
     let mut case = stopped_by("--verify false", 0).await;
-    case.keep("", 1, INCOMPLETE).await;
+    for flags in ["", FORCE] {
+        let refusal = case.keep(flags, 1, INCOMPLETE).await;
+        assert!(!refusal.stderr.contains(FORCE), "{refusal}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,22 +34,22 @@ impl Case {
         assert_eq!(is_named, !text.is_empty(), "{finished}");
 
         if self.command == CHECK {
-            let has_step = finished.stdout.contains("klamm check --stop 1 --strict");
-            assert_eq!(has_step, flags.is_empty(), "{finished}");
-            assert!(!finished.stdout.contains("safe to stop"), "{finished}");
-
+            assert_eq!(
+                finished.stdout.contains("safe to stop"),
+                !is_named,
+                "{finished}"
+            );
             self.f.stop_node(BrokerId(1)).await;
         }
         assert!(self.records().await < RECORDS, "{finished}");
     }
 }
 
-/// `lenient` has the flags of the form that only warns, if the command has one.
-async fn apply_row(evidence: Evidence, command: &'static str, lenient: Option<&str>, strict: &str) {
+async fn apply_row(evidence: Evidence, command: &'static str) {
     let mut case = Case::new(command, true).await;
     case.plan_reassignment(&[2, 3]);
     if evidence == Evidence::RecordedRefusal {
-        case.keep(strict, 1, SHORTER).await;
+        case.keep("", 1, SHORTER).await;
     }
     if evidence != Evidence::ShorterDefault {
         case.set_retention(7).await;
@@ -65,46 +65,42 @@ async fn apply_row(evidence: Evidence, command: &'static str, lenient: Option<&s
         }
         Evidence::NarrowGap => (NARROW, None),
     };
-    if lenient.is_some() && command != CHECK {
+    if COMMANDS.contains(&command) {
         case.keep("--dry-run", 0, warning).await;
     }
     let Some(refusal) = refusal else {
-        return case.lose(strict, warning).await;
+        return case.lose("--strict", warning).await;
     };
 
-    let finished = case.keep(strict, 1, refusal).await;
+    let finished = case.keep("", 1, refusal).await;
     assert!(
         finished.to_string().contains("# 1. drain broker 2"),
         "{finished}"
     );
-    match lenient {
-        Some(flags) if evidence == Evidence::RecordedRefusal => {
-            drop(case.keep(flags, 1, refusal).await)
-        }
-        Some(flags) => case.lose(flags, warning).await,
-        None => case.lose("--expect log.retention.ms", "").await,
+    match evidence {
+        Evidence::ShorterDefault => case.lose(EXPECT, "").await,
+        _ => case.lose(FORCE, warning).await,
     }
 }
 
 async fn apply_to_all_commands(evidence: Evidence) {
-    for (command, paced, safe) in COMMANDS {
-        Box::pin(apply_row(evidence, command, Some(paced), safe)).await;
+    for command in COMMANDS.into_iter().chain([REASSIGN]) {
+        Box::pin(apply_row(evidence, command)).await;
     }
-    Box::pin(apply_row(evidence, REASSIGN, None, "")).await;
 
     // A check has no file.
     if evidence != Evidence::RecordedRefusal {
-        Box::pin(apply_row(evidence, CHECK, Some(""), "--strict")).await;
+        Box::pin(apply_row(evidence, CHECK)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shorter_default_refuses_the_strict_forms() {
+async fn shorter_default_refuses_unless_it_is_expected() {
     apply_to_all_commands(Evidence::ShorterDefault).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wide_gap_refuses_the_strict_forms() {
+async fn wide_gap_refuses_unless_the_broker_is_forced() {
     apply_to_all_commands(Evidence::WideGap).await;
 }
 
@@ -114,7 +110,7 @@ async fn narrow_gap_only_warns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn narrow_gap_after_a_refusal_refuses_all_checked_forms() {
+async fn narrow_gap_after_a_refusal_refuses_unless_the_broker_is_forced() {
     apply_to_all_commands(Evidence::RecordedRefusal).await;
 }
 
@@ -146,9 +142,9 @@ async fn lost_segments_of_a_bulk_load_are_a_wide_gap() {
     case.f.set_config(broker, limit, "-1").await;
 
     case.f.reassign(0, &[2, 1]).await;
-    for command in [CHECK, "elect --all", "drain 1 --pace --plan @p"] {
+    for command in [CHECK, "elect --all", "drain 1 --plan @p"] {
         case.command = command;
-        case.run("--strict", 1, INCOMPLETE).await;
+        case.run("", 1, INCOMPLETE).await;
         assert_eq!(case.records().await, RECORDS + 6);
     }
 }
@@ -240,7 +236,7 @@ async fn advice_of_check_lists_the_replicas_that_a_broker_only_follows() {
     follow().await;
     assert!(follow().await.contains(SHORTER));
     // The record must not silence the warning while the setting still differs.
-    let dry_run = "restore @p --dry-run --pace --strict";
+    let dry_run = "restore @p --dry-run";
     case.f.expect(dry_run, 0, SHORTER).await;
     case.set_retention(7).await;
     let listing = follow().await;
@@ -248,12 +244,12 @@ async fn advice_of_check_lists_the_replicas_that_a_broker_only_follows() {
         listing.contains("incomplete on broker 2: t-0 t-1"),
         "{listing}"
     );
-    assert!(listing.contains("if 'klamm check --stop 2 --strict"));
+    assert!(listing.contains("if 'klamm check --stop 2"));
 
     case.recopy().await;
     assert!(!follow().await.contains("incomplete"));
     assert!(!case.has_refusal());
-    case.keep("--strict", 0, "safe to stop 1").await;
+    case.keep("", 0, "safe to stop 1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -261,7 +257,7 @@ async fn advice_without_a_drain_lists_the_followed_replicas() {
     let mut case = Case::new("check", false).await;
     let list = "unless the topic sets its own value: other-0 t-0 t-1";
     case.keep("", 0, list).await;
-    case.keep("--stop 1 --strict", 1, list).await;
+    case.keep("--stop 1", 1, list).await;
 
     // A long list is not cut, but replaced by the command that prints it.
     case.f.create("wide", &[&[1, 2][..]; 20]).await;
@@ -294,7 +290,7 @@ async fn json_names_the_loss_of_a_narrow_gap() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn advice_for_two_brokers_with_gaps_ends_without_a_loss() {
-    let mut case = Case::new("drain 1 --plan @p --strict", false).await;
+    let mut case = Case::new("drain 1 --plan @p", false).await;
     case.set_retention(7).await;
 
     // Broker 2 leads `u-0`, and its first successor lacks a record.
@@ -344,7 +340,7 @@ async fn files_of_0_8_still_refuse() {
     case.plan_reassignment(&[2, 3]);
 
     for (name, command, text) in [
-        ("elect-refused.json", "elect --all --pace --plan @p", WIDE),
+        ("elect-refused.json", "elect --all --plan @p", WIDE),
         ("reassignment-journal.json", REASSIGN, WIDE),
         ("roll-refused.json", PLAIN_ROLL, WIDE),
         (
@@ -377,7 +373,7 @@ async fn file_of_another_command_is_named() {
     ];
     for (writer, name) in kinds {
         case.command = writer;
-        case.keep("--strict", 1, SHORTER).await;
+        case.keep("", 1, SHORTER).await;
         for (reader, _) in kinds.into_iter().filter(|&(reader, _)| reader != writer) {
             case.command = reader;
             let finished = case.keep("", 2, name).await;

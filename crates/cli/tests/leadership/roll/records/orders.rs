@@ -2,7 +2,7 @@
 
 use super::*;
 
-const DRAIN: &str = "drain 1 --topic t --plan @p --pace --strict";
+const DRAIN: &str = "drain 1 --topic t --plan @p";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_drain_offers_other_successors_only_if_it_has_them() {
@@ -18,10 +18,10 @@ async fn refused_drain_offers_other_successors_only_if_it_has_them() {
     let refusal = case.keep("", 1, "2 skipped").await;
     assert_eq!(case.f.partitions().await, before, "{refusal}");
 
-    let printed = refusal.stderr.lines().last().unwrap().trim();
     let start = "klamm drain 1 --topic t --exclude-broker 2 --plan";
-    assert!(printed.starts_with(start), "{refusal}");
-    assert!(printed.contains("--pace --strict"), "{refusal}");
+    let mut lines = refusal.stderr.lines().map(str::trim);
+    let printed = lines.find(|line| line.starts_with(start));
+    let printed = printed.unwrap_or_else(|| panic!("{refusal}"));
 
     let drained = klamm(printed.strip_prefix("klamm ").unwrap()).await;
     assert_eq!(drained.code, Some(0), "{drained}");
@@ -36,7 +36,7 @@ async fn refused_restore_keeps_the_drain() {
     case.f.reassign(0, &[2, 1]).await;
     case.keep("", 0, "").await;
 
-    case.command = "restore @p --pace --strict";
+    case.command = "restore @p";
     case.keep("", 1, SHORTER).await;
     let cluster = usable_cluster(&case.f.admin).await;
     for (topic, _, partition) in cluster.partitions() {

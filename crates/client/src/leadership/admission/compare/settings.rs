@@ -259,6 +259,13 @@ fn harm(change: &Change) -> Option<&'static str> {
     }
 }
 
+/// Whether `change` relaxes a limit, so that the old value would reject what the new one accepts.
+pub(crate) fn relaxes_limit(change: &Change) -> bool {
+    let mut reversed = change.clone();
+    std::mem::swap(&mut reversed.before, &mut reversed.after);
+    harm(&reversed) == Some("reject")
+}
+
 /// Returns the topics that have too few replicas for the higher min ISR of `broker`. From
 /// Kafka 3.7, there are none, because a leader caps that value.
 async fn unwritable_topics(
