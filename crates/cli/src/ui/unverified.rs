@@ -9,9 +9,6 @@ use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::table::abridged;
 
-/// Every advice to omit `--strict` from a command that moves leaders must name this risk.
-pub(crate) const LENIENT_RISK: &str = "klamm may then elect a broker that deletes records";
-
 /// What a command does about missing evidence.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct StrictArgs {

@@ -172,7 +172,7 @@ impl<'a> Progress<'a> {
     /// Says once what ends a wait for a stop.
     fn print_remedy(&mut self, wait: &RollWait) {
         let check_stop = command::klamm(&format!("check --stop {}", wait.node));
-        let remedy = match (&wait.waiver, wait.reason) {
+        let mut remedy = match (&wait.waiver, wait.reason) {
             (Some(Waiver::ExcludeTopics(topics)), _) => {
                 let flags = Vec::from_iter(topics.iter().map(|it| flag("exclude-topic", it)));
                 vec![
@@ -189,10 +189,11 @@ impl<'a> Progress<'a> {
                 format!("  {}", command::klamm("check")),
                 format!("  {check_stop}"),
             ],
-            (Some(waiver), _) => waiver::shortcut(waiver).into_iter().collect(),
-            _ => return,
+            _ => Vec::new(),
         };
-        if remedy != self.remedy {
+        remedy.extend(wait.waiver.as_ref().and_then(waiver::shortcut));
+
+        if !remedy.is_empty() && remedy != self.remedy {
             for line in &remedy {
                 self.print(&format!("    {}", printable(line)));
             }

@@ -16,7 +16,7 @@ pub(super) const UNDRAINED_RISK: &str =
 pub(super) fn comment(waiver: &Waiver, cause: Option<&StopCause>) -> Option<String> {
     Some(match waiver {
         Waiver::ExcludeListener(name) => format!(
-            "if no client needs listener {name}, accept its faults on every node and continue"
+            "if nothing needs listener {name}, accept its faults on every node and continue"
         ),
         Waiver::ExcludeTopics(topics) => format!(
             "to accept an outage of {} during each restart, continue without checking it",
@@ -42,7 +42,10 @@ pub(super) fn comment(waiver: &Waiver, cause: Option<&StopCause>) -> Option<Stri
 /// Returns the flags with which the roll would not wait, and what they lose.
 pub(super) fn shortcut(waiver: &Waiver) -> Option<String> {
     let (flags, loss) = match waiver {
-        Waiver::ExcludeListener(name) => (flag("exclude-listener", name), "its clients may fail"),
+        Waiver::ExcludeListener(name) => (
+            flag("exclude-listener", name),
+            "whatever uses that listener may then fail",
+        ),
         Waiver::ForceBroker(id) => (
             format!("--force-broker {id}"),
             "that can lose the records that it lacks, or block writes",

@@ -394,7 +394,7 @@ async fn removed_listener_stops_the_roll_until_it_is_excluded() {
     assert_eq!((code, restarted, led), (Some(1), vec![1], 0), "{text}");
     assert!(text.contains("no longer has listener APP"), "{text}");
 
-    let accepting = printed(&text, "if no client needs listener APP");
+    let accepting = printed(&text, "if nothing needs listener APP");
     assert_eq!(text.lines().last().map(str::trim), Some(accepting));
     let (code, text, restarted) = c.roll(&admin, accepting, Change::RemovedListener, 1).await;
     assert_eq!((code, restarted), (Some(0), vec![2]), "{text}");

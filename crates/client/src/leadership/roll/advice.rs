@@ -182,7 +182,9 @@ impl Roll<'_> {
             return self.waive_too_few_replicas();
         };
         match cause {
-            StopCause::Expired(WaitReason::UnsafeStop) => self.waive_too_few_replicas(),
+            StopCause::Expired(WaitReason::UnsafeStop) => self
+                .waive_too_few_replicas()
+                .or(self.expired_waiver.clone()),
             StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name) => {
                 Some(Waiver::ExcludeListener(name.clone()))
             }

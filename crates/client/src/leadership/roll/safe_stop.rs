@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_plan::policy::Overrides;
 use klamm_plan::{
-    Assessment, BrokerStatus, Cause, Finding, PartitionId, RollNode, Unverified, View,
+    Assessment, BrokerStatus, Cause, Finding, PartitionId, RollNode, RollPhase, Unverified, View,
 };
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
@@ -184,7 +185,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         self.roll.require_working_successors(view, &nodes).await?;
         unverified.extend(self.roll.record_step_listeners(view, &nodes).await?);
-        unverified.extend(self.roll.doubtful_voters(&nodes).await);
+        unverified.extend(self.roll.check_remaining_voters(&nodes).await?);
         self.roll.require_evidence(first, &unverified)?;
 
         self.roll.record_profiles(view, &nodes).await?;
@@ -301,8 +302,8 @@ impl Roll<'_> {
 
         let first = first(step);
         let assessment = self.assess_stop(step, view);
-        if let Some((cause, finding)) = assessment.problems.first() {
-            return Err(self.explain_unsafe_stop(first, cause, finding, view));
+        if let Some(problem) = assessment.problems.first() {
+            return Err(self.explain_unsafe_stop(first, problem, view));
         }
 
         self.require_evidence(first, &assessment.unverified)?;
@@ -313,10 +314,10 @@ impl Roll<'_> {
     fn explain_unsafe_stop(
         &self,
         node: BrokerId,
-        cause: &Cause,
-        finding: &Finding,
+        problem: &(Cause, Finding),
         view: &View,
     ) -> RollWait {
+        let (cause, finding) = problem;
         if let Some(partition) = &finding.partition
             && self.without_successor(node, view).contains(partition)
         {
@@ -328,11 +329,12 @@ impl Roll<'_> {
             return WaitReason::NoSuccessor.at(node, detail);
         }
 
-        let mut wait = cannot_stop(node, finding);
-        if *cause == Cause::TooFewReplicas {
-            wait.waiver = self.waive_too_few_replicas();
-        }
-        wait
+        let waiver = match Assessment::broker_to_force(problem) {
+            Some(id) => self.waive_broker(id),
+            None if *cause == Cause::TooFewReplicas => self.waive_too_few_replicas(),
+            None => None,
+        };
+        cannot_stop(node, finding).waived_by(waiver)
     }
 
     /// For half a step, returns an unreachable broker that may have to take over. Each half is a
@@ -353,12 +355,27 @@ impl Roll<'_> {
     }
 
     fn assess_stop(&self, step: &BTreeSet<BrokerId>, view: &View) -> Assessment {
-        match self.plan.node(first(step)) {
-            Some(node) if node.is_repeat_pending() && step.len() == 1 => {
-                node.check_repeated_stop(view, &self.with_elr)
-            }
-            _ => view.check_stop(step),
+        if let Some(node) = self.plan.node(first(step))
+            && node.is_repeat_pending()
+            && step.len() == 1
+        {
+            return node.check_repeated_stop(view, &self.with_elr);
         }
+
+        let mut overrides = Overrides::default();
+        overrides.brokers = self.forced_from(RollPhase::Verified);
+
+        let mut assessment = view.check_stop(step);
+        let of_any_stop = assessment.problems.clone();
+        assessment.add_successors(view, step, &overrides);
+
+        // A drain chooses and checks its own successors.
+        if self.needs_drain(step) {
+            assessment
+                .problems
+                .retain(|problem| of_any_stop.contains(problem));
+        }
+        assessment
     }
 
     /// Returns the partitions that keep their leader `id` from restarting again, because they have

@@ -481,7 +481,7 @@ fn fail_settings(cluster: &Cluster, id: usize, is_failing: fn(&[SmallString]) ->
                     ..Default::default()
                 };
                 DescribeConfigsResult {
-                    error_code: i16::from(fails) * ErrorCode::UNKNOWN_SERVER_ERROR.0,
+                    error_code: i16::from(fails) * ErrorCode::INVALID_REQUEST.0,
                     resource_type: resource.resource_type,
                     resource_name: resource.resource_name,
                     configs: vec![min_isr],

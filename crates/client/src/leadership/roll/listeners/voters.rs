@@ -3,14 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{ListenerFault, Listeners, Unverified};
+use klamm_plan::{ListenerFault, Listeners, RollNode, Unverified};
 use klamm_protocol::BrokerId;
 
-use super::{LISTENER_TIMEOUT, Rejection, Roll, RollEvent, Run, WaitReason};
+use super::{
+    LISTENER_TIMEOUT, Rejection, Roll, RollEvent, RollWait, Run, WaitReason, Waiver, first,
+};
 use crate::ClientError;
 use crate::leadership::LeadershipError;
 use crate::leadership::read::view::forwarder;
-use crate::leadership::read::voters::{probe_voters, unreachable_voters};
+use crate::leadership::read::voters::{probe_voters, remaining_voters};
 use crate::retry::Deadline;
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -73,16 +75,34 @@ impl Roll<'_> {
             .await
     }
 
-    /// Calls [`unreachable_voters`], unless that would only wait for a firewall again.
-    pub(crate) async fn doubtful_voters(&self, step: &BTreeSet<BrokerId>) -> Vec<Unverified> {
-        let has_reached_voter = step
-            .iter()
-            .any(|&id| self.plan.voter_listeners.of(id).is_some());
-        if !has_reached_voter {
-            return Vec::new();
-        }
+    /// Fails if the quorum would need a broken voter once `step` has stopped, and otherwise returns
+    /// the doubtful ones. This sends no probe that would only wait for a firewall again.
+    pub(crate) async fn check_remaining_voters(
+        &self,
+        step: &BTreeSet<BrokerId>,
+    ) -> Result<Vec<Unverified>, RollWait> {
+        let baselines = &self.plan.voter_listeners;
+        let Some(listeners) = step.iter().find_map(|&id| baselines.of(id)) else {
+            return Ok(Vec::new());
+        };
 
-        unreachable_voters(self.admin, step, |name| self.checks_listener(name)).await
+        let voters = remaining_voters(self.admin, step, |name| self.checks_listener(name)).await;
+        for id in voters.doubtful.iter().filter_map(|item| item.broker) {
+            // Of two voters that await their repair, one must restart first.
+            let is_repeat_pending =
+                |id| self.plan.node(id).is_some_and(RollNode::is_repeat_pending);
+            let are_both_repeated = is_repeat_pending(id) && is_repeat_pending(first(step));
+
+            if let Some(fault) = voters.broken.get(&id)
+                && !are_both_repeated
+            {
+                let detail = format!("controller {id} cannot vote: {}", fault.reason);
+                let name = listeners.keys().find(|name| self.checks_listener(name));
+                let wait = WaitReason::Listener.at(first(step), detail);
+                return Err(wait.waived_by(name.cloned().map(Waiver::ExcludeListener)));
+            }
+        }
+        Ok(voters.doubtful)
     }
 
     async fn compare_voter_listeners(&self, id: BrokerId) -> Result<Vec<Unverified>, Rejection> {
