@@ -179,7 +179,7 @@ async fn harmful_successor_fails_a_stop_until_the_printed_override_is_given() {
         "{report}"
     );
 
-    f.expect("check --stop 1 --force-broker 2", 1, accepting)
+    f.expect("check --stop 1 --force-broker 2", 1, "1 record_loss")
         .await;
     f.run(accepting).await;
     f.expect("check --force-broker 2", 2, "--stop").await;

@@ -32,7 +32,7 @@ use crate::ui::interrupt::Interrupt;
 use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::table::{abridged, plural};
-use crate::ui::{command, overrides, unverified};
+use crate::ui::{command, unverified};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 const NOT_STARTED: &str = "no reassignment was started";
@@ -100,18 +100,7 @@ fn arguments(file: &str, args: &ReassignmentsArgs) -> Vec<String> {
     words
 }
 
-fn policy_flags(args: &ReassignmentsArgs) -> Vec<String> {
-    let mut kept = args.overrides.overrides();
-    kept.brokers.clear();
-
-    let mut flags = overrides::flags(&kept);
-    flags.extend(args.execution.no_pace.then(|| "--no-pace".to_owned()));
-    flags.extend(args.strict.strict.then(|| "--strict".to_owned()));
-    flags
-}
-
 pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
-    command::set_policy_flags(policy_flags(args));
     let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
     let targets = file.targets(path)?;

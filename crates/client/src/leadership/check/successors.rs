@@ -1,5 +1,7 @@
 //! Applies the policy to the brokers that would take over after a stop.
 
+use std::collections::BTreeSet;
+
 use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{Assessment, Cause, FindingKind, Refusals, Verdict};
 
@@ -75,6 +77,19 @@ pub(super) fn may_pass_later(outcome: &CheckOutcome) -> bool {
 /// Moves the reads that were ruled out to `outcome`. They make the verdict "unverified" if a strict
 /// run refuses them.
 fn take_missing_evidence(comparison: &mut Comparison, rules: &Rules, outcome: &mut CheckOutcome) {
+    // The listeners of a broker are among its settings, so one item covers both.
+    let mut unread = BTreeSet::new();
+    for finding in &comparison.findings {
+        if let Finding::Unverified {
+            part: Part::Settings | Part::RecordLimits,
+            item,
+            ..
+        } = finding
+        {
+            unread.insert(item.broker);
+        }
+    }
+
     comparison.findings.retain(|finding| {
         let (part, item) = match finding {
             Finding::Unverified {
@@ -83,7 +98,9 @@ fn take_missing_evidence(comparison: &mut Comparison, rules: &Rules, outcome: &m
                 item,
             } => (part, item),
             Finding::Inconclusive(item) => {
-                outcome.notes.push(item.clone());
+                if !unread.contains(&item.broker) && !unread.contains(&None) {
+                    outcome.notes.push(item.clone());
+                }
                 return false;
             }
             _ => return true,

@@ -180,6 +180,10 @@ async fn preview(cluster: &Cluster, has_refusal: bool) -> Vec<Admission> {
     executor.forecast(&options).admissions
 }
 
+fn stop(options: &mut CheckOptions) {
+    options.stop.insert(BrokerId(1));
+}
+
 fn strict_stop(options: &mut CheckOptions) {
     options.stop.insert(BrokerId(1));
     options.strict = true;
@@ -243,11 +247,22 @@ async fn tiered_and_compacted_topics_are_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unreadable_log_is_not_verified() {
+async fn unreadable_log_fails_a_stop_unless_its_broker_is_forced() {
     let (cluster, _) = emptied(ErrorCode::KAFKA_STORAGE_ERROR);
-    let outcome = check(&cluster.admin().await, strict_stop).await;
-    assert_eq!(outcome.assessment.verdict(), Verdict::Unverified);
+    let admin = cluster.admin().await;
+    let outcome = check(&admin, stop).await;
+    assert_eq!(outcome.assessment.verdict(), Verdict::Unsafe);
     assert!(!outcome.passed);
+
+    let overrides = outcome.accepted_by.unwrap();
+    assert_eq!(overrides.brokers, [BrokerId(2)].into());
+    let forced = check(&admin, |options| {
+        stop(options);
+        options.overrides = overrides;
+    })
+    .await;
+    assert!(forced.passed);
+    assert!(forced.successors[0].warnings[0].starts_with("not verified"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -314,7 +329,9 @@ async fn error_of_one_partition_hides_no_other_gap() {
         assert_eq!(outcome.assessment.verdict(), Verdict::Unsafe, "{code}");
 
         let is_deleted = code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        assert_eq!(outcome.assessment.unverified.is_empty(), is_deleted);
+        let detail = &outcome.successors[0].detail;
+        assert!(detail.contains("partitions (t-0)"), "{detail}");
+        assert_eq!(!detail.contains("not verified"), is_deleted, "{detail}");
     }
 }
 
@@ -324,7 +341,7 @@ async fn log_without_a_size_hides_no_other_gap() {
     set_logs(&cluster, 2, &["t"]);
     let outcome = check(&cluster.admin().await, strict_stop).await;
     assert!(outcome.successors[0].detail.contains("partitions (t-0)"));
-    assert!(outcome.assessment.unverified[0].reason.contains("u-0"));
+    assert!(outcome.successors[0].detail.contains("u-0"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -441,7 +458,7 @@ async fn replica_that_joins_the_isr_during_a_run_is_screened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unreadable_settings_fail_a_strict_stop_unless_they_are_denied() {
+async fn unreadable_settings_fail_a_stop_unless_they_are_denied() {
     for (code, passes) in [
         (ErrorCode::UNKNOWN_SERVER_ERROR, false),
         (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, true),
@@ -476,8 +493,10 @@ async fn unreadable_settings_fail_a_strict_stop_unless_they_are_denied() {
                 })
             });
 
-        let outcome = check(&cluster.admin().await, strict_stop).await;
+        let admin = cluster.admin().await;
+        let outcome = check(&admin, stop).await;
         assert_eq!(outcome.passed, passes, "{:?}", outcome.assessment);
-        assert_eq!(outcome.notes.len(), usize::from(passes));
+        assert_eq!(outcome.assessment.unverified.len(), usize::from(passes));
+        assert!(!check(&admin, strict_stop).await.passed);
     }
 }

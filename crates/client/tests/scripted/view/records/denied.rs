@@ -42,11 +42,15 @@ async fn retention_is_compared_through_the_topic() {
             _ => Ok(vec![(key, leader, FILE)]),
         });
 
-        let outcome = check(&cluster.admin().await, strict_stop).await;
+        let outcome = check(&cluster.admin().await, stop).await;
         assert_eq!(outcome.passed, !is_harmful, "{key} {follower}");
         let mut successors = outcome.successors.iter();
         assert_eq!(successors.any(Admission::deletes_as_follower), is_harmful);
-        assert_eq!(outcome.notes[0].subject, "the record limits of broker 1");
+        let unverified = &outcome.assessment.unverified;
+        assert!(
+            unverified[0].subject.starts_with("the record limits of"),
+            "{unverified:?}"
+        );
         assert_eq!(is_admitted(&cluster).await, !is_harmful);
     }
 }
@@ -78,7 +82,7 @@ async fn only_a_failed_read_of_the_topic_refuses() {
         let cluster = healthy(&modern(), 1);
         deny_settings(&cluster, move |_| Err(code));
 
-        let outcome = check(&cluster.admin().await, strict_stop).await;
+        let outcome = check(&cluster.admin().await, stop).await;
         assert_eq!(outcome.passed, passes, "{code}");
         assert_eq!(is_admitted(&cluster).await, passes, "{code}");
     }
@@ -95,7 +99,11 @@ async fn zookeeper_mode_reads_no_further_topic_configs() {
     });
 
     let outcome = check(&cluster.admin().await, strict_stop).await;
-    assert!(outcome.notes[0].subject.contains("the retention"));
+    assert!(
+        outcome.assessment.unverified[0]
+            .subject
+            .contains("the retention")
+    );
     preview(&cluster, false).await;
     assert!(is_admitted(&cluster).await);
     assert_eq!(reads.load(Ordering::Relaxed), 0);

@@ -32,7 +32,7 @@ async fn missing_log_start_hides_no_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partition_that_a_lookup_omits_is_not_verified() {
+async fn partition_that_a_lookup_omits_fails_a_stop() {
     let (cluster, _) = emptied(ErrorCode::NONE);
     let retention = vec![("cleanup.policy", "delete", 4), ("retention.ms", "1000", 4)];
     set_described(&cluster, move |_, _| Ok(retention.clone()));
@@ -52,8 +52,9 @@ async fn partition_that_a_lookup_omits_is_not_verified() {
         Reply::Answer(response)
     });
 
-    let outcome = check(&cluster.admin().await, strict_stop).await;
-    assert_eq!(outcome.assessment.verdict(), Verdict::Unverified);
+    let outcome = check(&cluster.admin().await, stop).await;
+    assert_eq!(outcome.assessment.verdict(), Verdict::Unsafe);
+    assert!(outcome.successors[0].detail.starts_with("not verified"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,8 +99,8 @@ async fn logs_of_a_faulty_successor_are_not_verified() {
     set_quorum(&cluster, &[2]);
 
     let outcome = check(&cluster.admin().await, strict_stop).await;
-    let mut unverified = outcome.assessment.unverified.iter();
-    assert!(unverified.any(|item| item.subject.contains("broker 2 has deleted no")));
+    let detail = &outcome.successors[0].detail;
+    assert!(detail.contains("that broker 2 has deleted no"), "{detail}");
     assert_eq!(lookups(), 0);
 }
 
