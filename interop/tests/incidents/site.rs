@@ -103,8 +103,16 @@ impl Site {
             if self.process_id(id).is_none() {
                 self.restart(id);
             }
-            let _ = fs::remove_file(self.dir().join(format!("drain-{id}.json")));
         }
+
+        // The elections below end every drain, so the next incident must not continue its plan.
+        let saved = fs::read_dir(self.dir().join("klamm")).into_iter().flatten();
+        for file in saved.map(Result::unwrap) {
+            if file.file_name().to_string_lossy().starts_with("drain-") {
+                fs::remove_file(file.path()).unwrap();
+            }
+        }
+
         self.wait_for_brokers(&BROKERS);
         self.elect(ORDERS, &LISTS);
         self.elect(OFFSETS, &LISTS[..3]);

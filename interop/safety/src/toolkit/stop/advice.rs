@@ -50,6 +50,10 @@ pub(super) async fn follow(testbed: &mut Testbed, state: &State, options: &Optio
         let mut command = command.replace("--plan ", &format!("--plan {}", state.topics[0].name));
         if command == "recover" {
             command += " --yes";
+        } else if command.starts_with("drain ") {
+            // No round restores its drain, so the rounds must not share the default file.
+            let name = command.replace(' ', "-");
+            command += &format!(" --plan {}{name}.json", state.topics[0].name);
         }
 
         let run = tool.run(&command);
