@@ -17,6 +17,7 @@ mod pace;
 mod ready;
 mod reassignments;
 mod recover;
+mod refusals;
 mod roll;
 #[cfg(unix)]
 mod saved_drains;
@@ -57,6 +58,7 @@ const EVEN: &[&[i32]] = &[
 ];
 /// With this setting, leaders move a few at a time, and without long pauses.
 const SHORT_BACKOFF: &[(&str, &str)] = &[("replica.fetch.backoff.ms", "50")];
+const NEW_LEADER_FAILED: &str = "broker 3 does not serve its new partitions";
 const SKEWED: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 12];
 
 /// Three brokers and a topic `t`. In commands, `@` stands for a scratch directory.
@@ -93,6 +95,13 @@ fn without_risks(report: String) -> String {
 impl Fixture {
     async fn new(assignment: &[&[i32]]) -> Self {
         Self::with(assignment, &[]).await
+    }
+
+    /// Broker 1 leads all of `t`. An idle topic keeps the other brokers from appearing drained.
+    async fn overloaded() -> Self {
+        let fixture = Self::with(SKEWED, SHORT_BACKOFF).await;
+        fixture.create("idle", EVEN).await;
+        fixture
     }
 
     async fn with(assignment: &[&[i32]], properties: &[(&str, &str)]) -> Self {
@@ -295,13 +304,8 @@ impl Fixture {
         );
     }
 
-    async fn fail_broker_3_during(&mut self, command: &str) {
-        self.disturb(
-            command,
-            "the cluster got worse: broker 3 is down",
-            async |f| f.kill(3).await,
-        )
-        .await;
+    async fn fail_broker_3_during(&mut self, command: &str, text: &str) {
+        self.disturb(command, text, async |f| f.kill(3).await).await;
     }
 }
 
@@ -332,8 +336,7 @@ async fn restore_waits_for_a_drained_broker_to_rejoin_the_isr_before_moving_lead
         drain: 4 partitions changed (2 new leaders); broker 1 leads no partition
     "#]]
     .assert_eq(&f.run("drain 1 --plan @p").await);
-    f.run("elect --election-type preferred --all-topic-partitions")
-        .await;
+    f.elect_preferred().await;
     assert_eq!(f.counts().await, [0, 3, 3]);
 
     f.kill(1).await;
@@ -349,7 +352,7 @@ async fn restore_waits_for_a_drained_broker_to_rejoin_the_isr_before_moving_lead
     assert_eq!(finish(restore).await.code, Some(0));
     assert_eq!(f.partitions().await, before);
 
-    f.run("drain 1 --plan @later").await;
+    f.demote(1).await;
     f.expect("restore @p", 0, "already been restored").await;
     assert_eq!(f.counts().await, [0, 3, 3]);
 }
@@ -392,7 +395,7 @@ async fn rerunning_drain_or_balance_moves_no_leader_to_a_broker_that_has_failed(
         ("drain 1 --plan @p", [0, 12, 0]),
         ("balance --plan @p", [6, 6, 0]),
     ] {
-        f.fail_broker_3_during(command).await;
+        f.fail_broker_3_during(command, NEW_LEADER_FAILED).await;
         f.run(command).await;
         assert_eq!(
             f.counts().await,
@@ -412,13 +415,14 @@ async fn apply_and_restore_of_a_drain_plan_can_be_resumed_after_a_broker_failure
     f.run("drain 1 --dry-run --plan @p").await;
     f.expect("restore @p", 1, "never been applied").await;
     assert_eq!(f.partitions().await, before);
-    f.fail_broker_3_during("apply @p").await;
+    f.fail_broker_3_during("apply @p", NEW_LEADER_FAILED).await;
     f.expect("apply @p", 1, "broker 3 is not in sync").await;
     f.revive(3).await;
     f.run("apply @p").await;
     assert_eq!(f.counts().await, [0, 6, 6]);
 
-    f.fail_broker_3_during("restore @p").await;
+    f.fail_broker_3_during("restore @p", "the cluster got worse: broker 3 is down")
+        .await;
     f.run("restore @p").await;
     f.revive(3).await;
     assert_eq!(f.partitions().await, before);
@@ -559,7 +563,7 @@ async fn invalid_plan_files_and_arguments_leave_leaders_and_replica_order_unchan
         (
             "elect --election-type preferred --all-topic-partitions --plan @p",
             1,
-            "unrestored plan",
+            "that plan has not been restored",
         ),
         (
             "elect --election-type unclean --all-topic-partitions --wait 1s",
@@ -711,7 +715,7 @@ async fn preferred_election_of_an_offline_replica_can_be_deferred_with_wait_or_p
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_balance_by_size_or_produce_rate_moves_only_partitions_with_records() {
-    let f = Fixture::new(SKEWED).await;
+    let f = Fixture::overloaded().await;
     f.expect("balance --weight size", 0, "weight 0").await;
     let producer = Producer::connect(f.config.clone(), Default::default())
         .await

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn balance_by_bytes_evens_out_the_traffic_and_shows_it() {
-    let f = Fixture::new(SKEWED).await;
+    let f = Fixture::overloaded().await;
     let producer = Producer::connect(f.config.clone(), Default::default())
         .await
         .unwrap();
@@ -85,7 +85,7 @@ async fn balance_by_counts_warns_of_a_skewed_topic_and_of_omitted_moves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_sampled_balance_finishes_its_plan_without_a_new_gain() {
-    let f = Fixture::new(SKEWED).await;
+    let f = Fixture::overloaded().await;
     f.interrupt("balance --plan @p", Signal::INT).await;
 
     let repeat = "balance --weight bytes --sample 10ms --plan @p";
@@ -111,7 +111,7 @@ async fn sampled_balance_plans_with_the_leaders_after_its_sample() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sampled_balance_weighs_an_excluded_topic_and_keeps_its_leaders() {
-    let f = Fixture::new(SKEWED).await;
+    let f = Fixture::overloaded().await;
     let producer = Producer::connect(f.config.clone(), Default::default())
         .await
         .unwrap();

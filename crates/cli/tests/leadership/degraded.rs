@@ -62,7 +62,7 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced() {
-    let mut f = Fixture::with(&[&[1, 2, 3], &[2, 1, 3], &[3, 1, 2]], NO_FENCING).await;
+    let mut f = Fixture::with(&[&[1, 2, 3], &[2, 1, 3], &[3, 2, 1]], NO_FENCING).await;
     f.run("drain 1 --plan @p").await;
     f.reassign(2, &[1, 3, 2]).await;
     let snapshot = usable_cluster(&f.admin).await;
@@ -191,7 +191,7 @@ async fn drain_and_restore_report_missing_acl_permissions() {
         .await;
     let report = f.expect("restore @p", 1, "with ALTER on the cluster").await;
     assert!(
-        report.contains("4 failed") && !report.contains("unknown"),
+        report.contains("2 failed, 2 pending") && !report.contains("unknown"),
         "{report}"
     );
 }

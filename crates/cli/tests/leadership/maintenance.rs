@@ -118,9 +118,9 @@ async fn drain_of_some_topics_is_printed_with_a_file() {
     let finished = klamm(&format!("drain {flags} -b 127.0.0.1:1")).await;
     expect![[r#"
         --- stderr
-        error: a drain requires --plan FILE, which records how to undo it
-          next step: for planned maintenance, run:
-            klamm drain 1 2 --rack a --topic 't*' --exclude-broker 3 --plan drain-1-2.json --wait 1m --pace --strict --exclude-topic u --bootstrap-server 127.0.0.1:1
+        error: a drain of some topics or log directories requires --plan FILE
+          next step: name a file, which records how to undo the drain:
+            klamm drain 1 2 --rack a --topic 't*' --exclude-broker 3 --plan drain-1-2.json --wait 1m --exclude-topic u --bootstrap-server 127.0.0.1:1
         --- exit 2
     "#]].assert_eq(&finished.to_string());
 }

@@ -1,0 +1,75 @@
+//! The repair and the override that a plan command prints for a refused broker.
+
+use klamm_client::ConfigResource;
+
+use super::*;
+use crate::support::Finished;
+
+const REFUSED: &str = "broker 2 was not admitted";
+
+impl Fixture {
+    /// Broker 2 is the only successor of broker 1 in `t-0`, and has this setting.
+    async fn with_differing_successor(key: &str, value: &str) -> Self {
+        let f = Self::with(&[&[1, 2], &[2, 3], &[3, 1]], SHORT_BACKOFF).await;
+        f.set_on_broker_2(key, value).await;
+        f
+    }
+
+    async fn set_on_broker_2(&self, key: &str, value: &str) {
+        self.set_config(ConfigResource::broker(BrokerId(2)), key, value)
+            .await;
+    }
+
+    async fn expect_refusal(&self, command: &str) -> Finished {
+        let before = self.partitions().await;
+        let finished = klamm(&self.line(command)).await;
+
+        let is_refused = finished.code == Some(1) && finished.stderr.contains(REFUSED);
+        assert!(is_refused, "{command}\n{finished}");
+        assert_eq!(self.partitions().await, before, "{finished}");
+        finished
+    }
+}
+
+/// Returns the flags of the override that `refusal` offers.
+fn printed_override(refusal: &Finished) -> &str {
+    let offer = "# alternative: repeat this command with ";
+    let (_, rest) = refusal.stderr.split_once(offer).expect(&refusal.stderr);
+    rest.lines().next().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusal_prints_the_repair_and_then_the_override() {
+    let f = Fixture::with_differing_successor("log.retention.ms", "3600000").await;
+
+    let refusal = f.expect_refusal("drain 1 --yes --no-pace").await;
+    let (_, advice) = refusal.stderr.split_once("  next step: ").unwrap();
+    expect![[r#""#]].assert_eq(&f.anonymize(advice).await);
+
+    f.expect_refusal("drain 1 --force-broker 2").await;
+    f.run(&format!("drain 1 {}", printed_override(&refusal)))
+        .await;
+    assert_eq!(f.counts().await, [0, 2, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_confirmed_copy_ends_a_recorded_compaction() {
+    let f = Fixture::with_differing_successor("log.cleanup.policy", "compact").await;
+    let before = f.partitions().await;
+    f.run("drain 2").await;
+    f.expect_refusal("restore 2").await;
+
+    // The flag does not accept the setting itself.
+    f.expect_refusal("restore 2 --recopied 2").await;
+    f.set_on_broker_2("log.cleanup.policy", "delete").await;
+
+    // Neither does a dry run confirm the copy.
+    f.expect("restore 2 --recopied 2 --dry-run", 0, "(1 new leader)")
+        .await;
+    let refusal = f.expect_refusal("restore 2 --yes").await;
+    assert!(refusal.stderr.contains("add --recopied 2"), "{refusal}");
+    assert_eq!(printed_override(&refusal), "--force-broker 2");
+
+    f.run("restore 2 --recopied 2").await;
+    assert_eq!(f.partitions().await, before);
+}
