@@ -66,6 +66,7 @@ pub(super) use self::screen::{
     successors,
 };
 use self::search::{Search, Traffic};
+pub(super) use self::steady::MAX_GAP;
 pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
 pub(super) use self::trial::Trial;
 use self::untested::NoTrial;

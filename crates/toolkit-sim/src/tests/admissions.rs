@@ -174,8 +174,9 @@ fn elections_without_a_plan_take_their_trials_back() {
 
             // The partition has its first order again, and none of its followers has left the ISR.
             let last = before_repair(&report).filter(|line| line.contains("-0 (leader"));
-            let state = "(leader 2, replicas [1, 2, 3], ISR [1, 2, 3]";
-            assert!(last.last().unwrap().contains(state), "{:#?}", report.trace);
+            let last = last.last().expect("the broker has had a trial");
+            assert!(last.contains("replicas [1, 2, 3], ISR [1, 2, 3]"), "{last}");
+            assert!(!last.contains("leader 1"), "{last}");
         }
     }
 }

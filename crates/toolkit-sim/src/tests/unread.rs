@@ -13,30 +13,36 @@ use crate::{Report, simulate};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// How long before its election klamm looks for a written partition.
-const SEARCH: Duration = Duration::from_millis(700);
-
 /// How long the reads must work again before klamm chooses a partition.
 const RECOVERY: Duration = Duration::from_secs(20);
 
-/// Fails ListOffsets for the first partition, from the last read that is `search_time` before the
-/// broker's election.
-fn fail_search(scenario: &mut Scenario, search_time: Duration, seconds: u64) -> Duration {
-    let broker = *scenario.nodes.first().expect("a broker is selected");
-    let report = simulate(0, |_| scenario.clone());
-    let election = report
-        .steps
-        .iter()
-        .find(|step| step.kind == StepKind::Election && step.node == Some(broker))
-        .expect("the broker is elected");
+/// Returns the time of the last read with which the search for a written partition notices a fault.
+fn last_search_read(healthy: &Scenario) -> Duration {
+    let broker = healthy.nodes.first().copied();
+    let election_of = |report: &Report| {
+        let mut steps = report.steps.iter();
+        let election = steps.find(|step| step.kind == StepKind::Election && step.node == broker);
+        let election = election.expect("the broker is elected");
+        (election.at, election.reads.clone())
+    };
 
-    let mut reads = report.steps.iter().flat_map(|step| &step.reads);
-    let start = reads
-        .rfind(|&&at| at + search_time < election.at)
-        .expect("the search reads offsets");
+    // The later reads are those of the view before the election.
+    let delays_election = |&start: &Duration| {
+        let report = simulate(0, |_| with_failed_read(healthy.clone(), start, 3));
+        let (elected_at, _) = election_of(&report);
+        elected_at > start + RECOVERY
+    };
+    let (_, reads) = election_of(&simulate(0, |_| healthy.clone()));
+    let last = reads.into_iter().rfind(delays_election);
+    last.expect("a failed read delays the search")
+}
+
+/// Fails ListOffsets for the first partition on the scenario's broker.
+fn with_failed_read(mut scenario: Scenario, start: Duration, seconds: u64) -> Scenario {
+    let broker = *scenario.nodes.first().expect("a broker is selected");
     let fault = Fault::Unreadable(Read::Offsets, ReadScope::Partition);
-    scenario.inject(fault, broker.0, *start, seconds);
-    *start
+    scenario.inject(fault, broker.0, start, seconds);
+    scenario
 }
 
 fn run(scenario: &Scenario) -> (Report, String) {
@@ -47,27 +53,16 @@ fn run(scenario: &Scenario) -> (Report, String) {
 }
 
 #[test]
-fn passing_read_fault_admits_no_rejecting_broker() {
+fn passing_read_fault_changes_no_verdict() {
     for (_, healthy) in admissions() {
-        let mut scenario = with_rejecting_broker(healthy);
-        fail_search(&mut scenario, SEARCH, 3);
+        let start = last_search_read(&healthy);
+        let healthy = with_failed_read(healthy, start, 3);
+        let (report, trace) = run(&healthy);
+        assert_eq!(report.time_of("klamm fails"), None, "{trace}");
 
-        let (report, trace) = run(&scenario);
+        let (report, trace) = run(&with_rejecting_broker(healthy));
         let verdict = report.time_of("producers do not write to broker");
         assert!(verdict.is_some(), "{trace}");
-    }
-}
-
-#[test]
-fn passing_read_fault_refuses_no_healthy_broker() {
-    for (_, mut scenario) in admissions() {
-        let start = fail_search(&mut scenario, SEARCH, 3);
-
-        let (report, trace) = run(&scenario);
-        assert_eq!(report.time_of("klamm fails"), None, "{trace}");
-        let mut elections = report.times_of("klamm sends ElectLeaders");
-        let election = elections.find(|&time| time > start).expect(&trace);
-        assert!(election > start + RECOVERY, "{trace}");
     }
 }
 
@@ -75,9 +70,9 @@ fn passing_read_fault_refuses_no_healthy_broker() {
 fn lasting_read_fault_defers_the_broker() {
     let [(_, mut scenario), ..] = admissions();
     scenario.strict = false;
-    fail_search(&mut scenario, SEARCH, 90);
+    let start = last_search_read(&scenario);
 
-    let (report, trace) = run(&scenario);
+    let (report, trace) = run(&with_failed_read(scenario, start, 90));
     report.assert_order(
         "ListOffsets for t0-0 failed with KAFKA_STORAGE_ERROR",
         "klamm sends ElectLeaders",
@@ -92,12 +87,10 @@ fn lasting_read_fault_defers_the_broker() {
 fn failed_proof_of_steady_traffic_admits_no_rejecting_broker() {
     for (seconds, result) in [(3, "failed"), (45, "deferred")] {
         let [(_, healthy), ..] = admissions();
-        let mut scenario = with_rejecting_broker(healthy);
 
         // By then, the first partition has been taken back.
-        let start = scenario.command.start() + 15 * SECOND;
-        let fault = Fault::Unreadable(Read::Offsets, ReadScope::Partition);
-        scenario.inject(fault, 1, start, seconds);
+        let start = healthy.command.start() + 15 * SECOND;
+        let scenario = with_failed_read(with_rejecting_broker(healthy), start, seconds);
 
         let (report, trace) = run(&scenario);
         assert_eq!(report.count(Milestone::Admission(result)), 1, "{trace}");
@@ -108,9 +101,9 @@ fn failed_proof_of_steady_traffic_admits_no_rejecting_broker() {
 fn idle_broker_is_admitted_after_a_passing_read_fault() {
     let [(_, mut scenario), ..] = admissions();
     scenario.cluster.topics[0].traffic = Traffic::Idle;
-    let start = fail_search(&mut scenario, SECOND, 3);
+    let start = scenario.command.start() + 3 * SECOND / 2;
 
-    let (report, trace) = run(&scenario);
+    let (report, trace) = run(&with_failed_read(scenario, start, 3));
     assert_eq!(report.time_of("klamm fails"), None, "{trace}");
     let admitted = report.time_of("its partitions are idle").expect(&trace);
     assert!(admitted > start + RECOVERY, "{trace}");

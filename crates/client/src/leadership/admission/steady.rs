@@ -18,7 +18,7 @@ use crate::TopicPartition;
 
 /// The longest time between two writes to a steady partition, and the shortest time for which it
 /// must have been written.
-pub(super) const MAX_GAP: Duration = Duration::from_secs(10);
+pub(crate) const MAX_GAP: Duration = Duration::from_secs(10);
 
 const PROVING_WRITES: u32 = 3;
 

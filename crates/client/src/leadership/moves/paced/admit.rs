@@ -14,7 +14,9 @@ use super::refusal::{drain_refused, is_refused};
 use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
-use crate::leadership::admission::{Candidate, Doubt, Terms, TrafficWatch, admit, admit_forced};
+use crate::leadership::admission::{
+    Candidate, Doubt, MAX_GAP, Terms, TrafficWatch, admit, admit_forced,
+};
 use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes};
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
@@ -196,7 +198,12 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             tests_producers: true,
             partitions: elections.keys().cloned().collect(),
             policy: self.terms.policy.clone(),
-            min_silence: MIN_SILENCE,
+            // Idle partitions defer such a broker, so the gaps of a slow producer must not count.
+            min_silence: if has_failed_before {
+                MAX_GAP
+            } else {
+                MIN_SILENCE
+            },
             idle_test: None,
             doubt: has_failed_before
                 .then(|| Doubt::Suspicion("it has failed a trial or a check".to_owned())),
