@@ -6,6 +6,7 @@ use klamm_schema::Schema;
 
 use crate::capture::{RequestHead, Tokens};
 use crate::node::{Node, Part, Place, Problem, Role, Severity, Subject, Tree, Value};
+use crate::secrets::resembles_sasl_token;
 use crate::walk::{Context, Embedded, Halt, Options, Walk, node};
 use crate::words::{are, bytes, does};
 use crate::{Contents, Direction};
@@ -184,7 +185,7 @@ pub fn with_size(message: &[u8]) -> Bytes {
 }
 
 /// Whether `bytes` appears to be a message without its 4-byte size prefix. This is the case if it
-/// does not split into complete frames, but does decode as exactly one header and body.
+/// does not split into complete frames, but is exactly one header and body, or a SASL token.
 fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options) -> bool {
     let is_whole = |frame: StreamFrame| {
         frame.bytes.split_first_chunk().is_some_and(|(size, rest)| {
@@ -194,6 +195,10 @@ fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options)
     if Frames::new(bytes.clone()).all(is_whole) {
         return false;
     }
+    if response_to.is_none() && resembles_sasl_token(bytes) {
+        return true;
+    }
+
     let root = node("message", "message", Role::Group, Part::Frame);
     let mut is_valid = false;
     let tree = whole(bytes.clone(), root, options, |walk, subject, out| {

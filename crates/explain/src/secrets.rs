@@ -83,6 +83,28 @@ pub(crate) fn has_any(message: &str) -> bool {
         || message == "EnvelopeRequest"
 }
 
+/// Whether the content of a frame has the form of a raw SASL token, which follows SaslHandshake v0.
+pub(crate) fn resembles_sasl_token(content: &[u8]) -> bool {
+    // The first attributes of SCRAM's four messages. OAUTHBEARER begins like the first of them.
+    const ATTRIBUTES: [&[u8]; 6] = [b"n,", b"y,", b"p=", b"r=", b"c=", b"v="];
+    const KERBEROS_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
+
+    let has_attribute = ATTRIBUTES.iter().any(|start| content.starts_with(start));
+
+    // The OID follows an ASN.1 tag and a length of at most five bytes.
+    let mut windows = content.windows(KERBEROS_OID.len()).take(7);
+    let is_gssapi = content.starts_with(&[0x60]) && windows.any(|window| window == KERBEROS_OID);
+
+    let is_name = |name: &[u8]| !name.iter().any(u8::is_ascii_control);
+    let parts: Vec<_> = content.splitn(4, |&byte| byte == 0).collect();
+    let is_plain = matches!(
+        parts[..],
+        [identity, user @ [_, ..], [_, ..]] if is_name(identity) && is_name(user)
+    );
+
+    has_attribute || is_gssapi || is_plain
+}
+
 /// The most recently decoded configuration key, which determines whether its value is masked.
 #[derive(Default)]
 pub(crate) struct ConfigContext {

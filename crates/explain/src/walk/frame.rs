@@ -6,6 +6,7 @@ use super::{Context, Halt, Walk, node};
 use crate::Direction;
 use crate::catalog::{is_removed, message_schema};
 use crate::node::{Node, Part, Place, Role, Severity, Subject, Value};
+use crate::secrets::resembles_sasl_token;
 
 impl Walk {
     /// Reads a request: its header, then the body that the header announces.
@@ -22,10 +23,19 @@ impl Walk {
                 key: ApiKey(key),
                 version,
             });
+        subject.direction = Some(Direction::Request);
+
+        // The fields of a header would show the first bytes of a token, and a failure the rest.
+        let is_known = api.is_some_and(|api| api.key.coded_versions().contains(api.version));
+        if !is_known && resembles_sasl_token(&self.bytes[self.at..self.end]) {
+            let what = "not a request; the frame has the form of a raw SASL token";
+            self.problem(Severity::Broken, start, what);
+            return self.token(out);
+        }
+
         let header = api.map_or(1, |api| {
             Direction::Request.header_version(api.key, api.version)
         });
-        subject.direction = Some(Direction::Request);
         subject.api = api;
         subject.correlation_id = self.peek_i32(4);
         self.header(Direction::Request, header, subject, out)?;

@@ -78,6 +78,37 @@ fn frames_after_a_v0_sasl_handshake_request_are_redacted_as_sasl_tokens() {
 }
 
 #[test]
+fn sasl_token_without_its_handshake_is_redacted() {
+    let tokens: [&[u8]; 7] = [
+        b"\0admin\0correct-horse",
+        b"\0a\0correct-horse",
+        b"admin\0admin\0correct-horse",
+        b"n,,\x01auth=Bearer correct-horse\x01\x01",
+        b"n,,n=admin,r=nonce",
+        b"c=biws,r=nonce,p=correct-horse",
+        b"\x60\x82\x02\x10\x06\x09\x2a\x86\x48\x86\xf7\x12\x01\x02\x02correct-horse",
+    ];
+    for content in tokens {
+        for input in [token(content), Bytes::from_static(content)] {
+            let decode = |show_secrets| {
+                let options = Options {
+                    show_secrets,
+                    ..Options::default()
+                };
+                Stream::new(input.clone(), None, &options).next().unwrap().1
+            };
+
+            let tree = decode(false);
+            assert_eq!(tree.hidden(), vec![4..4 + content.len(); 1], "{input:?}");
+            assert_eq!(tree.subject.api, None);
+            assert_eq!(tree.subject.correlation_id, None);
+            assert!(tree.problems[0].what.contains("SASL token"), "{input:?}");
+            assert!(decode(true).hidden().is_empty());
+        }
+    }
+}
+
+#[test]
 fn frames_after_a_v0_sasl_handshake_response_are_decoded_as_sasl_tokens() {
     let frames = [
         smallest_frame(HANDSHAKE, Direction::Response).unwrap(),
