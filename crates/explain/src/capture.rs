@@ -5,9 +5,8 @@
 //! TCP streams, frames, request/response pairs. Every layer has limits, so memory use does not
 //! depend on the file size. Summaries use a fast scanner instead of the full decoder.
 //!
-//! The file formats and network headers are parsed here because the available crates need whole
-//! blocks in memory, do not report where a file is corrupt, or lack support for Linux cooked
-//! captures or segmentation offload.
+//! `pcap-parser` parses the file's blocks, and `etherparse` the network headers. The readers of
+//! `pcap-parser` pull their input, so this crate splits the pushed chunks into blocks itself.
 
 mod connection;
 mod conversation;

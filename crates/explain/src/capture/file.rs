@@ -133,12 +133,12 @@ impl File {
     /// result exceeds `bytes.len()`, it is only a lower bound: call again with more data.
     fn needed(&self, bytes: &[u8]) -> Result<usize, FileError> {
         let needed = match &self.format {
-            Some(Format::Pcap(pcap)) => pcap.needed(bytes),
+            Some(Format::Pcap(pcap)) => Ok(pcap.needed(bytes)),
             Some(Format::Pcapng(pcapng)) => pcapng.needed(bytes),
             None => match bytes.first_chunk() {
                 None => Ok(4),
                 Some(magic) if pcapng::is_magic(*magic) => Pcapng::default().needed(bytes),
-                Some(magic) if Pcap::is_magic(*magic) => Ok(pcap::HEADER_BYTES),
+                Some(_) if pcap::may_be_header(bytes) => Ok(pcap::HEADER_BYTES),
                 Some(_) => return Err(FileError::NoCapture),
             },
         };
@@ -157,16 +157,19 @@ impl File {
         block: &[u8],
         packet: &mut impl FnMut(Packet<'_>),
     ) -> Result<(), FileError> {
-        if self.format.is_none() {
-            self.format = Some(match block.first_chunk() {
-                Some(magic) if pcapng::is_magic(*magic) => Format::Pcapng(Pcapng::default()),
-                _ => Format::Pcap(Pcap::default()),
-            });
+        let is_pcapng = block.first_chunk().copied().is_some_and(pcapng::is_magic);
+        if self.format.is_none() && is_pcapng {
+            self.format = Some(Format::Pcapng(Pcapng::default()));
         }
+
         let read = match &mut self.format {
-            Some(Format::Pcap(pcap)) => pcap.block(block),
+            Some(Format::Pcap(pcap)) => pcap.packet(block).map(Block::Packet),
             Some(Format::Pcapng(pcapng)) => pcapng.block(block),
-            None => Ok(Block::Nothing),
+            None => {
+                let pcap = Pcap::new(block).ok_or(FileError::NoCapture)?;
+                self.format = Some(Format::Pcap(pcap));
+                Ok(Block::Nothing)
+            }
         };
         match read {
             Ok(Block::Packet(read)) => packet(read),
@@ -182,41 +185,6 @@ impl File {
         FileError::Broken {
             offset: self.offset,
             what: what.into(),
-        }
-    }
-}
-
-/// The byte order of a file or section.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Endian {
-    #[default]
-    Little,
-    Big,
-}
-
-impl Endian {
-    /// Reads an integer at `at`, or 0 if out of bounds. Callers check the length first.
-    fn u16(self, bytes: &[u8], at: usize) -> u16 {
-        let number = bytes.get(at..).and_then(<[u8]>::first_chunk).copied();
-        match self {
-            Self::Little => number.map_or(0, u16::from_le_bytes),
-            Self::Big => number.map_or(0, u16::from_be_bytes),
-        }
-    }
-
-    fn u32(self, bytes: &[u8], at: usize) -> u32 {
-        let number = bytes.get(at..).and_then(<[u8]>::first_chunk).copied();
-        match self {
-            Self::Little => number.map_or(0, u32::from_le_bytes),
-            Self::Big => number.map_or(0, u32::from_be_bytes),
-        }
-    }
-
-    fn u64(self, bytes: &[u8], at: usize) -> u64 {
-        let number = bytes.get(at..).and_then(<[u8]>::first_chunk).copied();
-        match self {
-            Self::Little => number.map_or(0, u64::from_le_bytes),
-            Self::Big => number.map_or(0, u64::from_be_bytes),
         }
     }
 }

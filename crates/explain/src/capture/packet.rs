@@ -1,6 +1,12 @@
 //! Parses link-layer, IPv4, IPv6 and TCP headers.
 
-use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use core::net::{IpAddr, SocketAddr};
+
+use etherparse::err::ip::LaxHeaderSliceError;
+use etherparse::{
+    EtherType, Ethernet2Slice, IpNumber, Ipv6Header, LaxIpSlice, SingleVlanSlice, TcpHeader,
+    TcpHeaderSlice,
+};
 
 use super::Time;
 use super::file::Packet;
@@ -88,20 +94,9 @@ impl<'a> Layer<'a> {
         }
     }
 
-    fn byte(self, at: usize) -> Option<u8> {
-        self.data.get(at).copied()
-    }
-
-    fn array<const N: usize>(self, at: usize) -> Option<[u8; N]> {
-        self.data.get(at..)?.first_chunk().copied()
-    }
-
-    fn u16(self, at: usize) -> Option<u16> {
-        self.array(at).map(u16::from_be_bytes)
-    }
-
-    fn u32(self, at: usize) -> Option<u32> {
-        self.array(at).map(u32::from_be_bytes)
+    fn ether_type(self, at: usize) -> Option<EtherType> {
+        let bytes = self.data.get(at..)?.first_chunk()?;
+        Some(EtherType(u16::from_be_bytes(*bytes)))
     }
 }
 
@@ -114,115 +109,100 @@ fn link<'a>(packet: &Packet<'a>) -> Option<Parsed<'a>> {
     match packet.link_type {
         // BSD loopback. Its address family varies in byte order, so rely on the IP version instead.
         0 | 108 => ip(layer.after(4)?),
-        1 => ethernet(layer.u16(12)?, layer.after(14)?),
+        1 => ethernet(layer),
         12 | 14 | 101 | 228 | 229 => ip(layer),
         // Linux cooked captures (`tcpdump -i any`).
-        113 => ethernet(layer.u16(14)?, layer.after(16)?),
-        276 => ethernet(layer.u16(0)?, layer.after(20)?),
+        113 => ether_payload(layer.ether_type(14)?, layer.after(16)?),
+        276 => ether_payload(layer.ether_type(0)?, layer.after(20)?),
         _ => Some(Parsed::UnknownLink),
     }
 }
 
-fn ethernet(mut kind: u16, mut layer: Layer<'_>) -> Option<Parsed<'_>> {
-    const VLAN: [u16; 3] = [0x8100, 0x88a8, 0x9100];
+fn ethernet(layer: Layer<'_>) -> Option<Parsed<'_>> {
+    let frame = Ethernet2Slice::from_slice_without_fcs(layer.data).ok()?;
+    ether_payload(frame.ether_type(), layer.after(frame.header_len())?)
+}
+
+fn ether_payload(mut kind: EtherType, mut layer: Layer<'_>) -> Option<Parsed<'_>> {
+    const VLAN: [EtherType; 3] = [
+        EtherType::VLAN_TAGGED_FRAME,
+        EtherType::PROVIDER_BRIDGING,
+        EtherType::VLAN_DOUBLE_TAGGED_FRAME,
+    ];
     while VLAN.contains(&kind) {
-        kind = layer.u16(2)?;
-        layer = layer.after(4)?;
+        let tag = SingleVlanSlice::from_slice(layer.data).ok()?;
+        kind = tag.ether_type();
+        layer = layer.after(tag.header_len())?;
     }
+
     match kind {
-        0x0800 | 0x86dd => ip(layer),
+        EtherType::IPV4 | EtherType::IPV6 => ip(layer),
         _ => Some(Parsed::Other),
     }
 }
 
 fn ip(layer: Layer<'_>) -> Option<Parsed<'_>> {
-    match layer.byte(0)? >> 4 {
-        4 => ipv4(layer),
-        6 => ipv6(layer),
+    let ip = match LaxIpSlice::from_slice(layer.data) {
+        Ok((ip, None)) => ip,
+        Ok((_, Some(_))) | Err(LaxHeaderSliceError::Len(_)) => return None,
+        Err(LaxHeaderSliceError::Content(_)) => return Some(Parsed::Other),
+    };
+    if ip.is_fragmenting_payload() {
+        return Some(Parsed::Fragment);
+    }
+
+    // With segmentation offload, outgoing packets are captured with a length of 0.
+    let declared = match &ip {
+        LaxIpSlice::Ipv4(ip) => usize::from(ip.header().total_len()),
+        LaxIpSlice::Ipv6(ip) => match ip.header().payload_length() {
+            0 => 0,
+            len => Ipv6Header::LEN + usize::from(len),
+        },
+    };
+    let packet = match declared {
+        0 => layer,
+        len => layer.first(len),
+    };
+    let Some(header) = packet.data.len().checked_sub(ip.payload().payload.len()) else {
+        return Some(Parsed::Other);
+    };
+    let payload = packet.after(header)?;
+
+    match ip.payload_ip_number() {
+        IpNumber::TCP => tcp(payload, ip.source_addr(), ip.destination_addr()),
         _ => Some(Parsed::Other),
     }
 }
 
-const TCP: u8 = 6;
+fn tcp(layer: Layer<'_>, source: IpAddr, destination: IpAddr) -> Option<Parsed<'_>> {
+    const FLAGS_END: usize = 14;
 
-fn ipv4(layer: Layer<'_>) -> Option<Parsed<'_>> {
-    let header = usize::from(layer.byte(0)? & 15) * 4;
-    // With segmentation offload, outgoing packets are captured with a total length of 0.
-    let total = match usize::from(layer.u16(2)?) {
-        0 => layer.len,
-        total => total,
+    // If the snap length has cut off the options, the payload is missing but its length is known.
+    let mut padded = [0; TcpHeader::MAX_LEN];
+    let bytes = match layer.data.len() {
+        ..FLAGS_END => return None,
+        len @ FLAGS_END..TcpHeader::MAX_LEN => {
+            padded[..len].copy_from_slice(layer.data);
+            &padded
+        }
+        _ => layer.data,
     };
-    let (fragment, protocol) = (layer.u16(6)?, layer.byte(9)?);
-    let source = Ipv4Addr::from(layer.array::<4>(12)?);
-    let destination = Ipv4Addr::from(layer.array::<4>(16)?);
-    if header < 20 || total < header || protocol != TCP {
+    let Ok(header) = TcpHeaderSlice::from_slice(bytes) else {
         return Some(Parsed::Other);
-    }
-    const MORE_AND_OFFSET: u16 = 0x3fff;
-    if fragment & MORE_AND_OFFSET != 0 {
-        return Some(Parsed::Fragment);
-    }
-    tcp(
-        layer.first(total).after(header)?,
-        (source.into(), destination.into()),
-    )
-}
-
-fn ipv6(layer: Layer<'_>) -> Option<Parsed<'_>> {
-    const HEADER_BYTES: usize = 40;
-    // Real packets have far fewer extension headers.
-    const MAX_EXTENSIONS: usize = 16;
-    let payload = usize::from(layer.u16(4)?);
-    let mut next = layer.byte(6)?;
-    let source = Ipv6Addr::from(layer.array::<16>(8)?);
-    let destination = Ipv6Addr::from(layer.array::<16>(24)?);
-    let mut rest = layer.after(HEADER_BYTES)?;
-    // 0 stands for a length beyond 64 KiB.
-    if payload > 0 {
-        rest = rest.first(payload);
-    }
-    for _ in 0..MAX_EXTENSIONS {
-        let len = match next {
-            TCP => return tcp(rest, (source.into(), destination.into())),
-            // Hop-by-hop, routing, destination options, mobility.
-            0 | 43 | 60 | 135 => (usize::from(rest.byte(1)?) + 1) * 8,
-            // Authentication.
-            51 => (usize::from(rest.byte(1)?) + 2) * 4,
-            44 => {
-                const MORE_AND_OFFSET: u16 = 0xfff9;
-                if rest.u16(2)? & MORE_AND_OFFSET != 0 {
-                    return Some(Parsed::Fragment);
-                }
-                8
-            }
-            _ => return Some(Parsed::Other),
-        };
-        next = rest.byte(0)?;
-        rest = rest.after(len)?;
-    }
-    Some(Parsed::Other)
-}
-
-fn tcp(layer: Layer<'_>, (source, destination): (IpAddr, IpAddr)) -> Option<Parsed<'_>> {
-    let (from, to) = (layer.u16(0)?, layer.u16(2)?);
-    let (sequence, ack) = (layer.u32(4)?, layer.u32(8)?);
-    let header = usize::from(layer.byte(12)? >> 4) * 4;
-    let flags = layer.byte(13)?;
-    if header < 20 || header > layer.len {
+    };
+    let Some(len) = layer.len.checked_sub(header.slice().len()) else {
         return Some(Parsed::Other);
-    }
-    // If the TCP options are truncated, the payload is missing but its length is known.
-    let data = layer.data.get(header..).unwrap_or_default();
-    let is_set = |bit: u8| flags & bit != 0;
+    };
+
     Some(Parsed::Tcp(Segment {
-        source: SocketAddr::new(source, from),
-        destination: SocketAddr::new(destination, to),
-        sequence,
-        ack: is_set(0x10).then_some(ack),
-        syn: is_set(0x02),
-        fin: is_set(0x01),
-        reset: is_set(0x04),
-        data,
-        len: u32::try_from(layer.len - header).unwrap_or(u32::MAX),
+        source: SocketAddr::new(source, header.source_port()),
+        destination: SocketAddr::new(destination, header.destination_port()),
+        sequence: header.sequence_number(),
+        ack: header.ack().then(|| header.acknowledgment_number()),
+        syn: header.syn(),
+        fin: header.fin(),
+        reset: header.rst(),
+        data: layer.data.get(header.slice().len()..).unwrap_or_default(),
+        len: u32::try_from(len).unwrap_or(u32::MAX),
     }))
 }

@@ -1,71 +1,75 @@
 //! The classic pcap format: a file header followed by packets.
 
-use super::{Block, Endian, Packet};
+use pcap_parser::nom::{self, IResult, Needed};
+use pcap_parser::{
+    LegacyPcapBlock, PcapError, PcapHeader, parse_pcap_frame, parse_pcap_frame_be,
+    parse_pcap_frame_modified, parse_pcap_header,
+};
+
+use super::Packet;
 use crate::capture::Time;
 
 /// The length of the file header.
 pub(super) const HEADER_BYTES: usize = 24;
-/// The length of each packet header.
-const RECORD_BYTES: usize = 16;
+/// Masks out the upper bits of the link type, which describe the frame check sequence.
+const LINK_TYPE_MASK: u32 = 0x0fff_ffff;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pcap {
-    endian: Endian,
-    /// Nanoseconds per unit of a timestamp's fractional part.
-    unit: u32,
-    link_type: u32,
-    /// Whether the file header has been read.
-    begun: bool,
+    header: PcapHeader,
 }
 
-/// Maps a magic number to its byte order and timestamp unit in nanoseconds.
-fn magic(magic: [u8; 4]) -> Option<(Endian, u32)> {
-    const MICROSECONDS: u32 = 0xa1b2_c3d4;
-    const NANOSECONDS: u32 = 0xa1b2_3c4d;
-    [Endian::Little, Endian::Big]
-        .into_iter()
-        .find_map(|endian| match endian.u32(&magic, 0) {
-            MICROSECONDS => Some((endian, 1_000)),
-            NANOSECONDS => Some((endian, 1)),
-            _ => None,
-        })
+/// Whether `bytes` is a file header, or the start of one.
+pub(super) fn may_be_header(bytes: &[u8]) -> bool {
+    matches!(
+        parse_pcap_header(bytes),
+        Ok(_) | Err(nom::Err::Incomplete(_))
+    )
 }
 
 impl Pcap {
-    pub(super) fn is_magic(bytes: [u8; 4]) -> bool {
-        magic(bytes).is_some()
+    pub(super) fn new(header: &[u8]) -> Option<Self> {
+        let (_, header) = parse_pcap_header(header).ok()?;
+        Some(Self { header })
     }
 
-    pub(super) fn needed(&self, bytes: &[u8]) -> Result<usize, String> {
-        if bytes.len() < RECORD_BYTES {
-            return Ok(RECORD_BYTES);
+    /// The length of the packet at the start of `bytes`, or a lower bound if it is incomplete.
+    pub(super) fn needed(&self, bytes: &[u8]) -> usize {
+        match self.parse(bytes) {
+            Ok((rest, _)) => bytes.len() - rest.len(),
+            Err(nom::Err::Incomplete(Needed::Size(more))) => bytes.len().saturating_add(more.get()),
+            Err(_) => bytes.len() + 1,
         }
-        Ok(RECORD_BYTES + self.endian.u32(bytes, 8) as usize)
     }
 
-    pub(super) fn block<'a>(&mut self, block: &'a [u8]) -> Result<Block<'a>, String> {
-        if !self.begun {
-            let (endian, unit) = block
-                .first_chunk()
-                .and_then(|bytes| magic(*bytes))
-                .ok_or("invalid pcap magic number")?;
-            // Masks out the upper bits, which describe the frame check sequence.
-            const LINK_TYPE: u32 = 0x0fff_ffff;
-            *self = Self {
-                endian,
-                unit,
-                link_type: endian.u32(block, 20) & LINK_TYPE,
-                begun: true,
-            };
-            return Ok(Block::Nothing);
+    pub(super) fn packet<'a>(&self, block: &'a [u8]) -> Result<Packet<'a>, String> {
+        let (_, packet) = self.parse(block).map_err(|_| "invalid packet header")?;
+
+        let unit = if self.header.is_nanosecond_precision() {
+            1
+        } else {
+            1_000
+        };
+        let nanos = u64::from(packet.ts_sec) * 1_000_000_000 + u64::from(packet.ts_usec) * unit;
+
+        Ok(Packet {
+            time: Time(nanos),
+            link_type: self.header.network.0.cast_unsigned() & LINK_TYPE_MASK,
+            data: packet.data,
+            length: packet.origlen,
+        })
+    }
+
+    fn parse<'a>(
+        &self,
+        bytes: &'a [u8],
+    ) -> IResult<&'a [u8], LegacyPcapBlock<'a>, PcapError<&'a [u8]>> {
+        if self.header.is_bigendian() {
+            parse_pcap_frame_be(bytes)
+        } else if self.header.is_modified_format() {
+            parse_pcap_frame_modified(bytes)
+        } else {
+            parse_pcap_frame(bytes)
         }
-        let number = |at| self.endian.u32(block, at);
-        let seconds = u64::from(number(0)) * 1_000_000_000;
-        Ok(Block::Packet(Packet {
-            time: Time(seconds + u64::from(number(4)) * u64::from(self.unit)),
-            link_type: self.link_type,
-            data: &block[RECORD_BYTES..],
-            length: number(12),
-        }))
     }
 }

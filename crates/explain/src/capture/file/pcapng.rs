@@ -1,6 +1,13 @@
 //! The pcapng format: sections of blocks, each with a leading and a trailing length.
 
-use super::{Block, Endian, Packet};
+use pcap_parser::traits::PcapNGPacketBlock;
+use pcap_parser::{
+    BOM_MAGIC, EPB_MAGIC, IDB_MAGIC, ISB_MAGIC, InterfaceDescriptionBlock,
+    InterfaceStatisticsBlock, OptionCode, PcapNGOption, SHB_MAGIC, SPB_MAGIC, SimplePacketBlock,
+    parse_block_be, parse_block_le,
+};
+
+use super::{Block, Packet};
 use crate::capture::Time;
 use crate::words;
 
@@ -8,17 +15,12 @@ use crate::words;
 const BLOCK_BYTES: usize = 12;
 /// The maximum number of network interfaces in a section, far above that of any real capture.
 const MAX_INTERFACES: usize = 10_000;
-
-const SECTION: u32 = 0x0a0d_0d0a;
-const INTERFACE: u32 = 1;
+/// The type of the obsolete packet block, which `pcap-parser` does not know.
 const OLD_PACKET: u32 = 2;
-const SIMPLE_PACKET: u32 = 3;
-const STATISTICS: u32 = 5;
-const PACKET: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Pcapng {
-    endian: Endian,
+    is_big_endian: bool,
     interfaces: Vec<Interface>,
     /// The last timestamp seen, used for packets without one.
     last: Time,
@@ -46,20 +48,20 @@ enum Resolution {
 
 pub(super) fn is_magic(bytes: [u8; 4]) -> bool {
     // This block type reads the same in both byte orders.
-    u32::from_be_bytes(bytes) == SECTION
+    u32::from_be_bytes(bytes) == SHB_MAGIC
 }
 
 impl Pcapng {
+    /// The length of the block at the start of `bytes`, or a lower bound if it is incomplete.
+    ///
+    /// `pcap-parser` reports a corrupt length within a block as a need for more input, so it gets
+    /// only complete blocks.
     pub(super) fn needed(&self, bytes: &[u8]) -> Result<usize, String> {
         if bytes.len() < BLOCK_BYTES {
             return Ok(BLOCK_BYTES);
         }
-        let endian = if self.endian.u32(bytes, 0) == SECTION {
-            section_endian(bytes)?
-        } else {
-            self.endian
-        };
-        let len = endian.u32(bytes, 4) as usize;
+
+        let len = word(bytes, 4, self.is_big_endian_block(bytes)?) as usize;
         if len < BLOCK_BYTES || !len.is_multiple_of(4) {
             return Err(format!("invalid block length {}", words::bytes(len)));
         }
@@ -67,125 +69,117 @@ impl Pcapng {
     }
 
     pub(super) fn block<'a>(&mut self, block: &'a [u8]) -> Result<Block<'a>, String> {
-        let kind = self.endian.u32(block, 0);
-        if kind == SECTION {
-            self.endian = section_endian(block)?;
-            self.interfaces.clear();
-        }
-        let len = self.endian.u32(block, block.len() - 4);
+        self.is_big_endian = self.is_big_endian_block(block)?;
+        let len = word(block, block.len() - 4, self.is_big_endian);
         if len as usize != block.len() {
             return Err(format!(
                 "leading block length ({}) differs from trailing length ({len})",
                 words::bytes(block.len())
             ));
         }
-        let body = &block[8..block.len() - 4];
-        match kind {
-            INTERFACE => self.interface(body),
-            PACKET => self.packet(body, self.endian.u32(body, 0), 20),
-            OLD_PACKET => self.packet(body, self.endian.u16(body, 0).into(), 20),
-            SIMPLE_PACKET => self.simple_packet(body),
-            STATISTICS => Ok(self.statistics(body)),
+
+        let kind = word(block, 0, self.is_big_endian);
+        let parsed = match kind {
+            SHB_MAGIC => {
+                self.interfaces.clear();
+                return Ok(Block::Nothing);
+            }
+            OLD_PACKET => {
+                return Err("obsolete packet block; convert the file with editcap".into());
+            }
+            IDB_MAGIC | EPB_MAGIC | SPB_MAGIC | ISB_MAGIC if self.is_big_endian => {
+                parse_block_be(block)
+            }
+            IDB_MAGIC | EPB_MAGIC | SPB_MAGIC | ISB_MAGIC => parse_block_le(block),
+            _ => return Ok(Block::Nothing),
+        };
+        let Ok((_, parsed)) = parsed else {
+            let len = words::bytes(len);
+            return Err(format!("a block of type {kind} does not fit in its {len}"));
+        };
+
+        match parsed {
+            pcap_parser::Block::InterfaceDescription(block) => self.add_interface(&block),
+            pcap_parser::Block::EnhancedPacket(block) => {
+                let interface = self.find(block.if_id)?;
+                let units = u64::from(block.ts_high) << 32 | u64::from(block.ts_low);
+                let packet = Packet {
+                    time: interface.time(units),
+                    link_type: interface.link_type,
+                    data: &block.data[..block.packet_data().len()],
+                    length: block.origlen,
+                };
+                self.last = packet.time;
+                Ok(Block::Packet(packet))
+            }
+            pcap_parser::Block::SimplePacket(block) => self.simple_packet(&block),
+            pcap_parser::Block::InterfaceStatistics(block) => Ok(self.statistics(&block)),
             _ => Ok(Block::Nothing),
         }
     }
 
-    fn interface<'a>(&mut self, body: &[u8]) -> Result<Block<'a>, String> {
-        if body.len() < 8 {
-            return Err("interface description block is too short".into());
+    /// The byte order of a block. A section header declares its own.
+    fn is_big_endian_block(&self, block: &[u8]) -> Result<bool, String> {
+        if word(block, 0, false) != SHB_MAGIC {
+            return Ok(self.is_big_endian);
         }
+
+        [false, true]
+            .into_iter()
+            .find(|&is_big_endian| word(block, 8, is_big_endian) == BOM_MAGIC)
+            .ok_or_else(|| "section header has an invalid byte-order magic".into())
+    }
+
+    fn add_interface<'a>(
+        &mut self,
+        block: &InterfaceDescriptionBlock<'_>,
+    ) -> Result<Block<'a>, String> {
         if self.interfaces.len() == MAX_INTERFACES {
             return Err(format!("more than {MAX_INTERFACES} interfaces"));
         }
-        let mut interface = Interface {
-            link_type: self.endian.u16(body, 0).into(),
-            snap_length: self.endian.u32(body, 4),
-            resolution: Resolution::Decimal(6),
-            offset: 0,
-            dropped: 0,
+
+        let resolution = match u32::from(block.if_tsresol) {
+            digits @ ..0x80 => Resolution::Decimal(digits),
+            bits => Resolution::Binary(bits & 0x7f),
         };
-        for (code, value) in self.options(&body[8..]) {
-            match (code, value) {
-                (9, [unit]) if unit & 0x80 != 0 => {
-                    interface.resolution = Resolution::Binary(u32::from(unit & 0x7f));
-                }
-                (9, [unit]) => interface.resolution = Resolution::Decimal(u32::from(*unit)),
-                (14, value) if value.len() == 8 => {
-                    interface.offset = self.endian.u64(value, 0).cast_signed();
-                }
-                _ => {}
-            }
-        }
-        self.interfaces.push(interface);
+        let offset = self.option(&block.options, OptionCode::IfTsoffset);
+        self.interfaces.push(Interface {
+            link_type: block.linktype.0.cast_unsigned(),
+            snap_length: block.snaplen,
+            resolution,
+            offset: offset.cast_signed(),
+            dropped: 0,
+        });
         Ok(Block::Nothing)
     }
 
-    /// Parses the body of a pcapng packet block. The packet data starts at byte `at`, after the
-    /// interface ID, timestamp, captured length and original length.
-    fn packet<'a>(
-        &mut self,
-        body: &'a [u8],
-        interface: u32,
-        at: usize,
-    ) -> Result<Block<'a>, String> {
-        let captured = self.endian.u32(body, 12) as usize;
-        let data = body.get(at..).and_then(|data| data.get(..captured));
-        let Some(data) = data else {
-            return Err(format!(
-                "a packet of {} does not fit in a block of {}",
-                words::bytes(captured),
-                body.len()
-            ));
-        };
-        let interface = self.find(interface)?;
-        let high = u64::from(self.endian.u32(body, 4));
-        let units = high << 32 | u64::from(self.endian.u32(body, 8));
-        let time = interface.time(units);
-        let packet = Packet {
-            time,
-            link_type: interface.link_type,
-            data,
-            length: self.endian.u32(body, 16),
-        };
-        self.last = time;
-        Ok(Block::Packet(packet))
-    }
-
-    fn simple_packet<'a>(&mut self, body: &'a [u8]) -> Result<Block<'a>, String> {
-        let length = self.endian.u32(body, 0);
+    fn simple_packet<'a>(&self, block: &SimplePacketBlock<'a>) -> Result<Block<'a>, String> {
         let interface = self.find(0)?;
-        let data = body.get(4..).unwrap_or_default();
-        let mut captured = (length as usize).min(data.len());
+        let mut captured = block.packet_data().len();
         if interface.snap_length > 0 {
             captured = captured.min(interface.snap_length as usize);
         }
+
         Ok(Block::Packet(Packet {
             time: self.last,
             link_type: interface.link_type,
-            data: &data[..captured],
-            length,
+            data: &block.data[..captured],
+            length: block.origlen,
         }))
     }
 
-    /// Parses interface statistics and returns the increase in dropped packets.
-    fn statistics<'a>(&mut self, body: &[u8]) -> Block<'a> {
-        const DROPPED_BY_INTERFACE: u16 = 5;
-        const DROPPED_BY_SYSTEM: u16 = 7;
-        let mut dropped = 0u64;
-        for (code, value) in self.options(body.get(12..).unwrap_or_default()) {
-            if matches!(code, DROPPED_BY_INTERFACE | DROPPED_BY_SYSTEM) && value.len() == 8 {
-                dropped = dropped.saturating_add(self.endian.u64(value, 0));
-            }
-        }
-        let index = self.endian.u32(body, 0) as usize;
-        match self.interfaces.get_mut(index) {
-            Some(interface) => {
-                let more = dropped.saturating_sub(interface.dropped);
-                interface.dropped = interface.dropped.max(dropped);
-                Block::Dropped(more)
-            }
-            None => Block::Nothing,
-        }
+    /// Returns the increase in an interface's dropped packets.
+    fn statistics<'a>(&mut self, block: &InterfaceStatisticsBlock<'_>) -> Block<'a> {
+        let by_interface = self.option(&block.options, OptionCode::IsbIfDrop);
+        let by_system = self.option(&block.options, OptionCode::IsbOsDrop);
+        let dropped = by_interface.saturating_add(by_system);
+
+        let Some(interface) = self.interfaces.get_mut(block.if_id as usize) else {
+            return Block::Nothing;
+        };
+        let more = dropped.saturating_sub(interface.dropped);
+        interface.dropped += more;
+        Block::Dropped(more)
     }
 
     fn find(&self, index: u32) -> Result<&Interface, String> {
@@ -194,27 +188,27 @@ impl Pcapng {
             .ok_or_else(|| format!("packet refers to undefined interface {index}"))
     }
 
-    /// Iterates over option codes and values, stopping at a truncated option.
-    fn options<'a>(&self, mut bytes: &'a [u8]) -> impl Iterator<Item = (u16, &'a [u8])> + use<'a> {
-        let endian = self.endian;
-        std::iter::from_fn(move || {
-            let header: [u8; 4] = *bytes.first_chunk()?;
-            let code = endian.u16(&header, 0);
-            let len = usize::from(endian.u16(&header, 2));
-            let value = bytes.get(4..4 + len)?;
-            bytes = bytes.get(4 + len.next_multiple_of(4)..).unwrap_or_default();
-            (code != 0).then_some((code, value))
-        })
+    /// The value of a 64-bit option, whose default is 0.
+    fn option(&self, options: &[PcapNGOption<'_>], code: OptionCode) -> u64 {
+        let option = options.iter().find(|option| option.code == code);
+        let value = option.and_then(|option| option.as_u64_le().ok());
+
+        // `pcap-parser` ignores the section's byte order in the values of options.
+        match value {
+            Some(value) if self.is_big_endian => value.swap_bytes(),
+            value => value.unwrap_or(0),
+        }
     }
 }
 
-/// Reads the byte order from a section header.
-fn section_endian(block: &[u8]) -> Result<Endian, String> {
-    const ORDER: u32 = 0x1a2b_3c4d;
-    [Endian::Little, Endian::Big]
-        .into_iter()
-        .find(|endian| endian.u32(block, 8) == ORDER)
-        .ok_or_else(|| "section header has an invalid byte-order magic".into())
+/// Reads an integer of a block's header or trailer, whose length the caller has checked.
+fn word(block: &[u8], at: usize, is_big_endian: bool) -> u32 {
+    let bytes = block[at..].first_chunk().copied().unwrap_or_default();
+    if is_big_endian {
+        u32::from_be_bytes(bytes)
+    } else {
+        u32::from_le_bytes(bytes)
+    }
 }
 
 impl Interface {

@@ -3,7 +3,8 @@
 use klamm_explain::capture::{FileError, Message};
 
 use super::build::{Segment, add_packet, conversations, pcap, pcap_header};
-use super::{Read, read};
+use super::{Read, read, read_in_steps};
+use crate::support::{instances, seed};
 
 fn segments() -> Vec<Segment> {
     conversations(2, 4, 100)
@@ -211,6 +212,53 @@ fn pcapng_is_read_in_both_byte_orders() {
         .iter()
         .map(|one| one.repeated_segments);
     assert!(repeated.sum::<u64>() >= 16);
+}
+
+#[test]
+fn pcapng_statistics_count_the_dropped_packets_in_both_byte_orders() {
+    for order in [Order(false), Order(true)] {
+        let mut file = pcapng(order, 6, 1_000_000);
+        for total in [3_u64, 7] {
+            let value = match order {
+                Order(true) => total.to_be_bytes(),
+                Order(false) => total.to_le_bytes(),
+            };
+            let body = [&[0; 12][..], &order.u16(5), &order.u16(8), &value].concat();
+            file.extend(order.block(5, &body));
+        }
+
+        assert_eq!(read(&file).summary.packets.dropped, 7);
+    }
+}
+
+#[test]
+fn pcapng_packet_that_exceeds_its_block_is_corrupt() {
+    let order = Order(false);
+    let mut packet = order.packet(0, 0, b"data");
+    packet[20] = 200;
+    let file = [order.section(), order.interface(1, 6), packet].concat();
+
+    assert_eq!(
+        read(&file).end.unwrap_err().to_string(),
+        "byte 60: a block of type 6 does not fit in its 36 bytes"
+    );
+}
+
+#[test]
+fn decoding_a_corrupt_pcapng_file_never_panics() {
+    let seed = seed();
+    let mut rng = fastrand::Rng::with_seed(seed);
+    for _ in 0..200 * instances() {
+        let mut file = pcapng(Order(rng.bool()), 6, 1_000_000);
+        for _ in 0..rng.usize(1..6) {
+            let at = rng.usize(..file.len());
+            file[at] = rng.u8(..) >> rng.u8(..8);
+        }
+
+        let whole = read_in_steps(&file, file.len(), Default::default());
+        let in_pieces = read_in_steps(&file, rng.usize(1..100), Default::default());
+        assert_eq!(whole, in_pieces, "KLAMM_SEED={seed}");
+    }
 }
 
 #[test]
