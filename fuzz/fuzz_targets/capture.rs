@@ -33,8 +33,8 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     let (summary, _) = capture.finish(is_whole, &mut sink);
-    // Each byte of the file belongs to one message at most.
-    assert!(bytes <= file.len());
+    // Each byte of an uncompressed file belongs to one message at most.
+    assert!(bytes <= file.len() || file.starts_with(&[0x1f, 0x8b]));
     assert!(!text::summary(&summary, Default::default()).is_empty());
     assert!(!json::summary(&summary).is_empty());
 });

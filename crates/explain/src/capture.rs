@@ -1,4 +1,4 @@
-//! Extracts Kafka messages from pcap and pcapng files.
+//! Extracts Kafka messages from pcap and pcapng files, which may be gzipped.
 //!
 //! [`Capture`] consumes a file in chunks and emits [`Event`]s for messages and for missing data.
 //! [`Capture::finish`] returns the summary. Data passes through these layers: file blocks, packets,
@@ -12,6 +12,7 @@ mod connection;
 mod conversation;
 mod file;
 mod filter;
+mod gzip;
 mod head;
 mod message;
 mod packet;
@@ -38,6 +39,7 @@ pub use summary::{ConnectionSummary, Packets, Summary};
 
 use connection::Connection;
 use file::File;
+use gzip::Compression;
 use packet::{Parsed, Segment};
 use shared::Shared;
 use tcp::Side;
@@ -83,6 +85,7 @@ pub struct Options {
 /// A streaming capture reader. Call [`Capture::push`] for each chunk, then [`Capture::finish`].
 #[derive(Debug)]
 pub struct Capture {
+    compression: Compression,
     file: File,
     rest: Connections,
 }
@@ -107,6 +110,7 @@ impl Capture {
     /// Creates a reader at the start of a file.
     pub fn new(options: Options) -> Self {
         Self {
+            compression: Compression::default(),
             file: File::default(),
             rest: Connections {
                 port: options.port,
@@ -130,9 +134,14 @@ impl Capture {
     /// This hot path is split out of `push` to keep it non-generic. Generic code would be compiled
     /// at the calling crate's optimisation level instead of this crate's.
     fn take(&mut self, bytes: &[u8], sink: &mut dyn FnMut(Event)) -> Result<(), FileError> {
-        let rest = &mut self.rest;
-        self.file
-            .push(bytes, &mut |packet| rest.packet(&packet, sink))
+        let Self {
+            compression,
+            file,
+            rest,
+        } = self;
+        compression.push(bytes, &mut |content| {
+            file.push(content, &mut |packet| rest.packet(&packet, sink))
+        })
     }
 
     /// Processes any buffered data and returns the capture's summary. Set `is_whole` if the entire
@@ -142,8 +151,15 @@ impl Capture {
         is_whole: bool,
         mut sink: impl FnMut(Event),
     ) -> (Summary, Result<(), FileError>) {
-        let Self { file, rest } = self;
-        let end = if is_whole { file.finish() } else { Ok(()) };
+        let Self {
+            mut compression,
+            file,
+            rest,
+        } = self;
+        let end = match is_whole {
+            true => compression.finish().and(file.finish()),
+            false => Ok(()),
+        };
         (rest.finish(file.dropped, &mut sink), end)
     }
 }

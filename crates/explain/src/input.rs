@@ -9,7 +9,7 @@ mod packets;
 use thiserror::Error;
 
 pub use form::{Form, START_BYTES, base_offset};
-pub use notation::{ParseError, Parsed, is_text, parse, parse_or_base64};
+pub use notation::{Origin, ParseError, Parsed, is_text, parse, parse_or_base64};
 
 /// An error in hexadecimal or base64 text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -19,6 +19,12 @@ pub enum FileError {
     /// The file has no pcap or pcapng magic number.
     #[error("not a pcap or pcapng file")]
     NoCapture,
+    /// The file is gzipped, and its content has no pcap or pcapng magic number.
+    #[error("the file is compressed with gzip, and contains no pcap or pcapng file")]
+    NoCaptureInGzip,
+    /// The file is gzipped, and cannot be decompressed to its end.
+    #[error("the gzip data is truncated or corrupt")]
+    Gzip,
     /// The file is corrupt.
     #[error("byte {offset}: {what}")]
     Broken {

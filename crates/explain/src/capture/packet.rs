@@ -1,15 +1,21 @@
-//! Parses link-layer, IPv4, IPv6 and TCP headers.
+//! Parses link-layer, IPv4, IPv6 and TCP headers, and unwraps tunnels.
 
 use core::net::{IpAddr, SocketAddr};
 
 use etherparse::err::ip::LaxHeaderSliceError;
 use etherparse::{
     EtherType, Ethernet2Slice, IpNumber, Ipv6Header, LaxIpSlice, SingleVlanSlice, TcpHeader,
-    TcpHeaderSlice,
+    TcpHeaderSlice, UdpHeader, UdpHeaderSlice,
 };
 
 use super::Time;
 use super::file::Packet;
+
+/// The standard port of VXLAN, and the default of Linux, which Flannel and Cilium use.
+const VXLAN_PORTS: [u16; 2] = [4789, 8472];
+const GENEVE_PORT: u16 = 6081;
+/// The maximum number of nested tunnels. A mirror of an overlay network has two.
+const MAX_TUNNELS: u8 = 4;
 
 /// The result of parsing a packet's headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +25,7 @@ pub(super) enum Parsed<'a> {
     Fragment,
     /// The packet is truncated within its headers.
     Cut,
-    /// Not a TCP packet.
+    /// Not a TCP packet, or one in an unsupported tunnel.
     Other,
     /// An unsupported link type.
     UnknownLink,
@@ -76,6 +82,8 @@ pub(crate) fn sniff_tcp(data: &[u8]) -> Option<(u32, &[u8])> {
 struct Layer<'a> {
     data: &'a [u8],
     len: usize,
+    /// The number of tunnels around this layer.
+    tunnels: u8,
 }
 
 impl<'a> Layer<'a> {
@@ -83,6 +91,7 @@ impl<'a> Layer<'a> {
         Some(Self {
             data: self.data.get(header..)?,
             len: self.len.checked_sub(header)?,
+            ..self
         })
     }
 
@@ -91,7 +100,16 @@ impl<'a> Layer<'a> {
         Self {
             data: &self.data[..len.min(self.data.len())],
             len: len.min(self.len),
+            ..self
         }
+    }
+
+    /// The content of a tunnel whose header has this length.
+    fn unwrapped(self, header: usize) -> Option<Self> {
+        Some(Self {
+            tunnels: self.tunnels + 1,
+            ..self.after(header)?
+        })
     }
 
     fn ether_type(self, at: usize) -> Option<EtherType> {
@@ -105,6 +123,7 @@ fn link<'a>(packet: &Packet<'a>) -> Option<Parsed<'a>> {
     let layer = Layer {
         data: packet.data,
         len: (packet.length as usize).max(packet.data.len()),
+        tunnels: 0,
     };
     match packet.link_type {
         // BSD loopback. Its address family varies in byte order, so rely on the IP version instead.
@@ -170,8 +189,42 @@ fn ip(layer: Layer<'_>) -> Option<Parsed<'_>> {
 
     match ip.payload_ip_number() {
         IpNumber::TCP => tcp(payload, ip.source_addr(), ip.destination_addr()),
+        _ if layer.tunnels == MAX_TUNNELS => Some(Parsed::Other),
+        IpNumber::IPV4 | IpNumber::IPV6 => self::ip(payload.unwrapped(0)?),
+        IpNumber::UDP => udp(payload),
         _ => Some(Parsed::Other),
     }
+}
+
+fn udp(layer: Layer<'_>) -> Option<Parsed<'_>> {
+    const TUNNEL_HEADER_BYTES: usize = 8;
+    const HAS_VXLAN_ID: u8 = 0x08;
+    const BRIDGED_ETHERNET: EtherType = EtherType(0x6558);
+
+    let port = UdpHeaderSlice::from_slice(layer.data)
+        .ok()?
+        .destination_port();
+    let tunnel = layer.after(UdpHeader::LEN)?;
+    if tunnel.len < TUNNEL_HEADER_BYTES {
+        return Some(Parsed::Other);
+    }
+
+    if VXLAN_PORTS.contains(&port) && tunnel.data.first()? & HAS_VXLAN_ID != 0 {
+        return ethernet(tunnel.unwrapped(TUNNEL_HEADER_BYTES)?);
+    }
+
+    // Geneve begins with two bits for its version, 0, and six for the words of its options.
+    if port == GENEVE_PORT
+        && let words @ ..64 = usize::from(*tunnel.data.first()?)
+    {
+        let content = tunnel.unwrapped(TUNNEL_HEADER_BYTES + 4 * words)?;
+        return match tunnel.ether_type(2)? {
+            BRIDGED_ETHERNET => ethernet(content),
+            kind => ether_payload(kind, content),
+        };
+    }
+
+    Some(Parsed::Other)
 }
 
 fn tcp(layer: Layer<'_>, source: IpAddr, destination: IpAddr) -> Option<Parsed<'_>> {

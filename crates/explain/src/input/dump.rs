@@ -3,6 +3,10 @@
 //! The parser checks the offsets and the text column against the hex data. A dump with a missing
 //! row or an unsupported layout is therefore rejected instead of misread.
 
+mod stream;
+
+pub(super) use stream::{Turn, turns};
+
 use super::{ParseError, hex};
 
 /// The maximum number of bytes that `*` lines, which stand for repeated rows, may add to a hex
@@ -13,6 +17,8 @@ const MAX_ROW_LEN: usize = 2048;
 /// The number of digits in the offset column of `od` (octal or decimal) and of plain `hexdump`
 /// (hexadecimal).
 const OD_OFFSET_WIDTH: usize = 7;
+
+const GAP: &str = "the offset does not match the number of bytes before it";
 
 /// Consecutive rows of a hex dump. A new block starts wherever the offset returns to 0.
 pub(super) struct Block<'a> {
@@ -278,7 +284,6 @@ impl<'a> Parser<'a> {
     }
 
     fn append(&mut self, offset: usize, data: &[u8]) -> Result<(), &'static str> {
-        const GAP: &str = "the offset does not match the number of bytes before it";
         let block = self.blocks.last_mut().ok_or(GAP)?;
         let position = offset.checked_sub(block.first_offset).ok_or(GAP)?;
         if std::mem::take(&mut self.is_repeating) {

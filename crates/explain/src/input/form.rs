@@ -4,12 +4,15 @@ use klamm_protocol::records::BatchHeader;
 
 use crate::log::IndexKind;
 
+/// The magic number of gzip, and its only compression method.
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b, 8];
+
 /// An input format: protocol frames, a packet capture, or a file from a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Form {
     /// A sequence of requests or responses, or a bare message body.
     Frames,
-    /// A packet capture in libpcap's format.
+    /// A packet capture in libpcap's format, or any gzipped capture.
     Pcap,
     /// A packet capture in pcapng, Wireshark's default format.
     Pcapng,
@@ -72,11 +75,12 @@ impl Form {
 
     /// Detects the format from the first [`START_BYTES`] bytes and the file name.
     ///
-    /// Checks for a capture's magic number, then a Kafka file name, then a record batch header. The
-    /// default is [`Form::Frames`].
+    /// Checks for a capture's magic number, then a Kafka file name, then gzip's magic number,
+    /// and then a record batch header. The default is [`Form::Frames`].
     pub fn tell(start: &[u8], name: Option<&str>) -> Self {
         capture(start)
             .or_else(|| name.and_then(named))
+            .or_else(|| start.starts_with(GZIP_MAGIC).then_some(Self::Pcap))
             .unwrap_or(if is_batch(start) {
                 Self::Log
             } else {

@@ -10,9 +10,26 @@ use super::{InputError, base64, dump, hex, literal, packets};
 pub struct Parsed {
     /// The bytes to decode.
     pub bytes: Vec<u8>,
-    /// Whether the text was a hex dump of several network packets. If so, `bytes` is a pcap file
-    /// that contains them.
-    pub is_packets: bool,
+    /// What the text showed.
+    pub origin: Origin,
+}
+
+/// What the text of an input shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The bytes themselves.
+    Bytes,
+    /// Several network packets. The bytes are a pcap file that contains them.
+    Packets,
+    /// Both directions of a TCP stream. The bytes are a pcap file without real addresses or times.
+    Stream,
+}
+
+impl Origin {
+    /// Whether the text was converted to a pcap file.
+    pub fn is_capture(self) -> bool {
+        self != Self::Bytes
+    }
 }
 
 /// The reason why a text could not be parsed as bytes.
@@ -45,14 +62,17 @@ pub enum ParseError {
 
 /// Parses plain hex, a hex dump with offsets, or a byte array or string literal from source code.
 ///
-/// A hex dump of one network packet yields its TCP payload. A dump of several packets yields a pcap
-/// file.
+/// A hex dump of one network packet yields its TCP payload. A dump of several packets, or of both
+/// directions of a TCP stream, yields a pcap file.
 pub fn parse(text: &str) -> Result<Parsed, ParseError> {
     if text.contains('\r') && !text.contains('\n') {
         return parse(&text.replace('\r', "\n"));
     }
     let bytes = if dump::is_dump(text) {
-        return packets::extract(dump::parse(text)?);
+        return match dump::turns(text) {
+            Some(turns) => Ok(packets::from_stream(&turns?)),
+            None => packets::extract(dump::parse(text)?),
+        };
     } else if literal::is_string(text) {
         literal::string(text)?
     } else if text.contains(literal::OPENERS) {
@@ -108,7 +128,7 @@ impl Parsed {
     pub(super) fn plain(bytes: Vec<u8>) -> Self {
         Self {
             bytes,
-            is_packets: false,
+            origin: Origin::Bytes,
         }
     }
 }

@@ -3,6 +3,7 @@ mod printer;
 mod progress;
 
 use klamm_explain::capture::{Capture, FileError, Filter, Options};
+use klamm_explain::input::Origin;
 
 use crate::connect::block_on;
 use crate::ui::errors::Problem;
@@ -36,6 +37,11 @@ impl Explain<'_> {
             filter,
             keeps_bytes: printer.needs_bytes(),
         });
+        if source.origin == Some(Origin::Stream) {
+            self.out
+                .note("a followed stream has no addresses or times; the output has placeholders");
+        }
+
         let name = source.name().to_owned();
         let progress = Progress::new(self.out, source.length(), printer.lists());
         // Check for signals between chunks, so that an interrupted run still prints its summary.
@@ -65,7 +71,7 @@ impl Explain<'_> {
         let (summary, end) = capture.finish(is_read, |event| printer.event(event));
         // Print no summary if the input is not a capture.
         if let (Outcome::Broken(error), _) | (_, Err(error)) = (&outcome, &end)
-            && *error == FileError::NoCapture
+            && matches!(error, FileError::NoCapture | FileError::NoCaptureInGzip)
         {
             return Err(broken(&name, error).into());
         }
@@ -120,13 +126,16 @@ impl Explain<'_> {
 
 fn broken(name: &str, error: &FileError) -> Problem {
     let problem = match error {
-        FileError::NoCapture => Problem::misuse(format!("{name} is not a packet capture")),
+        FileError::NoCapture | FileError::NoCaptureInGzip => {
+            Problem::misuse(format!("{name} is not a packet capture"))
+        }
         _ => Problem::failure(format!("{name} is truncated or corrupt")),
     };
     let problem = problem.because(error.to_string());
     match error {
         FileError::NoCapture => problem.next("capture with tcpdump -w FILE, or remove --as"),
-        FileError::Cut { .. } => problem.next(
+        FileError::NoCaptureInGzip => problem.next("decompress the file, and decode the result"),
+        FileError::Cut { .. } | FileError::Gzip => problem.next(
             "earlier packets are shown; check whether the capture tool was killed or the \
              disk is full",
         ),

@@ -2,7 +2,7 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
-use klamm_explain::input::{self, Form, Parsed, START_BYTES};
+use klamm_explain::input::{self, Form, Origin, Parsed, START_BYTES};
 
 use crate::ui::errors::Problem;
 use crate::ui::input::{limited, too_long};
@@ -27,8 +27,8 @@ pub(super) struct Source {
     start: Cursor<Vec<u8>>,
     rest: Box<dyn Read + Send>,
     length: Option<u64>,
-    /// Whether the input was a hex dump of network packets that has been converted to pcap format.
-    pub(super) is_packets: bool,
+    /// What the input showed, if it was text that has been converted to bytes.
+    pub(super) origin: Option<Origin>,
 }
 
 /// Opens the input of `--hex`, `--base64` or `--file`.
@@ -93,7 +93,7 @@ impl Source {
 
     fn parsed(name: &str, path: Option<&Path>, parsed: Parsed) -> Result<Self, Problem> {
         Ok(Self {
-            is_packets: parsed.is_packets,
+            origin: Some(parsed.origin),
             ..Self::new(name, path, Cursor::new(parsed.bytes))?
         })
     }
@@ -143,7 +143,7 @@ impl Source {
             start: Cursor::new(start),
             rest: Box::new(from),
             length: None,
-            is_packets: false,
+            origin: None,
         })
     }
 
@@ -239,7 +239,7 @@ mod tests {
             start: Cursor::default(),
             rest: Box::new(Unread),
             length: Some(MAX_BYTES + 1),
-            is_packets: false,
+            origin: None,
         };
         assert!(source.read_all().is_err());
     }

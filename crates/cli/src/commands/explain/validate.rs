@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use klamm_explain::input::Form;
+use klamm_explain::input::{Form, Origin};
 
 use crate::ui::errors::Problem;
 
@@ -58,7 +58,7 @@ impl Explain<'_> {
             (_, Form::Frames) if !names_message && self.for_logs().is_some() => Form::Log,
             (_, detected) => detected,
         };
-        if source.is_packets && form != Form::Pcap {
+        if source.origin.is_some_and(Origin::is_capture) && form != Form::Pcap {
             return Err(Problem::misuse(format!(
                 "{} is a dump of several network packets",
                 source.name()

@@ -1,6 +1,11 @@
 //! Tests of capture file formats, link layers and IP variants.
 
+use std::io::Write;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use klamm_explain::capture::{FileError, Message};
+use klamm_explain::input::{self, Form, Origin};
 
 use super::build::{Segment, add_packet, conversations, pcap, pcap_header};
 use super::{Read, read, read_in_steps};
@@ -72,6 +77,218 @@ fn supported_link_layers_decode_to_the_same_messages() {
     add_packet(&mut file, 0, b"anything");
     let packets = read(&file).summary.packets;
     assert_eq!((packets.other, packets.unknown_link), (1, Some(147)));
+}
+
+/// An IPv4 packet between two nodes.
+fn between_nodes(protocol: u8, payload: &[u8]) -> Vec<u8> {
+    let len = (20 + payload.len() as u16).to_be_bytes();
+    let rest = [
+        0, 0, 0x40, 0, 64, protocol, 0, 0, 192, 0, 2, 1, 192, 0, 2, 2,
+    ];
+    [&[0x45, 0][..], &len, &rest, payload].concat()
+}
+
+fn in_udp(port: u16, header: &[u8], content: &[u8]) -> Vec<u8> {
+    let len = (8 + header.len() + content.len()) as u16;
+    let udp = [50_000, port, len, 0].map(u16::to_be_bytes).concat();
+    between_nodes(17, &[&udp, header, content].concat())
+}
+
+const VXLAN: &[u8] = &[8, 0, 0, 0, 0, 0, 1, 0];
+
+/// Encodes a segment in each supported tunnel.
+const TUNNELS: [fn(&Segment) -> Vec<u8>; 7] = [
+    |segment| in_udp(4789, VXLAN, &segment.ethernet()),
+    |segment| in_udp(8472, VXLAN, &segment.ethernet()),
+    // Geneve, with an option around Ethernet, and without one around IP.
+    |segment| {
+        let header = [1, 0, 0x65, 0x58, 0, 0, 1, 0, 1, 2, 3, 0];
+        in_udp(6081, &header, &segment.ethernet())
+    },
+    |segment| in_udp(6081, &[0, 0, 8, 0, 0, 0, 1, 0], &segment.ipv4()),
+    |segment| between_nodes(4, &segment.ipv4()),
+    |segment| between_nodes(41, &segment.ipv6()),
+    // A traffic mirror of a node that uses IP-in-IP.
+    |segment| {
+        let mirrored = between_nodes(4, &segment.ipv4());
+        in_udp(4789, VXLAN, &[&[0; 12][..], &[8, 0], &mirrored].concat())
+    },
+];
+
+#[test]
+fn tunnels_decode_to_the_same_messages() {
+    for (index, tunnel) in TUNNELS.into_iter().enumerate() {
+        assert_link(&format!("tunnel {index}"), 101, tunnel);
+    }
+}
+
+#[test]
+fn capture_of_both_ends_of_a_tunnel_has_each_message_once() {
+    let mut file = pcap_header(101);
+    for (index, segment) in segments().iter().enumerate() {
+        add_packet(&mut file, index as u32, &segment.ipv4());
+        add_packet(&mut file, index as u32, &TUNNELS[0](segment));
+    }
+
+    assert_same(&read(&file), "inside and outside of VXLAN");
+}
+
+#[test]
+fn deeply_nested_tunnel_is_not_unwrapped() {
+    let nested = (0..3_000).fold(segments()[0].ipv4(), |inner, _| between_nodes(4, &inner));
+    let mut file = pcap_header(101);
+    add_packet(&mut file, 0, &nested);
+
+    assert_eq!(read(&file).summary.packets.other, 1);
+}
+
+#[test]
+fn decoding_a_corrupt_or_truncated_tunnel_never_panics() {
+    let seed = seed();
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let segments = segments();
+    for _ in 0..200 * instances() {
+        let mut file = pcap_header(101);
+        for segment in &segments {
+            let mut packet = TUNNELS[rng.usize(..TUNNELS.len())](segment);
+            let at = rng.usize(..packet.len());
+            match rng.u8(..8) {
+                0 => packet.truncate(at),
+                1 | 2 => packet[at] = rng.u8(..) >> rng.u8(..8),
+                _ => {}
+            }
+            add_packet(&mut file, 0, &packet);
+        }
+
+        let shown = read(&file);
+        assert_eq!(shown.end, Ok(()), "KLAMM_SEED={seed}");
+        assert_eq!(shown.summary.packets.all, segments.len() as u64);
+    }
+}
+
+fn gzip(content: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(content).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn gzipped_capture_decodes_to_the_same_result() {
+    // The first file exceeds the buffer of the decompressor.
+    for plain in [
+        pcap(&conversations(3, 150, 100)),
+        pcapng(Order(false), 6, 1_000_000),
+    ] {
+        let expected = read_in_steps(&plain, plain.len(), Default::default());
+        let (start, end) = plain.split_at(100);
+
+        for file in [gzip(&plain), [gzip(start), gzip(end)].concat()] {
+            assert_eq!(Form::tell(&file, Some("kafka.pcap.gz")), Form::Pcap);
+            for step in [1, 100, file.len()] {
+                assert_eq!(read_in_steps(&file, step, Default::default()), expected);
+            }
+        }
+    }
+}
+
+#[test]
+fn damaged_gzip_file_is_an_error_after_its_readable_messages() {
+    let file = gzip(&pcap(&segments()));
+    for len in 1..file.len() {
+        assert_eq!(read(&file[..len]).end, Err(FileError::Gzip), "{len} bytes");
+    }
+    assert_eq!(read(&file[..file.len() - 4]).messages.len(), 16);
+
+    for at in 0..file.len() {
+        let mut changed = file.clone();
+        changed[at] ^= 0x10;
+        let shown = read(&changed);
+        assert!(
+            shown.end.is_err() || shown.messages.len() == 16,
+            "byte {at}"
+        );
+    }
+
+    let text = read(&gzip(b"some other file"));
+    assert_eq!(text.end, Err(FileError::NoCaptureInGzip));
+}
+
+/// Prints one connection as Wireshark's "Follow TCP Stream" does.
+fn followed(segments: &[Segment], indentation: &str) -> String {
+    let mut dump = String::new();
+    let mut offsets = [0; 2];
+    for segment in segments {
+        let offset = &mut offsets[usize::from(segment.is_from_client)];
+        let indentation = if segment.is_from_client {
+            ""
+        } else {
+            indentation
+        };
+        for row in segment.data.chunks(16) {
+            let (left, right) = row.split_at(row.len().min(8));
+            let hex =
+                |half: &[u8]| String::from_iter(half.iter().map(|byte| format!("{byte:02x} ")));
+            let text = |half: &[u8]| {
+                let shown = |byte: &u8| {
+                    if byte.is_ascii_graphic() {
+                        char::from(*byte)
+                    } else {
+                        '.'
+                    }
+                };
+                String::from_iter(half.iter().map(shown))
+            };
+            dump += &format!(
+                "{indentation}{offset:08X}  {:24} {:24}",
+                hex(left),
+                hex(right)
+            );
+            dump += &format!("  {} {}\n", text(left), text(right));
+            *offset += row.len();
+        }
+    }
+    dump
+}
+
+#[test]
+fn followed_tcp_stream_decodes_to_the_same_messages() {
+    let segments = conversations(1, 12, 100);
+    let expected = read(&pcap(&segments));
+    let rule = "=".repeat(67);
+    let heading = "Follow: tcp,hex\nFilter: tcp.stream eq 0\nNode 0: 10.0.0.1:40000";
+    let tshark = format!("\n{rule}\n{heading}\n{}{rule}\n", followed(&segments, "\t"));
+
+    for dump in [followed(&segments, "    "), tshark] {
+        let parsed = input::parse(&dump).unwrap();
+        let shown = read(&parsed.bytes);
+
+        assert_eq!(parsed.origin, Origin::Stream);
+        assert_eq!(shown.said(), expected.said(), "{dump}");
+        assert_eq!(shown.findings, []);
+    }
+}
+
+#[test]
+fn followed_tcp_stream_may_begin_with_a_response() {
+    let mut segments = conversations(1, 4, 1_000);
+    segments.remove(2);
+
+    let shown = read(&input::parse(&followed(&segments, "    ")).unwrap().bytes);
+
+    let answers = shown.messages.iter().filter_map(|message| message.answers);
+    assert_eq!(Vec::from_iter(answers), [1, 3, 5]);
+}
+
+#[test]
+fn followed_tcp_stream_with_a_missing_row_is_rejected() {
+    let dump = followed(&conversations(1, 4, 1_000), "    ");
+    let mut rows = Vec::from_iter(dump.lines());
+    rows.remove(rows.len() - 2);
+
+    let error = input::parse(&rows.join("\n")).unwrap_err().to_string();
+
+    let expected = format!("line {} of the hex dump: the offset does not", rows.len());
+    assert!(error.starts_with(&expected), "{error}");
 }
 
 /// Padding, an offloaded length, fragments, other protocols.

@@ -77,7 +77,7 @@ impl DecodeRequest {
 
     fn from_parsed(parsed: Parsed, pairs: &FormFields) -> Result<Self, String> {
         let request = Self::new(parsed.bytes.into(), pairs)?;
-        if parsed.is_packets && request.ask.form != Some(Form::Pcap) {
+        if parsed.origin.is_capture() && request.ask.form != Some(Form::Pcap) {
             let next = "Let klamm detect the input type, or paste a single packet.";
             return Err(problem(
                 "The text is a dump of several network packets",
