@@ -44,6 +44,8 @@ pub(super) struct Conversation {
     /// The connection's number in order of appearance in the capture, starting at 1.
     pub(super) id: usize,
     pub(super) carries: Carries,
+    /// Whether only the header of the unfinished first request suggests that this is Kafka.
+    is_tentative: bool,
     /// Which side sends the requests, once it is known.
     pub(super) client: Option<Side>,
     incoming: [Incoming; 2],
@@ -263,6 +265,20 @@ impl Conversation {
             self.carries = Carries::Tls;
         } else if self.undecided > MAX_UNDECIDED_BYTES {
             self.carries = Carries::Other;
+        }
+    }
+
+    /// Classifies a connection whose first header was mistaken for a Kafka request.
+    fn reject(&mut self, shared: &mut Shared) {
+        self.carries = Carries::Other;
+        self.waiting.clear();
+        self.discard_frames(shared);
+    }
+
+    /// Returns the bytes of incomplete frames to the memory budget.
+    fn discard_frames(&mut self, shared: &mut Shared) {
+        for incoming in &mut self.incoming {
+            shared.forget(incoming.frame.take().and_then(|frame| frame.kept));
         }
     }
 

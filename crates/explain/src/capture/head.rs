@@ -92,6 +92,28 @@ impl ResponseHead {
     }
 }
 
+/// Whether the first frame of a connection, whose header is plausible, shows it to carry Kafka.
+///
+/// Other protocols have a size prefix too. The login of ZooKeeper reads as Produce v0, and that of
+/// PostgreSQL as Metadata v0. `is_complete` is false if the capture lacks a part of the frame.
+pub(super) fn opens_kafka_connection(api: ApiVersion, scan: &Scan, is_complete: bool) -> bool {
+    // Two bytes of ZooKeeper's last transaction id can read as a client ID.
+    const MIN_PRODUCE_V0_ID_BYTES: usize = 3;
+
+    let client_id = scan.findings.client_id.as_deref().unwrap_or_default();
+    let is_unprintable = |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER;
+    let is_named = !client_id.is_empty() && !client_id.contains(is_unprintable);
+
+    // The body of a removed version has no schema, so only the client ID is evidence.
+    if is_removed(api) {
+        let is_zeros = api.key == ApiKey::PRODUCE && api.version == 0;
+        return is_named && (!is_zeros || client_id.len() >= MIN_PRODUCE_V0_ID_BYTES);
+    }
+
+    let fits_schema = scan.progress == Progress::Done { left_over: 0 };
+    is_named || fits_schema || !is_complete || api.key == ApiKey::API_VERSIONS
+}
+
 /// Finds the byte position of the first request in data that may start mid-frame.
 pub(super) fn find_request(bytes: &[u8]) -> Option<usize> {
     (0..bytes.len()).find(|at| begins_request(&bytes[*at..]))

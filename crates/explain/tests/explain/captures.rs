@@ -5,6 +5,7 @@ mod conversations;
 mod cuts;
 mod damage;
 mod forms;
+mod protocols;
 mod real;
 mod recorded;
 mod versions;

@@ -155,6 +155,15 @@ impl Conversation {
             kept,
             ..
         } = frame;
+
+        if std::mem::take(&mut self.is_tentative)
+            && let Some(api) = message.api
+            && !head::opens_kafka_connection(api, &incoming.scan, message.missing == 0)
+        {
+            shared.forget(kept);
+            return self.reject(shared);
+        }
+
         message.number = shared.next_number();
         self.messages += 1;
         if plan.is_some() {

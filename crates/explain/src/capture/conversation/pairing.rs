@@ -61,6 +61,7 @@ impl Conversation {
             self.carries = Carries::Other;
             return;
         }
+        self.is_tentative = self.carries != Carries::Kafka;
         self.carries = Carries::Kafka;
         self.client = Some(from);
         self.tokens.requested(head.api);
@@ -90,6 +91,11 @@ impl Conversation {
         shared: &mut Shared,
         sink: &mut dyn FnMut(Event),
     ) {
+        // A broker sends nothing before it has read the whole request.
+        if self.is_tentative {
+            return self.reject(shared);
+        }
+
         let mut head = [0; head::RESPONSE];
         head.copy_from_slice(&bytes[..head::RESPONSE]);
         let head = ResponseHead::parse(&head);
