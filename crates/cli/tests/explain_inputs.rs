@@ -1,3 +1,4 @@
+use crate::explain::CAPTURE;
 use crate::explain_flags::log_of;
 use crate::support::{file, klamm, klamm_with_input};
 
@@ -69,4 +70,25 @@ async fn endless_log_file_is_rejected_at_the_size_limit() {
     let finished = klamm("explain --file /dev/zero --as log").await;
     assert_eq!(finished.code, Some(1), "{finished}");
     assert!(finished.stderr.contains("more than 2 GiB"), "{finished}");
+}
+
+#[tokio::test]
+async fn file_without_kafka_messages_fails_with_its_cause() {
+    let capture = std::fs::read(CAPTURE).expect("failed to read the pcap fixture");
+    let netmon = [&b"GMBU\0\x02\x01\0"[..], &[0; 100]].concat();
+    let path = file("explain-other-format", "");
+    for (bytes, flags, message) in [
+        (&netmon[..], "", "has an unknown format"),
+        (&netmon, "--output html", "has an unknown format"),
+        (&netmon, "--as frames", "If the input is a response"),
+        (&capture[..24], "", "cause: the capture has no packets"),
+        (&capture, "--port 1 --messages", "other ports: 237 packets"),
+    ] {
+        std::fs::write(&*path, bytes).expect("failed to write the input file");
+
+        let finished = klamm(&format!("explain --file {} {flags}", path.display())).await;
+
+        assert_eq!(finished.code, Some(1), "{finished}");
+        assert!(finished.stderr.contains(message), "{finished}");
+    }
 }

@@ -9,6 +9,7 @@
 //! `pcap-parser` pull their input, so this crate splits the pushed chunks into blocks itself.
 
 mod connection;
+mod connections;
 mod conversation;
 mod file;
 mod filter;
@@ -23,31 +24,21 @@ mod summary;
 mod tcp;
 mod tokens;
 
-use core::net::SocketAddr;
-use std::collections::BTreeMap;
-
 pub(crate) use head::RequestHead;
 pub(crate) use packet::sniff_tcp;
 pub(crate) use tokens::Tokens;
 
+pub use connections::MAX_OPEN_CONNECTIONS;
 pub use conversation::{Carries, Totals};
 pub use file::FileError;
 pub use filter::Filter;
 pub use message::{Fault, Finding, Kind, Message, What};
 pub use statistics::{ApiCounts, Counts, Latency};
-pub use summary::{ConnectionSummary, Packets, Summary};
+pub use summary::{ConnectionSummary, Packets, Summary, Unlisted};
 
-use connection::Connection;
+use connections::Connections;
 use file::File;
 use gzip::Compression;
-use packet::{Parsed, Segment};
-use shared::Shared;
-use tcp::Side;
-
-/// The maximum number of tracked connections.
-const MAX_CONNECTIONS: usize = 50_000;
-/// The limit for out-of-order data buffered across all connections.
-const MAX_HELD_BYTES: usize = 128 << 20;
 
 /// A packet capture timestamp, in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,37 +81,13 @@ pub struct Capture {
     rest: Connections,
 }
 
-/// The state of all TCP connections in a capture. It is separate from the file reader, so that it
-/// can be mutated while a packet borrows the reader's buffer.
-#[derive(Debug)]
-struct Connections {
-    port: Option<u16>,
-    connections: Vec<Connection>,
-    /// Maps a sorted pair of socket addresses to the latest connection between them, as an index
-    /// into `connections`.
-    latest: BTreeMap<(SocketAddr, SocketAddr), usize>,
-    /// The addresses and connection index of the previous TCP segment, cached to avoid a lookup.
-    last: Option<((SocketAddr, SocketAddr), usize)>,
-    shared: Shared,
-    packets: Packets,
-    held_bytes: usize,
-}
-
 impl Capture {
     /// Creates a reader at the start of a file.
     pub fn new(options: Options) -> Self {
         Self {
             compression: Compression::default(),
             file: File::default(),
-            rest: Connections {
-                port: options.port,
-                connections: Vec::new(),
-                latest: BTreeMap::new(),
-                last: None,
-                shared: Shared::new(options.filter, options.keeps_bytes),
-                packets: Packets::default(),
-                held_bytes: 0,
-            },
+            rest: Connections::new(options),
         }
     }
 
@@ -161,122 +128,5 @@ impl Capture {
             false => Ok(()),
         };
         (rest.finish(file.dropped, &mut sink), end)
-    }
-}
-
-impl Connections {
-    fn packet(&mut self, packet: &file::Packet<'_>, sink: &mut dyn FnMut(Event)) {
-        let (packets, time) = (&mut self.packets, packet.time);
-        packets.all += 1;
-        if packets.first.is_none() {
-            packets.first = Some(time);
-            self.shared.start = time;
-            sink(Event::Start(time));
-        }
-        packets.last = packets.last.max(Some(time));
-        match packet::parse(packet) {
-            Parsed::Tcp(segment) => {
-                packets.tcp += 1;
-                self.segment(&segment, time, sink);
-            }
-            Parsed::Fragment => packets.fragments += 1,
-            Parsed::Cut => packets.cut += 1,
-            Parsed::Other => packets.other += 1,
-            Parsed::UnknownLink => {
-                packets.unknown_link.get_or_insert(packet.link_type);
-                packets.other += 1;
-            }
-        }
-    }
-
-    fn segment(&mut self, segment: &Segment<'_>, time: Time, sink: &mut dyn FnMut(Event)) {
-        let (source, destination) = (segment.source, segment.destination);
-        if let Some(port) = self.port
-            && source.port() != port
-            && destination.port() != port
-        {
-            self.packets.filtered += 1;
-            return;
-        }
-        let from = if source <= destination {
-            Side::A
-        } else {
-            Side::B
-        };
-        let ends = match from {
-            Side::A => (source, destination),
-            Side::B => (destination, source),
-        };
-        let known = match self.last {
-            Some((last, index)) if last == ends => Some(index),
-            _ => self.latest.get(&ends).copied(),
-        };
-        let known = known.filter(|index| !self.connections[*index].is_another(from, segment));
-        let index = match known {
-            Some(index) => index,
-            None if segment.reset && segment.len == 0 => return,
-            None => {
-                let Some(index) = self.open(ends, from, segment, time, sink) else {
-                    return;
-                };
-                index
-            }
-        };
-        self.last = Some((ends, index));
-        let connection = &mut self.connections[index];
-        let before = connection.held_bytes();
-        let room = MAX_HELD_BYTES.saturating_sub(self.held_bytes - before);
-        connection.segment(from, segment, time, room, &mut self.shared, sink);
-        self.held_bytes = self.held_bytes - before + connection.held_bytes();
-    }
-
-    /// Starts tracking a connection, and finishes any previous one between the same addresses.
-    /// Returns the new connection's index, or `None` if the connection limit is reached.
-    fn open(
-        &mut self,
-        ends: (SocketAddr, SocketAddr),
-        from: Side,
-        segment: &Segment<'_>,
-        time: Time,
-        sink: &mut dyn FnMut(Event),
-    ) -> Option<usize> {
-        if let Some(index) = self.latest.get(&ends) {
-            let connection = &mut self.connections[*index];
-            self.held_bytes -= connection.held_bytes();
-            connection.finish(time, &mut self.shared, sink);
-        }
-        let index = self.connections.len();
-        if index >= MAX_CONNECTIONS {
-            self.packets.too_many += 1;
-            return None;
-        }
-        let client = match self.port {
-            Some(port) if ends.1.port() == port => Some(Side::A),
-            Some(_) => Some(Side::B),
-            None if segment.syn && segment.ack.is_none() => Some(from),
-            None if segment.syn => Some(from.other()),
-            None => None,
-        };
-        let connection = Connection::new(index + 1, ends, client, segment.syn, time);
-        self.connections.push(connection);
-        self.latest.insert(ends, index);
-        Some(index)
-    }
-
-    fn finish(mut self, dropped: u64, sink: &mut dyn FnMut(Event)) -> Summary {
-        self.packets.dropped = dropped;
-        let end = self.packets.last.unwrap_or_default();
-        for connection in &mut self.connections {
-            connection.finish(end, &mut self.shared, sink);
-        }
-        Summary {
-            packets: self.packets,
-            messages: self.shared.messages(),
-            connections: self
-                .connections
-                .into_iter()
-                .map(Connection::into_summary)
-                .collect(),
-        }
     }
 }

@@ -184,15 +184,31 @@ pub fn with_size(message: &[u8]) -> Bytes {
     [&size.to_be_bytes()[..], message].concat().into()
 }
 
-/// Whether `bytes` appears to be a message without its 4-byte size prefix. This is the case if it
-/// does not split into complete frames, but is exactly one header and body, or a SASL token.
-fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options) -> bool {
-    let is_whole = |frame: StreamFrame| {
+/// Whether input in no other known format may be frames, even if they are malformed or truncated.
+pub fn may_be_frames(bytes: &Bytes) -> bool {
+    let Some(head) = bytes.first_chunk().map(RequestHead::parse) else {
+        // A few bytes show no format, and may be a truncated frame.
+        return true;
+    };
+
+    head.is_possible_with_usual_size()
+        || is_framed(bytes)
+        || lacks_size(bytes, None, &Options::default())
+}
+
+/// Whether `bytes` splits into complete frames.
+fn is_framed(bytes: &Bytes) -> bool {
+    Frames::new(bytes.clone()).all(|frame| {
         frame.bytes.split_first_chunk().is_some_and(|(size, rest)| {
             !rest.is_empty() && u32::from_be_bytes(*size) as usize == rest.len()
         })
-    };
-    if Frames::new(bytes.clone()).all(is_whole) {
+    })
+}
+
+/// Whether `bytes` appears to be a message without its 4-byte size prefix. This is the case if it
+/// does not split into complete frames, but is exactly one header and body, or a SASL token.
+fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options) -> bool {
+    if is_framed(bytes) {
         return false;
     }
     if response_to.is_none() && resembles_sasl_token(bytes) {

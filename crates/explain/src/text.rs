@@ -14,7 +14,7 @@ pub mod table;
 mod tree;
 mod value;
 
-pub use capture::{finding_line, message_headings, message_line, summary};
+pub use capture::{finding_line, message_headings, message_line, skipped_packets, summary};
 pub use changes::changes;
 pub use errors::{UnknownError, error, errors};
 pub use layout::layout;

@@ -1,5 +1,4 @@
-use core::net::SocketAddr;
-
+use super::connections::Ends;
 use super::conversation::{Carries, Conversation};
 use super::packet::Segment;
 use super::shared::Shared;
@@ -13,7 +12,9 @@ const MAX_FINDINGS: usize = 20;
 /// A TCP connection and its Kafka protocol state.
 #[derive(Debug)]
 pub(super) struct Connection {
-    ends: (SocketAddr, SocketAddr),
+    pub(super) ends: Ends,
+    pub(super) packets: u64,
+    sides: [SideState; 2],
     flow: Flow,
     conversation: Conversation,
     /// The number of captured bytes from each side.
@@ -22,7 +23,15 @@ pub(super) struct Connection {
     last: Time,
     findings: Vec<Finding>,
     more_findings: u64,
-    is_finished: bool,
+}
+
+/// What the capture has shown of one side of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SideState {
+    /// A capture may have only one direction.
+    Unseen,
+    Open,
+    Closed,
 }
 
 struct Receiver<'a> {
@@ -48,13 +57,15 @@ impl Receive for Receiver<'_> {
 impl Connection {
     pub(super) fn new(
         id: usize,
-        ends: (SocketAddr, SocketAddr),
+        ends: Ends,
         client: Option<Side>,
         is_whole: bool,
         time: Time,
     ) -> Self {
         Self {
             ends,
+            packets: 0,
+            sides: [SideState::Unseen; 2],
             flow: Flow::default(),
             conversation: Conversation::new(id, client, is_whole),
             bytes: [0; 2],
@@ -62,8 +73,20 @@ impl Connection {
             last: time,
             findings: Vec::new(),
             more_findings: 0,
-            is_finished: false,
         }
+    }
+
+    pub(super) fn number(&self) -> usize {
+        self.conversation.id
+    }
+
+    /// Whether the connection was reset, or each captured side has sent a FIN.
+    pub(super) fn is_closed(&self) -> bool {
+        !self.sides.contains(&SideState::Open)
+    }
+
+    pub(super) fn is_half_closed(&self) -> bool {
+        self.sides.contains(&SideState::Closed) && !self.is_closed()
     }
 
     pub(super) fn held_bytes(&self) -> usize {
@@ -71,7 +94,7 @@ impl Connection {
     }
 
     pub(super) fn is_another(&self, from: Side, segment: &Segment<'_>) -> bool {
-        self.is_finished || self.flow.is_another(from, segment)
+        self.flow.is_another(from, segment)
     }
 
     pub(super) fn segment(
@@ -83,22 +106,35 @@ impl Connection {
         shared: &mut Shared,
         sink: &mut dyn FnMut(Event),
     ) {
+        self.packets += 1;
         self.last = self.last.max(time);
+        match &mut self.sides[from as usize] {
+            _ if segment.reset => self.sides = [SideState::Closed; 2],
+            side if segment.fin => *side = SideState::Closed,
+            side @ SideState::Unseen => *side = SideState::Open,
+            _ => {}
+        }
+
         self.with(shared, sink, |flow, receiver| {
             flow.segment(from, segment, time, room, receiver);
         });
     }
 
     /// Processes the connection's remaining buffered segments, then reports incomplete frames and
-    /// unanswered requests. Only the first call has an effect.
-    pub(super) fn finish(&mut self, time: Time, shared: &mut Shared, sink: &mut dyn FnMut(Event)) {
-        if std::mem::replace(&mut self.is_finished, true) {
-            return;
-        }
+    /// unanswered requests.
+    pub(super) fn finish(
+        mut self,
+        time: Time,
+        shared: &mut Shared,
+        sink: &mut dyn FnMut(Event),
+    ) -> ConnectionSummary {
         self.with(shared, sink, |flow, receiver| {
             flow.finish(time, receiver);
-            receiver.conversation.finish(time, receiver.sink);
+            receiver
+                .conversation
+                .finish(time, receiver.shared, receiver.sink);
         });
+        self.into_summary()
     }
 
     fn with(
@@ -131,7 +167,7 @@ impl Connection {
         act(&mut self.flow, &mut receiver);
     }
 
-    pub(super) fn into_summary(self) -> ConnectionSummary {
+    fn into_summary(self) -> ConnectionSummary {
         let conversation = self.conversation;
         // Without other evidence, assume that the higher port is the client's.
         let (a, b) = self.ends;

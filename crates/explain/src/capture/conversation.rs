@@ -227,9 +227,9 @@ impl Conversation {
     }
 
     /// Reports incomplete frames and unanswered requests at the end of the connection.
-    pub(super) fn finish(&mut self, time: Time, sink: &mut dyn FnMut(Event)) {
+    pub(super) fn finish(&mut self, time: Time, shared: &mut Shared, sink: &mut dyn FnMut(Event)) {
         for side in Side::BOTH {
-            self.finish_guesses(side, time, sink);
+            self.finish_guesses(side, time, shared, sink);
             let incoming = self.incoming(side);
             let there = match (&incoming.frame, incoming.head_len) {
                 (Some(frame), _) => Some((frame.message.size - frame.left, frame.message.time)),
@@ -247,6 +247,7 @@ impl Conversation {
             }
         }
         self.unanswered(self.waiting.len(), sink);
+        self.discard_frames(shared);
     }
 
     /// Tries to detect the protocol from these bytes.

@@ -65,6 +65,11 @@ impl RequestHead {
             && (0..=MAX_VERSION).contains(&self.api.version)
     }
 
+    /// Whether this could be a request header, and has a size that a broker would accept.
+    pub(crate) fn is_possible_with_usual_size(&self) -> bool {
+        self.is_possible() && self.size <= MAX_LIKELY_BYTES
+    }
+
     /// Whether this is a plausible request header with a known API and version. This strict check
     /// is for protocol detection.
     pub(crate) fn is_likely(&self) -> bool {

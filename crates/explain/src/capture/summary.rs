@@ -16,6 +16,17 @@ pub struct Summary {
     pub messages: u64,
     /// The connections, in order of first appearance.
     pub connections: Vec<ConnectionSummary>,
+    /// The connections that `connections` has no room for.
+    pub unlisted: Unlisted,
+}
+
+/// Closed connections that were decoded, but whose statistics were not kept.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unlisted {
+    /// The number of connections.
+    pub connections: usize,
+    /// The number of them that have missing or malformed Kafka data.
+    pub damaged: usize,
 }
 
 /// The packet counts and time range of a capture.
@@ -29,14 +40,22 @@ pub struct Packets {
     pub fragments: u64,
     /// Packets truncated within their headers.
     pub cut: u64,
-    /// Packets that are not TCP, or that have an unsupported link type.
+    /// Packets that are not TCP, which includes unsupported tunnels.
     pub other: u64,
+    /// Packets that have an unsupported link type.
+    pub on_unknown_link: u64,
     /// The pcap `LINKTYPE_` value of the first packet with an unsupported link type, if any.
     pub unknown_link: Option<u32>,
     /// Packets excluded by the port filter.
     pub filtered: u64,
-    /// Packets ignored because the maximum number of tracked connections was reached.
+    /// Packets ignored because the maximum number of open connections was reached.
     pub too_many: u64,
+    /// Packets of TLS connections.
+    pub tls: u64,
+    /// Packets of connections that carry another protocol.
+    pub other_protocol: u64,
+    /// Packets of connections whose protocol is unknown, for example because they have no data.
+    pub unrecognized: u64,
     /// Packets that the capture tool reported as dropped.
     pub dropped: u64,
     /// The timestamp of the first packet.
@@ -85,13 +104,24 @@ pub struct ConnectionSummary {
 }
 
 impl Summary {
-    /// Whether all Kafka connections are free of missing and malformed data.
+    /// Whether the capture has a Kafka message, no connection was ignored, and all Kafka
+    /// connections are free of missing and malformed data.
     pub fn is_sound(&self) -> bool {
-        let mut connections = self.connections.iter();
-        connections.all(|connection| {
-            connection.carries != Carries::Kafka
-                || connection.totals.lost_bytes == 0
-                    && !connection.findings.iter().any(Finding::is_bad)
-        })
+        self.messages > 0
+            && self.packets.too_many == 0
+            && self.unlisted.damaged == 0
+            && self.connections.iter().all(ConnectionSummary::is_sound)
+    }
+
+    /// The number of connections, including the unlisted ones.
+    pub fn connection_count(&self) -> usize {
+        self.connections.len() + self.unlisted.connections
+    }
+}
+
+impl ConnectionSummary {
+    pub(super) fn is_sound(&self) -> bool {
+        let is_damaged = self.totals.lost_bytes > 0 || self.findings.iter().any(Finding::is_bad);
+        self.carries != Carries::Kafka || !is_damaged
     }
 }

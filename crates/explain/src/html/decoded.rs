@@ -12,7 +12,7 @@ use crate::capture::{self, Capture, Carries, Event};
 use crate::decode::{self, Stream};
 use crate::input::Form;
 use crate::log::{IndexKind, producers};
-use crate::text::title;
+use crate::text::{skipped_packets, title};
 use crate::words::count;
 use crate::{Contents, Direction, Options, Severity, Tree};
 
@@ -147,7 +147,6 @@ impl Renderer {
         });
         let above = std::mem::take(&mut self.html);
         let mut findings = Vec::new();
-        let mut is_bad = false;
         let mut sink = |event| match event {
             Event::Start(_) => {}
             // Render immediately, so that only one message is in memory.
@@ -159,7 +158,6 @@ impl Renderer {
             }
             Event::Message(_) => self.dropped += 1,
             Event::Finding(finding) => {
-                is_bad |= finding.is_bad();
                 if findings.len() < MAX_LINES {
                     findings.push(finding);
                 }
@@ -171,7 +169,15 @@ impl Renderer {
         if let Err(error) = pushed.and(end) {
             self.line(Severity::Stopped, &error.to_string());
         }
-        self.is_sound &= !is_bad;
+        self.is_sound &= summary.is_sound();
+        if summary.messages == 0 || summary.packets.too_many > 0 {
+            let what = match summary.messages {
+                0 => "the capture has no Kafka message",
+                _ => "a part of the capture was not decoded",
+            };
+            let causes = skipped_packets(&summary.packets);
+            self.line(Severity::Stopped, &format!("{what} ({causes})"));
+        }
         self.connections(&summary);
         for finding in findings {
             let severity = if finding.is_bad() {

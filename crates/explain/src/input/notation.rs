@@ -125,7 +125,8 @@ pub fn is_text(start: &[u8]) -> bool {
 }
 
 impl Parsed {
-    pub(super) fn plain(bytes: Vec<u8>) -> Self {
+    /// Bytes that stand for themselves.
+    pub fn plain(bytes: Vec<u8>) -> Self {
         Self {
             bytes,
             origin: Origin::Bytes,

@@ -5,7 +5,8 @@ use klamm_protocol::{ApiKey, ApiVersion, ErrorCode};
 use super::table::{Align, Cell, Style, Table};
 use super::{Look, printable};
 use crate::capture::{
-    ApiCounts, Carries, ConnectionSummary, Finding, Kind, Message, Packets, Summary, Time,
+    ApiCounts, Carries, ConnectionSummary, Finding, Kind, MAX_OPEN_CONNECTIONS, Message, Packets,
+    Summary, Time,
 };
 use crate::catalog::is_removed;
 use crate::time::utc;
@@ -115,6 +116,35 @@ pub fn summary(summary: &Summary, look: Look) -> String {
     out
 }
 
+/// Counts the packets that are in no Kafka connection by their cause, on one line.
+pub fn skipped_packets(packets: &Packets) -> String {
+    if packets.all == 0 {
+        return "the capture has no packets".to_owned();
+    }
+
+    let link = packets.unknown_link.unwrap_or_default();
+    let causes = [
+        (packets.tls, "TLS"),
+        (packets.other_protocol, "another protocol over TCP"),
+        (packets.unrecognized, "TCP without a recognisable request"),
+        (packets.filtered, "other ports"),
+        (packets.other, "not TCP, or an unsupported tunnel"),
+        (
+            packets.on_unknown_link,
+            &format!("unsupported link type {link}"),
+        ),
+        (packets.fragments, "IP fragments"),
+        (packets.cut, "truncated headers"),
+        (packets.too_many, "beyond the limit of open connections"),
+    ];
+    let counts: Vec<_> = causes
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, cause)| format!("{cause}: {}", words::count(count, "packet")))
+        .collect();
+    counts.join("; ")
+}
+
 fn packets(summary: &Summary, look: Look) -> String {
     let Packets {
         all,
@@ -137,7 +167,7 @@ fn packets(summary: &Summary, look: Look) -> String {
             out.push_str(&format!(" from {start}"));
         }
     }
-    let connections = words::count(summary.connections.len(), "connection");
+    let connections = words::count(summary.connection_count(), "connection");
     let messages = words::count(summary.messages, "message");
     out.push_str(&format!("\n{connections}, {messages}\n"));
     let mut note = |count: u64, what: &str| {
@@ -153,7 +183,7 @@ fn packets(summary: &Summary, look: Look) -> String {
     note(cut, " truncated within the headers");
     note(
         too_many,
-        " ignored: the limit of 50000 connections was reached",
+        &format!(" ignored: the limit of {MAX_OPEN_CONNECTIONS} open connections was reached"),
     );
     if let Some(link) = unknown_link {
         let text = format!(
@@ -166,6 +196,13 @@ fn packets(summary: &Summary, look: Look) -> String {
         out.push_str(&format!(
             "{} on other ports\n",
             words::count(filtered, "packet")
+        ));
+    }
+    if summary.unlisted.connections > 0 {
+        out.push_str(&format!(
+            "{} decoded but not listed, {} of them with missing or malformed data\n",
+            words::count(summary.unlisted.connections, "closed connection"),
+            summary.unlisted.damaged,
         ));
     }
     out

@@ -8,6 +8,7 @@ mod forms;
 mod protocols;
 mod real;
 mod recorded;
+mod skipped;
 mod versions;
 
 use klamm_explain::capture::{Capture, Event, FileError, Finding, Message, Options, Summary};

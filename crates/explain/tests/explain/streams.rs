@@ -163,3 +163,30 @@ fn api_versions_response_with_unsupported_version_error_is_decoded_as_v0() {
         }
     }
 }
+
+#[test]
+fn files_in_other_formats_are_not_taken_for_frames() {
+    for magic in [
+        &b"GMBU\0\x02\x01\0"[..],
+        b"\x28\xb5\x2f\xfd",
+        b"\x04\x22\x4d\x18\x64\x40\xa7",
+        b"\xfd7zXZ\0",
+        b"PK\x03\x04",
+        b"snoop\0\0\0",
+        b"\0\0\0\x18ftypmp42",
+        b"",
+    ] {
+        let file = Bytes::from([magic, &[0; 100]].concat());
+        assert!(!decode::may_be_frames(&file), "{magic:?}");
+    }
+
+    let request = smallest_frame(METADATA, Direction::Request).unwrap();
+    let mut response = smallest_frame(METADATA, Direction::Response)
+        .unwrap()
+        .to_vec();
+    response[4] = 0x7f;
+    let truncated = (1..=request.len()).map(|len| request.slice(..len));
+    for frames in truncated.chain([request.slice(4..), response.into(), token(b"\0me\0secret")]) {
+        assert!(decode::may_be_frames(&frames), "{frames:?}");
+    }
+}

@@ -2,8 +2,9 @@ mod chunks;
 mod printer;
 mod progress;
 
-use klamm_explain::capture::{Capture, FileError, Filter, Options};
+use klamm_explain::capture::{Capture, FileError, Filter, MAX_OPEN_CONNECTIONS, Options, Summary};
 use klamm_explain::input::Origin;
+use klamm_explain::text::skipped_packets;
 
 use crate::connect::block_on;
 use crate::ui::errors::Problem;
@@ -85,7 +86,10 @@ impl Explain<'_> {
             _ => match end {
                 Err(error) => broken(&name, &error),
                 Ok(()) if is_sound => return Ok(Exit::Done),
-                Ok(()) => return Ok(Exit::Failed),
+                Ok(()) => match undecoded(&name, &summary) {
+                    Some(problem) => problem,
+                    None => return Ok(Exit::Failed),
+                },
             },
         };
         Err(problem.into())
@@ -122,6 +126,30 @@ impl Explain<'_> {
             nanos: capture.seconds.map(|range| range.0..=range.1),
         })
     }
+}
+
+/// The error for a capture without Kafka messages, or with connections that were ignored.
+fn undecoded(name: &str, summary: &Summary) -> Option<Problem> {
+    let packets = &summary.packets;
+    let (what, next) = if packets.too_many > 0 {
+        (
+            format!("{name} has more than {MAX_OPEN_CONNECTIONS} open connections"),
+            "select fewer with --port, or split the capture with editcap",
+        )
+    } else if summary.messages == 0 {
+        (
+            format!("{name} has no Kafka message"),
+            "capture the packets of a listener without TLS, while a client sends requests",
+        )
+    } else {
+        return None;
+    };
+
+    Some(
+        Problem::failure(what)
+            .because(skipped_packets(packets))
+            .next(next),
+    )
 }
 
 fn broken(name: &str, error: &FileError) -> Problem {

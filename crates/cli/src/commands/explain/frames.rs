@@ -44,13 +44,31 @@ impl Explain<'_> {
     }
 
     /// Reads the whole input as size-prefixed Kafka messages. With `--no-size`, the input lacks the
-    /// 4-byte size prefix, so this prepends one.
+    /// 4-byte size prefix, so this prepends one. Fails for a binary file in an unknown format.
     pub(super) fn read_frames(&self, source: Source) -> Result<Bytes, Problem> {
-        match source.read_all()? {
-            bytes if bytes.is_empty() => Err(no_bytes()),
-            bytes if self.args.no_size => Ok(decode::with_size(&bytes)),
-            bytes => Ok(bytes.into()),
+        let args = self.args;
+        let name = source.name().to_owned();
+        let is_declared =
+            args.form.is_some() || args.request || args.response || args.body_only || args.no_size;
+        let is_guessed = source.origin.is_none() && !is_declared;
+
+        let bytes = Bytes::from(source.read_all()?);
+        if bytes.is_empty() {
+            return Err(no_bytes());
         }
+        if is_guessed && !decode::may_be_frames(&bytes) {
+            return Err(Problem::failure(format!("{name} has an unknown format"))
+                .because("it is not a pcap or pcapng capture, a Kafka log file, or Kafka frames")
+                .next(
+                    "decompress the file, or convert a capture with editcap; to decode it \
+                     regardless, add --as frames",
+                ));
+        }
+
+        Ok(match args.no_size {
+            true => decode::with_size(&bytes),
+            false => bytes,
+        })
     }
 
     /// Returns whether to decode a message body as a request (the default) or as a response

@@ -47,7 +47,7 @@ pub(super) fn open(args: &ExplainArgs, out: &Output) -> Result<Input, Problem> {
                 .because(error.to_string())
                 .next("pass only the base64 text, without quotes or labels")
         })?;
-        return Source::new("--base64", None, Cursor::new(bytes)).map(Input::Source);
+        return Source::parsed("--base64", None, Parsed::plain(bytes)).map(Input::Source);
     }
     let source = match args.file.as_deref().filter(|path| *path != Path::new("-")) {
         None => Source::stdin()?,

@@ -134,10 +134,22 @@ impl Conversation {
 
     /// Ends the search for a response boundary when the connection ends. If unconfirmed candidate
     /// responses remain, accepts the one that starts earliest.
-    pub(super) fn finish_guesses(&mut self, from: Side, time: Time, sink: &mut dyn FnMut(Event)) {
-        let guesses = std::mem::take(&mut self.incoming(from).guesses);
-        if let Some(guess) = guesses.into_iter().min_by_key(|guess| guess.skipped) {
-            self.adopt(from, guess, time, sink);
+    pub(super) fn finish_guesses(
+        &mut self,
+        from: Side,
+        time: Time,
+        shared: &mut Shared,
+        sink: &mut dyn FnMut(Event),
+    ) {
+        let mut guesses = std::mem::take(&mut self.incoming(from).guesses);
+        guesses.sort_by_key(|guess| guess.skipped);
+
+        let mut guesses = guesses.into_iter();
+        if let Some(earliest) = guesses.next() {
+            self.adopt(from, earliest, time, sink);
+        }
+        for other in guesses {
+            shared.forget(other.frame.kept);
         }
     }
 

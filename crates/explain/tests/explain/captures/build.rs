@@ -17,6 +17,7 @@ pub(crate) struct Segment {
 
 pub(crate) const SYN: u8 = 0x02;
 pub(crate) const FIN: u8 = 0x01;
+pub(crate) const RST: u8 = 0x04;
 pub(crate) const ACK: u8 = 0x10;
 pub(crate) const SERVER_PORT: u16 = 9092;
 

@@ -162,7 +162,7 @@ fn non_kafka_connection_in_a_packet_capture_yields_no_messages_or_errors() {
         assert_eq!(shown.summary.connections[0].carries, carries);
         assert_eq!(shown.messages, []);
         assert_eq!(shown.findings, []);
-        assert!(shown.summary.is_sound());
+        assert!(!shown.summary.is_sound());
     }
 }
 

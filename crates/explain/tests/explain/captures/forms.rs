@@ -76,7 +76,10 @@ fn supported_link_layers_decode_to_the_same_messages() {
     let mut file = pcap_header(147);
     add_packet(&mut file, 0, b"anything");
     let packets = read(&file).summary.packets;
-    assert_eq!((packets.other, packets.unknown_link), (1, Some(147)));
+    assert_eq!(
+        (packets.on_unknown_link, packets.unknown_link),
+        (1, Some(147))
+    );
 }
 
 /// An IPv4 packet between two nodes.

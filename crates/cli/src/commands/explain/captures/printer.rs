@@ -178,7 +178,7 @@ impl<'a> Printer<'a> {
                     usize::try_from(summary.messages).unwrap_or(usize::MAX),
                     "message"
                 ),
-                plural(summary.connections.len(), "connection"),
+                plural(summary.connection_count(), "connection"),
             )),
         }
         self.flush();

@@ -72,7 +72,15 @@ impl DecodeRequest {
                 parse_text_file(&bytes).map_err(|error| invalid_text(ANY_NOTATION, error))?;
             return Self::from_parsed(parsed, &query);
         }
-        Self::new(bytes, &query)
+
+        let request = Self::new(bytes, &query)?;
+        let is_guessed = request.ask.form == Some(Form::Frames) && request.ask.api.is_none();
+        if is_guessed && !decode::may_be_frames(&request.bytes) {
+            let cause = "It is not a pcap or pcapng capture, a Kafka log file, or Kafka frames.";
+            let next = "Decompress the file, or convert a capture with editcap.";
+            return Err(problem("The file has an unknown format", cause, next));
+        }
+        Ok(request)
     }
 
     fn from_parsed(parsed: Parsed, pairs: &FormFields) -> Result<Self, String> {
