@@ -112,7 +112,8 @@ async fn leader_history_includes_failovers_from_before_the_latest_metadata_snaps
             "table and HTML page must both contain {text}"
         );
     }
-    assert_eq!(page.matches("<rect").count(), 3);
+    // Two fenced brokers, the partition's three leaders, and the strip of its outage.
+    assert_eq!(page.matches("<rect").count(), 2 + 3 + 1);
     assert!(page.matches("class=\"tick").count() >= 2, "{page}");
     assert!(
         table
@@ -231,6 +232,7 @@ async fn history_rejects_an_invalid_directory_bootstrap_address_or_time_range() 
     let broker = cluster.bootstrap_servers();
     for (flags, code, message) in [
         (String::new(), 2, "--dir"),
+        (String::new(), 2, "--bootstrap-controller"),
         (format!("{dir} {live}"), 2, "cannot be used with"),
         (format!("{dir}/missing"), 2, "failed to list"),
         (format!("{dir}/.."), 2, "no metadata log segments"),

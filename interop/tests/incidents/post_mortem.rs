@@ -84,8 +84,10 @@ pub(crate) fn one_screen_has_each_event_in_order() {
         leaderless 2
         below min ISR 2
         controller change NEW
+        broker unfenced 1
         min ISR restored 1
         unclean election 1
+        broker unfenced 2
         preferred election 1,2"#]]
     .assert_eq(&events);
 

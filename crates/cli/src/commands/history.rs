@@ -3,6 +3,7 @@
 mod args;
 mod axis;
 mod events;
+mod outages;
 mod page;
 mod report;
 mod scope;
@@ -19,6 +20,7 @@ use crate::ui::output::{Output, show};
 
 pub(crate) fn run(args: &HistoryArgs, out: &Output) -> Result<Exit, Problem> {
     let filter = &args.filter;
+    args.require_source()?;
     filter.validate()?;
     let page_file = args.html.as_deref().map(page::open).transpose()?;
     let (history, read_error) = match &args.dir {

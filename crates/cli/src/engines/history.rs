@@ -1,6 +1,7 @@
 //! Reconstructs leader and ISR changes and their causes from the metadata log, which it reads from
 //! a [`directory`] or from a [`live`] controller.
 
+mod brokers;
 mod cause;
 mod change;
 mod collector;
@@ -15,11 +16,12 @@ mod replay;
 mod selection;
 mod summary;
 
+pub(crate) use brokers::BrokerOutage;
 pub(crate) use cause::Cause;
 pub(crate) use change::Change;
 pub(crate) use events::{Event, EventKind};
 pub(crate) use filter::Filter;
-pub(crate) use outages::Outages;
+pub(crate) use outages::{Outages, Period};
 pub(crate) use range::Coverage;
 pub(crate) use replay::History;
 pub(crate) use summary::{ControllerChanges, IsrDepartures, Summary};

@@ -71,6 +71,25 @@ pub(crate) fn segment(class: &str, (from, to): (f64, f64), about: &str, html: &m
     html.element("rect", &attributes, |html| html.leaf("title", &[], about));
 }
 
+/// Renders one time interval between two y coordinates, with a tooltip.
+pub(crate) fn strip(
+    class: &str,
+    (from, to): (f64, f64),
+    (top, bottom): (f64, f64),
+    about: &str,
+    html: &mut Html,
+) {
+    let [x, y, width, height] = [from, top, to - from, bottom - top].map(short);
+    let attributes = [
+        ("class", class),
+        ("x", &*x),
+        ("y", &*y),
+        ("width", &*width),
+        ("height", &*height),
+    ];
+    html.element("rect", &attributes, |html| html.leaf("title", &[], about));
+}
+
 /// Widens an interval on the timeline to the minimum visible width.
 pub(crate) fn widen(from: f64, to: f64) -> (f64, f64) {
     let from = from.min(WIDTH - MIN_WIDTH);

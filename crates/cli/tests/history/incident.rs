@@ -54,7 +54,8 @@ async fn terminal_shows_one_row_for_each_event() {
     let dir = incident().save();
     expect![[r#"
         78 leader changes.
-        Unclean elections: 18 (list with --cause unclean_election)
+        Unclean elections: 18 in orders, payments, __consumer_offsets (list with --cause
+          unclean_election)
         Leaderless time: 20.0s in 18 partition outages of orders, payments,
           __consumer_offsets; the longest was 20.0s (__consumer_offsets-0 from
           2026-03-01T12:02:50Z)
@@ -73,7 +74,9 @@ async fn terminal_shows_one_row_for_each_event() {
         12:02:30.000  controller change    102               (after a gap of 3.0s)
         12:02:50.000  broker fenced        3             18  orders and 2 more
         12:02:50.000  leaderless           3             18  orders and 2 more
+        12:03:00.000  broker unfenced      1              0  (back as a follower)
         12:03:10.000  unclean election     1             18  orders and 2 more
+        12:03:15.000  broker unfenced      3              0  (back as a follower)
         12:03:25.000  min ISR restored     3              9  orders
         12:04:00.000  preferred election   3              6  orders and 2 more
         A pipe or --output plain lists each change.
@@ -93,7 +96,7 @@ async fn limit_counts_events_and_does_not_shrink_them() {
     assert!(screen.contains("showing the latest 3 events"), "{screen}");
     let rows = Vec::from_iter(screen.lines().filter(|line| line.starts_with("12:")));
     expect![[r#"
-        12:03:10.000  unclean election    1             18  orders and 2 more
+        12:03:15.000  broker unfenced     3              0  (back as a follower)
         12:03:25.000  min ISR restored    3              9  orders
         12:04:00.000  preferred election  3              6  orders and 2 more"#]]
     .assert_eq(&rows.join("\n"));
@@ -118,9 +121,11 @@ async fn repeated_failure_of_a_follower_has_a_row_each_time() {
         12:00:00.000  created                          6  a, b, c and 3 more
         12:00:20.000  broker fenced     2              0  (only a follower)
         12:00:20.000  below min ISR     2              6  a, b, c and 3 more
+        12:00:21.000  broker unfenced   2              0  (back as a follower)
         12:00:22.000  min ISR restored  2              6  a, b, c and 3 more
         12:00:23.000  broker fenced     2              0  (only a follower)
         12:00:23.000  below min ISR     2              6  a, b, c and 3 more
+        12:00:24.000  broker unfenced   2              0  (back as a follower)
         12:00:25.000  min ISR restored  2              6  a, b, c and 3 more"#]]
     .assert_eq(&rows.join("\n"));
 }
@@ -250,6 +255,106 @@ async fn timeline_marks_unclean_elections_and_the_time_below_the_min_isr() {
     let tooltip = "below min ISR, 2026-03-01T12:02:00.000Z to 2026-03-01T12:03:25.000Z";
     assert!(page.contains(tooltip), "{page}");
     assert!(page.contains("&lt;script") && !page.contains("<script"));
+}
+
+async fn page(dir: &TempDir, flags: &str) -> String {
+    let path = dir.path().join("history.html");
+    history(&format!(
+        "{} --html {} {flags}",
+        source(dir),
+        path.display()
+    ))
+    .await;
+    fs::read_to_string(path).expect("page should be written")
+}
+
+/// Two followers fail, and the only partition of each topic keeps its leader, broker 1.
+fn failure_of_two_followers(topics: &[&str], min_isr: Option<u8>) -> TempDir {
+    let mut log = Log::new();
+    if let Some(value) = min_isr {
+        log.set_min_isr("", value);
+    }
+    for topic in topics {
+        log.create_topic(topic, 1);
+    }
+    log.at(100).fence(2);
+    log.at(110).fence(3);
+    log.at(125).unfence(2);
+    log.at(130).catch_up(2, 0);
+    log.at(200).idle();
+    log.save()
+}
+
+#[tokio::test]
+async fn every_affected_topic_and_partition_is_named() {
+    let topics = ["audit", "clicks", "events", "orders", "__consumer_offsets"];
+    let dir = failure_of_two_followers(&topics, Some(2));
+    let since = "--since 2026-03-01T12:01Z";
+
+    let text = klamm(&format!("history {} {since}", source(&dir))).await;
+    assert!(text.stdout.contains(&topics.join(", ")), "{text}");
+
+    let report = history(&format!("{} {since}", source(&dir))).await;
+    let expected = topics.map(|topic| {
+        json!({
+            "topic": topic,
+            "partition": 0,
+            "start_time": "2026-03-01T12:01:50Z",
+            "end_time": "2026-03-01T12:02:10Z",
+            "duration_ms": 20_000,
+            "ongoing": false,
+        })
+    });
+    assert_eq!(
+        report["summary"]["below_min_isr"]["outages"],
+        json!(expected)
+    );
+
+    let whole = page(&dir, since).await;
+    for topic in topics {
+        let row = format!("<td>{topic}-0</td><td>below min ISR</td>");
+        assert!(whole.contains(&row), "{whole}");
+    }
+    assert_eq!(whole.matches("\"lane labelled affected\"").count(), 5);
+    assert_eq!(whole.matches("<title>broker 1, ").count(), 5);
+
+    let limited = page(&dir, &format!("{since} --limit 2")).await;
+    assert!(limited.contains("the latest 2 of 5"), "{limited}");
+    assert!(limited.contains(&topics.join(", ")), "{limited}");
+}
+
+#[tokio::test]
+async fn time_with_one_in_sync_replica_stands_in_for_an_unknown_min_isr() {
+    for (min_isr, time_ms) in [(None, 20_000), (Some(1), 0), (Some(2), 0)] {
+        let dir = failure_of_two_followers(&["orders"], min_isr);
+
+        let report = history(&source(&dir)).await;
+        let text = klamm(&format!("history {}", source(&dir))).await.stdout;
+
+        assert_eq!(report["summary"]["single_replica"]["time_ms"], time_ms);
+        let line = "Time with one in-sync replica: 20.0s in 1 partition outage of orders";
+        assert_eq!(text.contains(line), min_isr.is_none(), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn timeline_begins_before_the_failure_and_shows_the_failed_broker() {
+    let mut log = Log::new();
+    log.create_topic("orders", 1);
+    log.at(100).fence(1);
+    log.at(130).unfence(1);
+    log.at(200).idle();
+    let dir = log.save();
+
+    // The timeline must not begin before the range of the report.
+    for (since, start) in [("12:01:00", "12:01:30"), ("12:01:35", "12:01:35")] {
+        let page = page(&dir, &format!("--since 2026-03-01T{since}Z")).await;
+
+        let leadership = format!("broker 1, 2026-03-01T{start}.000Z to 2026-03-01T12:01:40.000Z");
+        let downtime = "broker fenced, 2026-03-01T12:01:40.000Z to 2026-03-01T12:02:10.000Z";
+        assert!(page.contains(&leadership), "{page}");
+        assert!(page.contains(downtime), "{page}");
+    }
 }
 
 /// `KLAMM_FULL=1` replays over 495,000 changes of 100,000 partitions, and otherwise a twentieth.

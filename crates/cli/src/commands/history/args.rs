@@ -4,6 +4,7 @@ use clap::Args;
 
 use crate::connect::ConnectionArgs;
 use crate::engines::history::Filter;
+use crate::ui::errors::Problem;
 use crate::ui::output::Format;
 
 /// Show past leader changes and their causes.
@@ -29,12 +30,7 @@ Causes and output formats: docs/reference/klamm-history.md"
 )]
 pub(crate) struct HistoryArgs {
     /// Read this metadata log directory, or its __cluster_metadata-0. The node may be running.
-    #[arg(
-        long,
-        value_name = "DIR",
-        conflicts_with = "ConnectionArgs",
-        required_unless_present = "ConnectionArgs"
-    )]
+    #[arg(long, value_name = "DIR", conflicts_with = "ConnectionArgs")]
     pub(super) dir: Option<PathBuf>,
 
     /// Output format.
@@ -50,4 +46,19 @@ pub(crate) struct HistoryArgs {
 
     #[command(flatten)]
     pub(super) connection: ConnectionArgs,
+}
+
+impl HistoryArgs {
+    pub(super) fn require_source(&self) -> Result<(), Problem> {
+        let flags = &self.connection;
+        let has_address = flags.bootstrap_controller.is_some() || flags.bootstrap_server.is_some();
+        let has_file = flags.command_config.is_some() || flags.admin_config.is_some();
+        if self.dir.is_some() || has_address || has_file {
+            return Ok(());
+        }
+
+        Err(Problem::misuse("no source for the metadata log").next(
+            "add --bootstrap-controller HOST:PORT to fetch it, or --dir DIR to read it from a disk",
+        ))
+    }
 }

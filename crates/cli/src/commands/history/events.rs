@@ -44,6 +44,9 @@ pub(super) fn render(history: &History, look: Look) -> String {
                 let gap = gap_ms.map(|millis| format!("(after a gap of {})", duration(millis)));
                 (String::new(), gap.unwrap_or_default())
             }
+            EventKind::Change(Cause::BrokerUnfenced) if event.partitions == 0 => {
+                ("0".to_owned(), "(back as a follower)".to_owned())
+            }
             _ if event.partitions == 0 => ("0".to_owned(), "(only a follower)".to_owned()),
             _ => (event.partitions.to_string(), topics(event, topics_width)),
         };

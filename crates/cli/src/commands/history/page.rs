@@ -6,6 +6,7 @@ use std::path::Path;
 
 use klamm_explain::html::{Html, table};
 
+use super::outages;
 use super::report::Column;
 use super::summary::{Listing, extent, facts, headline};
 use super::timeline::Timeline;
@@ -67,6 +68,7 @@ fn content(history: &History, filter: &Filter, html: &mut Html) {
         html.leaf("h2", &[], "Timeline");
         timeline.render(html);
     }
+    outages::render(&history.summary, html);
     if history.changes.is_empty() {
         return;
     }

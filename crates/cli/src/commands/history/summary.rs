@@ -9,7 +9,6 @@ use crate::ui::table::{abridged, plural, printable};
 
 /// The number of brokers that the summary names.
 const MAX_BROKERS: usize = 5;
-const MAX_TOPICS: usize = 3;
 const MAX_CONTROLLER_CHANGES: usize = 3;
 
 /// What the rows under the summary are.
@@ -58,7 +57,10 @@ pub(super) fn facts(summary: &Summary) -> Vec<Fact> {
             name: "Unclean elections",
             text: match summary.unclean_elections {
                 0 => "none".to_owned(),
-                count => format!("{count} (list with --cause unclean_election)"),
+                count => format!(
+                    "{count} in {} (list with --cause unclean_election)",
+                    topics(&summary.unclean_election_topics)
+                ),
             },
             is_bad: summary.unclean_elections > 0,
         },
@@ -73,6 +75,17 @@ pub(super) fn facts(summary: &Summary) -> Vec<Fact> {
             is_bad: below_min_isr.is_some_and(|outages| outages.periods > 0),
         },
     ];
+    if !summary.unknown_min_isr_topics.is_empty() {
+        let mut text = outages(&summary.single_replica, "affected");
+        if summary.single_replica.periods > 0 {
+            text += "; with a min ISR above 1, acks=all writes failed";
+        }
+        facts.push(Fact {
+            name: "Time with one in-sync replica",
+            text,
+            is_bad: false,
+        });
+    }
     if !summary.failed_brokers.is_empty() {
         let brokers = abridged(&summary.failed_brokers, MAX_BROKERS);
         let noun = match summary.failed_brokers.len() {
@@ -152,7 +165,7 @@ fn min_isr_outages(known: Option<&Outages>, unknown_topics: &[String]) -> String
 }
 
 fn topics(names: &[String]) -> String {
-    printable(&abridged(names, MAX_TOPICS)).into_owned()
+    printable(&names.join(", ")).into_owned()
 }
 
 fn controller_changes(changes: &ControllerChanges) -> String {

@@ -7,11 +7,13 @@ use klamm_metadata::{ApplyError, ConfigResourceKind, Image, Partition, Record, T
 use klamm_protocol::data::metadata::ConfigRecord;
 use klamm_protocol::{BrokerId, PartitionIndex};
 
+use super::brokers::BrokerTracker;
 use super::cause::{BrokerEvent, Cause, Evidence, Transition};
 use super::change::{Change, leader_id};
 use super::events::{EventKind, Grouper};
 use super::filter::Filter;
 use super::min_isr::{MIN_INSYNC_REPLICAS, MinIsr};
+use super::outages::Observation;
 use super::range::{Source, TimeRange};
 use super::replay::{Entry, History, LogRange};
 use super::selection::Selection;
@@ -32,6 +34,7 @@ pub(super) struct Collector<'a> {
     omitted: usize,
     summarizer: Summarizer<'a>,
     grouper: Grouper<'a>,
+    brokers: BrokerTracker<'a>,
     selection: Selection,
 }
 
@@ -45,12 +48,14 @@ impl<'a> Collector<'a> {
             omitted: 0,
             summarizer: Summarizer::new(filter),
             grouper: Grouper::new(filter),
+            brokers: BrokerTracker::new(filter),
             selection: Selection::new(filter),
         }
     }
 
     /// Notes the metadata before the first record, which was written at `time`.
     pub(super) fn start(&mut self, image: &Image, time: Timestamp) {
+        self.brokers.start(image.cluster(), time);
         for topic in image.topics().iter() {
             for (PartitionIndex(index), state) in topic.partitions() {
                 self.selection.add(self.filter, topic.name(), index);
@@ -121,6 +126,21 @@ impl<'a> Collector<'a> {
         }
     }
 
+    /// Notes whether `entry` has fenced or unfenced a broker. `image` includes that record.
+    pub(super) fn update_broker(
+        &mut self,
+        image: &Image,
+        entry: &Entry,
+        transaction: Option<&str>,
+    ) {
+        if let Some(event) = BrokerEvent::of(&entry.record, transaction)
+            && self.brokers.update(image.cluster(), event, entry.time)
+        {
+            self.grouper
+                .add_return(event.broker, (entry.offset, entry.time));
+        }
+    }
+
     pub(super) fn change_controller(&mut self, change: ControllerChange) {
         self.grouper.add_controller_change(&change);
         self.summarizer.add_controller_change(change);
@@ -157,6 +177,7 @@ impl<'a> Collector<'a> {
             summary: self.summarizer.finish(end),
             changes: self.changes,
             events: self.grouper.finish(),
+            broker_outages: self.brokers.finish(end),
             selection: self.selection,
         }
     }
@@ -210,9 +231,10 @@ impl<'a> Collector<'a> {
         index: i32,
         after: &Partition,
     ) {
-        let (key, name) = ((topic.id(), index), topic.name());
+        let name = topic.name();
         let status = MinIsr::of(image.configs(), name, after);
-        if !self.summarizer.set_min_isr(key, name, status, entry.time) {
+        let observation = Observation::new(topic, index, after, entry.time);
+        if !self.summarizer.set_min_isr(observation, status) {
             return;
         }
 
@@ -221,7 +243,7 @@ impl<'a> Collector<'a> {
         let (kind, broker) = match status {
             MinIsr::Below => (EventKind::BelowMinIsr, transition.isr_removed().next()),
             MinIsr::Met => (EventKind::MinIsrRestored, transition.isr_added().next()),
-            MinIsr::Unknown => return,
+            MinIsr::Unknown { .. } => return,
         };
         let position = (entry.offset, entry.time);
         self.grouper

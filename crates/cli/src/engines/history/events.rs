@@ -136,6 +136,17 @@ impl<'a> Grouper<'a> {
         }
     }
 
+    /// Adds the return of a broker, which is an event even if no partition elects it.
+    pub(super) fn add_return(&mut self, broker: i32, position: Position) {
+        let (filter, cause) = (self.filter, Cause::BrokerUnfenced);
+        if filter.matches_time(position.1)
+            && filter.matches_leader(Some(broker))
+            && filter.matches_cause(cause)
+        {
+            self.add(EventKind::Change(cause), Some(broker), position, None);
+        }
+    }
+
     pub(super) fn add_controller_change(&mut self, change: &ControllerChange) {
         self.close_all();
         if self.shows_context(change.time) {

@@ -48,7 +48,7 @@ pub(crate) struct Filter {
     #[arg(value_parser = |text: &str| parse_time(text, Timestamp::now()))]
     pub(crate) until: Option<Timestamp>,
 
-    /// Only the latest N matching changes, or events on a terminal.
+    /// Only the latest N matching changes, events on a terminal, and outages of each kind.
     #[arg(long, value_name = "N", default_value = "10000")]
     pub(crate) limit: NonZeroUsize,
 }
@@ -95,10 +95,13 @@ impl Filter {
         let is_relevant = (change.is_leader_change()
             && leaders.iter().any(|&id| self.matches_leader(id)))
             || (includes_isr && members.any(|&id| self.matches_leader(Some(id))));
-        let has_cause = self.causes.is_empty()
-            || self.causes.contains(&change.cause)
+        let has_cause = self.matches_cause(change.cause)
             || (change.unclean && self.causes.contains(&Cause::UncleanElection));
         is_relevant && has_cause && self.matches_time(change.time)
+    }
+
+    pub(super) fn matches_cause(&self, cause: Cause) -> bool {
+        self.causes.is_empty() || self.causes.contains(&cause)
     }
 
     pub(super) fn matches_partition(&self, topic: &str, index: i32) -> bool {

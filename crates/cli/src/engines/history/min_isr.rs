@@ -10,7 +10,10 @@ pub(super) enum MinIsr {
     Below,
     /// The ISR is incomplete, and the min ISR is only in the brokers' files. The log always has a
     /// cluster default if ELR is enabled.
-    Unknown,
+    Unknown {
+        /// Whether at most one replica is in sync, which is below the usual min ISR of 2.
+        is_single: bool,
+    },
 }
 
 impl MinIsr {
@@ -29,7 +32,9 @@ impl MinIsr {
         match value.and_then(|value| value.trim().parse::<usize>().ok()) {
             Some(min_isr) if in_sync < min_isr => Self::Below,
             Some(_) => Self::Met,
-            None => Self::Unknown,
+            None => Self::Unknown {
+                is_single: in_sync == 1,
+            },
         }
     }
 }

@@ -3,17 +3,48 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use jiff::Timestamp;
+use klamm_metadata::{Partition, Topic};
 use klamm_plan::advice::is_internal_topic;
 use klamm_protocol::Uuid;
 use serde::Serialize;
 
+use super::change::{Change, leader_id};
 use super::filter::Filter;
 
 /// A timeline cannot resolve more spans than this.
 const MAX_SPANS: usize = 10_000;
 
 /// A topic id and a partition index.
-pub(super) type PartitionKey = (Uuid, i32);
+type PartitionKey = (Uuid, i32);
+
+/// A partition and its leader at some time.
+#[derive(Clone, Copy)]
+pub(super) struct Observation<'a> {
+    key: PartitionKey,
+    topic: &'a str,
+    leader: Option<i32>,
+    time: Timestamp,
+}
+
+impl<'a> Observation<'a> {
+    pub(super) fn new(topic: &'a Topic, index: i32, state: &Partition, time: Timestamp) -> Self {
+        Self {
+            key: (topic.id(), index),
+            topic: topic.name(),
+            leader: leader_id(state),
+            time,
+        }
+    }
+
+    pub(super) fn after(change: &'a Change) -> Self {
+        Self {
+            key: (change.topic_id, change.partition),
+            topic: &change.topic,
+            leader: change.leader,
+            time: change.time,
+        }
+    }
+}
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Outages {
@@ -26,27 +57,43 @@ pub(crate) struct Outages {
     pub(crate) longest: Option<Period>,
     /// Application topics come first.
     pub(crate) topics: Vec<String>,
+    /// The latest periods by their end, up to `--limit`.
+    #[serde(rename = "outages")]
+    pub(crate) latest: VecDeque<Period>,
     /// The start and end of the latest intervals that make up `time_ms`.
     #[serde(skip)]
     pub(crate) spans: VecDeque<(Timestamp, Timestamp)>,
 }
 
 /// An outage of one partition.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(crate) struct Period {
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) start_time: Timestamp,
+    /// The end of the time range if the outage is ongoing.
+    pub(crate) end_time: Timestamp,
     pub(crate) duration_ms: i64,
+    pub(crate) ongoing: bool,
+    /// The leader at `end_time`.
+    #[serde(skip)]
+    pub(crate) leader: Option<i32>,
 }
 
-/// Builds [`Outages`]. It keeps one entry per affected topic, and per partition affected now.
+/// An outage that has not ended.
+struct OpenPeriod {
+    topic: String,
+    start_time: Timestamp,
+    leader: Option<i32>,
+}
+
+/// Builds [`Outages`]. Apart from the listed periods, it keeps one entry per affected topic, and
+/// per partition affected now.
 pub(super) struct OutageTracker<'a> {
     filter: &'a Filter,
     total: Outages,
     topics: BTreeSet<String>,
-    /// The topic name of each affected partition, and the start of its outage.
-    open: BTreeMap<PartitionKey, (String, Timestamp)>,
+    open: BTreeMap<PartitionKey, OpenPeriod>,
     /// When `open` last became non-empty.
     span_start: Timestamp,
 }
@@ -62,29 +109,42 @@ impl<'a> OutageTracker<'a> {
         }
     }
 
-    /// Notes a partition's state from `time` on. Returns whether that starts or ends an outage.
-    pub(super) fn set(
-        &mut self,
-        key: PartitionKey,
-        topic: &str,
-        is_affected: bool,
-        time: Timestamp,
-    ) -> bool {
-        let is_after_range = self.filter.until.is_some_and(|until| time >= until);
-        if is_after_range || self.open.contains_key(&key) == is_affected {
+    /// Notes a partition's new state. Returns whether that starts or ends an outage.
+    pub(super) fn set(&mut self, observation: Observation<'_>, is_affected: bool) -> bool {
+        let Observation {
+            key,
+            topic,
+            leader,
+            time,
+        } = observation;
+        if self.filter.until.is_some_and(|until| time >= until) {
             return false;
         }
 
-        if is_affected {
-            let start = time.max(self.since());
-            if self.open.is_empty() {
-                self.span_start = start;
+        if let Some(period) = self.open.get_mut(&key) {
+            period.leader = leader;
+            if !is_affected {
+                self.close(key, time, false);
             }
-            self.open.insert(key, (topic.to_owned(), start));
-        } else {
-            self.close(key, time);
+            return !is_affected;
         }
-        true
+
+        if is_affected {
+            let start_time = time.max(self.since());
+            if self.open.is_empty() {
+                self.span_start = start_time;
+            }
+            let topic = topic.to_owned();
+            self.open.insert(
+                key,
+                OpenPeriod {
+                    topic,
+                    start_time,
+                    leader,
+                },
+            );
+        }
+        is_affected
     }
 
     /// Ends the remaining outages at `end`, the end of the time range.
@@ -93,13 +153,10 @@ impl<'a> OutageTracker<'a> {
         // An ongoing outage counts even if the log ends before `--since`.
         let end = end.max(self.since());
         while let Some(&key) = self.open.keys().next() {
-            self.close(key, end);
+            self.close(key, end, true);
         }
 
-        self.total.topics = Vec::from_iter(self.topics);
-        self.total
-            .topics
-            .sort_by_key(|topic| is_internal_topic(topic));
+        self.total.topics = applications_first(self.topics);
         self.total
     }
 
@@ -107,8 +164,8 @@ impl<'a> OutageTracker<'a> {
         self.filter.since.unwrap_or(Timestamp::MIN)
     }
 
-    fn close(&mut self, key: PartitionKey, end: Timestamp) {
-        let Some((topic, start_time)) = self.open.remove(&key) else {
+    fn close(&mut self, key: PartitionKey, end: Timestamp, ongoing: bool) {
+        let Some(open) = self.open.remove(&key) else {
             return;
         };
         if end < self.since() {
@@ -126,18 +183,31 @@ impl<'a> OutageTracker<'a> {
             total.spans.push_back((self.span_start, end));
         }
 
-        let duration_ms = millis_between(start_time, end);
+        let period = Period {
+            topic: open.topic.clone(),
+            partition: key.1,
+            start_time: open.start_time,
+            end_time: end,
+            duration_ms: millis_between(open.start_time, end),
+            ongoing,
+            leader: open.leader,
+        };
         let longest_ms = total.longest.as_ref().map(|longest| longest.duration_ms);
-        if longest_ms.is_none_or(|longest_ms| duration_ms > longest_ms) {
-            total.longest = Some(Period {
-                topic: topic.clone(),
-                partition: key.1,
-                start_time,
-                duration_ms,
-            });
+        if longest_ms.is_none_or(|longest_ms| period.duration_ms > longest_ms) {
+            total.longest = Some(period.clone());
         }
-        self.topics.insert(topic);
+        if total.latest.len() == self.filter.limit.get() {
+            total.latest.pop_front();
+        }
+        total.latest.push_back(period);
+        self.topics.insert(open.topic);
     }
+}
+
+pub(super) fn applications_first(topics: BTreeSet<String>) -> Vec<String> {
+    let mut topics = Vec::from_iter(topics);
+    topics.sort_by_key(|topic| is_internal_topic(topic));
+    topics
 }
 
 /// The result is never negative, although the clocks of successive controllers can disagree.

@@ -8,6 +8,7 @@ use klamm_protocol::records::{DecompressLimit, RecordBatch};
 use klamm_raft::ControlRecord;
 use serde::Serialize;
 
+use super::brokers::BrokerOutage;
 use super::change::Change;
 use super::collector::Collector;
 use super::events::Events;
@@ -30,6 +31,8 @@ pub(crate) struct History {
     /// Covers all matching changes, including the omitted ones.
     #[serde(skip)]
     pub(crate) events: Events,
+    #[serde(skip)]
+    pub(crate) broker_outages: Vec<BrokerOutage>,
     #[serde(skip)]
     pub(crate) selection: Selection,
 }
@@ -192,6 +195,8 @@ impl<'a> Replay<'a> {
                 self.collector
                     .observe(&self.image, &entry, name.as_deref())?;
                 self.image.apply(&entry.record)?;
+                self.collector
+                    .update_broker(&self.image, &entry, name.as_deref());
                 if let Record::Config(record) = &entry.record {
                     self.collector.reconfigure(&self.image, &entry, record);
                 }

@@ -1,6 +1,7 @@
 //! Totals over the selected partitions and time range.
 //!
 //! `--broker`, `--cause` and `--limit` do not apply: a narrow listing must not hide an outage.
+//! `--limit` only shortens the lists of single outages.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,18 +14,21 @@ use super::cause::Cause;
 use super::change::Change;
 use super::filter::Filter;
 use super::min_isr::MinIsr;
-use super::outages::{OutageTracker, Outages, PartitionKey};
+use super::outages::{Observation, OutageTracker, Outages, applications_first};
 
 const MAX_CONTROLLER_CHANGES: usize = 100;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
     pub(crate) unclean_elections: usize,
+    pub(crate) unclean_election_topics: Vec<String>,
     pub(crate) leaderless: Outages,
     /// Covers the topics whose min ISR is known. `None` if only other topics can have been below.
     pub(crate) below_min_isr: Option<Outages>,
     /// The topics that had an incomplete ISR while the log did not have their min ISR.
     pub(crate) unknown_min_isr_topics: Vec<String>,
+    /// The time in which those topics had at most one replica in sync.
+    pub(crate) single_replica: Outages,
     /// The brokers that lost a role without a controlled shutdown. The log does not show how much
     /// earlier they failed.
     pub(crate) failed_brokers: BTreeSet<i32>,
@@ -64,9 +68,11 @@ pub(crate) struct IsrDepartures {
 pub(super) struct Summarizer<'a> {
     filter: &'a Filter,
     unclean_elections: usize,
+    unclean_election_topics: BTreeSet<String>,
     leaderless: OutageTracker<'a>,
     below_min_isr: OutageTracker<'a>,
     unknown_min_isr: OutageTracker<'a>,
+    single_replica: OutageTracker<'a>,
     failed_brokers: BTreeSet<i32>,
     controller_changes: ControllerChanges,
     departures: BTreeMap<i32, IsrDepartures>,
@@ -77,9 +83,11 @@ impl<'a> Summarizer<'a> {
         Self {
             filter,
             unclean_elections: 0,
+            unclean_election_topics: BTreeSet::new(),
             leaderless: OutageTracker::new(filter),
             below_min_isr: OutageTracker::new(filter),
             unknown_min_isr: OutageTracker::new(filter),
+            single_replica: OutageTracker::new(filter),
             failed_brokers: BTreeSet::new(),
             controller_changes: ControllerChanges::default(),
             departures: BTreeMap::new(),
@@ -95,25 +103,27 @@ impl<'a> Summarizer<'a> {
         state: &Partition,
         time: Timestamp,
     ) {
-        let (key, name) = ((topic.id(), index), topic.name());
+        let observation = Observation::new(topic, index, state, time);
         let is_leaderless = state.leader().known().is_none();
-        self.leaderless.set(key, name, is_leaderless, time);
-        self.set_min_isr(key, name, MinIsr::of(configs, name, state), time);
+        self.leaderless.set(observation, is_leaderless);
+        self.set_min_isr(observation, MinIsr::of(configs, topic.name(), state));
     }
 
     /// Counts a change of a selected partition. Changes must be added in log order.
     pub(super) fn add(&mut self, change: &Change) {
-        let (key, time) = ((change.topic_id, change.partition), change.time);
-        self.leaderless
-            .set(key, &change.topic, change.is_leaderless(), time);
+        let observation = Observation::after(change);
+        self.leaderless.set(observation, change.is_leaderless());
         if change.cause == Cause::Deleted {
-            self.set_min_isr(key, &change.topic, MinIsr::Met, time);
+            self.set_min_isr(observation, MinIsr::Met);
         }
-        if !self.filter.matches_time(time) {
+        if !self.filter.matches_time(change.time) {
             return;
         }
 
-        self.unclean_elections += usize::from(change.unclean);
+        if change.unclean {
+            self.unclean_elections += 1;
+            self.unclean_election_topics.insert(change.topic.clone());
+        }
         if change.cause.is_broker_outage() && change.cause != Cause::ControlledShutdown {
             self.failed_brokers.extend(change.broker());
         }
@@ -128,17 +138,13 @@ impl<'a> Summarizer<'a> {
     }
 
     /// Returns whether the partition's time below the min ISR starts or ends.
-    pub(super) fn set_min_isr(
-        &mut self,
-        key: PartitionKey,
-        topic: &str,
-        status: MinIsr,
-        time: Timestamp,
-    ) -> bool {
-        self.unknown_min_isr
-            .set(key, topic, status == MinIsr::Unknown, time);
-        self.below_min_isr
-            .set(key, topic, status == MinIsr::Below, time)
+    pub(super) fn set_min_isr(&mut self, observation: Observation<'_>, status: MinIsr) -> bool {
+        let is_unknown = matches!(status, MinIsr::Unknown { .. });
+        let is_single = status == MinIsr::Unknown { is_single: true };
+
+        self.unknown_min_isr.set(observation, is_unknown);
+        self.single_replica.set(observation, is_single);
+        self.below_min_isr.set(observation, status == MinIsr::Below)
     }
 
     pub(super) fn add_controller_change(&mut self, change: ControllerChange) {
@@ -163,9 +169,11 @@ impl<'a> Summarizer<'a> {
         isr_departures.sort_by_key(|departures| Reverse(departures.count));
         Summary {
             unclean_elections: self.unclean_elections,
+            unclean_election_topics: applications_first(self.unclean_election_topics),
             leaderless: self.leaderless.finish(end),
             below_min_isr: is_known.then_some(below_min_isr),
             unknown_min_isr_topics,
+            single_replica: self.single_replica.finish(end),
             failed_brokers: self.failed_brokers,
             controller_changes: self.controller_changes,
             isr_departures,
