@@ -361,6 +361,23 @@ async fn embedded_cluster_applies_the_topic_and_advertised_host_flags_across_res
 }
 
 #[tokio::test]
+async fn each_topic_of_a_list_gets_its_own_partitions() {
+    let flags = (1..=20).map(|count| format!("--topic t{count}:{count} "));
+    let (child, ready) = up(&format!("--brokers 1 {}", String::from_iter(flags))).await;
+
+    let admin = admin(&ready).await;
+    let topics = admin.describe_topics(&TopicSelection::All, Default::default());
+    let topics = topics.await.expect("failed to describe the topics");
+    for count in 1..=20 {
+        let topic = topics[format!("t{count}").as_str()].as_ref();
+        assert_eq!(topic.expect("topic should exist").partitions.len(), count);
+    }
+
+    signal(&child, Signal::INT);
+    assert_eq!(finish(child).await.code, Some(0));
+}
+
+#[tokio::test]
 async fn reopened_cluster_keeps_its_brokers_and_warns_of_a_topic_that_differs() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     for (flags, warning) in [

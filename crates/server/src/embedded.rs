@@ -48,7 +48,7 @@ pub use elections::ElectionError;
 pub use error::EmbeddedError;
 pub use metadata::MetadataView;
 pub use records::{CommittedRecord, ReadTopicError, TopicReader};
-pub use topics::CreateTopicError;
+pub use topics::{CreateTopicError, TopicDefinition};
 
 /// The node ID of the first controller. Further controllers get consecutive IDs. Broker IDs start
 /// at 1.

@@ -45,7 +45,8 @@ pub use broker::{
 pub use controller::Fatal;
 pub use embedded::{
     CommittedRecord, CoordinatorLocation, CreateTopicError, ElectionError, EmbeddedCluster,
-    EmbeddedClusterBuilder, EmbeddedError, MetadataView, ReadTopicError, TopicReader,
+    EmbeddedClusterBuilder, EmbeddedError, MetadataView, ReadTopicError, TopicDefinition,
+    TopicReader,
 };
 pub use metrics::count_dropped_log_line;
 pub use node::{BrokerFatal, BrokerNode, ControllerNode, ServerFatal, ServerNode, StartError};

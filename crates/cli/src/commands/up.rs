@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
-use klamm_server::{CreateTopicError, EmbeddedCluster, EmbeddedError};
+use klamm_server::{CreateTopicError, EmbeddedCluster, EmbeddedError, TopicDefinition};
 use serde_json::json;
 
 use crate::engines::node::{self, LogLevel};
@@ -317,13 +317,29 @@ fn replication_factor(cluster: &EmbeddedCluster, args: &UpArgs) -> Option<i16> {
 }
 
 async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), Problem> {
-    let replicas = replication_factor(cluster, args);
+    let mut configs = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (topic, (key, value)) in &args.topic_configs {
+        configs
+            .entry(topic)
+            .or_default()
+            .insert(key.clone(), value.clone());
+    }
+    let replication_factor = replication_factor(cluster, args);
+    let topics: Vec<_> = args
+        .topics
+        .iter()
+        .map(|(name, partitions)| TopicDefinition {
+            name: name.clone(),
+            partitions: *partitions,
+            replication_factor,
+            configs: configs.get(name).cloned().unwrap_or_default(),
+        })
+        .collect();
+
     let before = cluster.metadata().latest();
-    for (name, partitions) in &args.topics {
-        let configs = args.topic_configs.iter().filter(|(topic, _)| topic == name);
-        let configs: BTreeMap<_, _> = configs.map(|(_, entry)| entry.clone()).collect();
-        let created = cluster.create_topic_with_configs(name, *partitions, replicas, &configs);
-        let Err(error) = created.await else {
+    let results = cluster.create_topics(&topics).await;
+    for (TopicDefinition { name, configs, .. }, result) in topics.iter().zip(results) {
+        let Err(error) = result else {
             continue;
         };
 
