@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, Command, FromArgMatches};
 use klamm_plan::Expectation;
 
@@ -26,7 +27,7 @@ pub(crate) struct Invocation {
 pub(crate) fn parse(args: Vec<OsString>) -> Result<Invocation, clap::Error> {
     let root = args::command();
     let args = normalize(&root, args);
-    let matches = root.try_get_matches_from(&args);
+    let matches = root.try_get_matches_from(&args).map_err(suggest_rebalance);
     let matches = matches.map_err(|error| translate_kafka_flags(&args).unwrap_or(error))?;
     let Cli { command } = Cli::from_arg_matches(&matches)?;
     Ok(Invocation {
@@ -35,6 +36,22 @@ pub(crate) fn parse(args: Vec<OsString>) -> Result<Invocation, clap::Error> {
         policy_flags: policy_flags(&matches).unwrap_or_default(),
         command,
     })
+}
+
+/// For `klamm rebalance`, clap would suggest only `balance`, which moves no data.
+fn suggest_rebalance(mut error: clap::Error) -> clap::Error {
+    const TIP: &str =
+        "'reassignments --generate --rebalance' moves replicas; 'balance' moves only leaders";
+
+    let unknown = error.get(ContextKind::InvalidSubcommand);
+    if matches!(unknown, Some(ContextValue::String(name)) if name == "rebalance") {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![TIP.into()]),
+        );
+    }
+    error
 }
 
 fn format(matches: &ArgMatches) -> Option<Format> {

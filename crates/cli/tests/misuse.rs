@@ -349,3 +349,13 @@ async fn man_command_writes_the_man_pages_to_the_given_directory() {
     let finished = klamm("man --dir /nonexistent").await;
     assert_eq!(finished.code, Some(1), "{finished}");
 }
+
+#[tokio::test]
+async fn rebalance_is_not_mistaken_for_a_balance_of_leaders() {
+    let finished = klamm("rebalance").await;
+
+    assert_eq!(finished.code, Some(2), "{finished}");
+    let tip = "tip: 'reassignments --generate --rebalance' moves replicas";
+    assert!(finished.stderr.contains(tip), "{finished}");
+    assert!(!finished.stderr.contains("similar"), "{finished}");
+}
