@@ -49,12 +49,19 @@ pub enum VoterFaultKind {
     NoResponse,
     /// No voter responds on that listener, so a firewall in front of klamm is the likely cause.
     Firewalled,
+    /// The certificate has expired, but so has that of the leader, from which voters fetch.
+    ToleratedExpiry,
 }
 
 impl VoterFault {
     /// Whether the voter does not count towards a majority. Otherwise, evidence is only missing.
     pub fn is_proven(&self) -> bool {
         self.kind <= VoterFaultKind::BrokenListener
+    }
+
+    /// Whether the evidence has a harmless explanation that is more likely than a fault.
+    pub fn is_likely_harmless(&self) -> bool {
+        self.kind >= VoterFaultKind::Firewalled
     }
 }
 
@@ -81,7 +88,9 @@ impl VoterProbes<'_> {
             VoterFaultKind::WrongAddress => true,
             // The other voters fetch from the leader, so they have an address that works.
             VoterFaultKind::BrokenListener => most_work && id != self.leader,
-            VoterFaultKind::NoResponse | VoterFaultKind::Firewalled => false,
+            VoterFaultKind::NoResponse
+            | VoterFaultKind::Firewalled
+            | VoterFaultKind::ToleratedExpiry => false,
         });
         faults
     }
@@ -162,12 +171,18 @@ impl VoterProbes<'_> {
     fn connection_problem(self, id: BrokerId, name: &str) -> Option<(VoterFaultKind, String)> {
         let listener = &self.listeners[&id][name];
 
-        // Unlike trust and host names, an expiry does not depend on the other voters' settings.
         if let Some(cause) = listener.faults.get(&ListenerFault::Expired) {
-            return Some((
-                VoterFaultKind::BrokenListener,
-                format!("is broken: {cause}"),
-            ));
+            return Some(if self.tolerates_expiry_on(name) {
+                let problem = format!(
+                    "may be broken, although voters fetch from the leader despite the same fault: {cause}"
+                );
+                (VoterFaultKind::ToleratedExpiry, problem)
+            } else {
+                (
+                    VoterFaultKind::BrokenListener,
+                    format!("is broken: {cause}"),
+                )
+            });
         }
 
         let cause = listener.faults.get(&ListenerFault::Unreachable)?;
@@ -182,6 +197,19 @@ impl VoterProbes<'_> {
             VoterFaultKind::NoResponse
         };
         Some((kind, format!("does not respond: {cause}")))
+    }
+
+    /// Whether voters fetch from a leader whose certificate has expired. Java does not check the
+    /// dates of a certificate that is itself in the trust store.
+    fn tolerates_expiry_on(self, name: &str) -> bool {
+        let listener = self
+            .listeners
+            .get(&self.leader)
+            .and_then(|listeners| listeners.get(name));
+        let has_expired =
+            listener.is_some_and(|listener| listener.faults.contains_key(&ListenerFault::Expired));
+
+        has_expired && self.quorum.caught_up.len() > 1
     }
 
     /// A controller to be added is no evidence against a firewall, because klamm runs on its host.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use klamm_plan::VoterFaultKind::{BrokenListener, Firewalled, NoResponse, WrongAddress};
+use klamm_plan::VoterFaultKind::{
+    BrokenListener, Firewalled, NoResponse, ToleratedExpiry, WrongAddress,
+};
 use klamm_plan::{
     BrokerId, Listener, ListenerFault, Listeners, Quorum, VoterFaultKind, VoterProbes,
 };
@@ -57,7 +59,9 @@ fn voter_with_a_wrong_address_or_a_broken_listener_does_not_count() {
         (&["a:1", "b:1 refuses new"], &[(2, BrokenListener)]),
         (&["a:1 refuses", "b:1"], &[(1, BrokenListener)]),
         (&["[::1]:1 refuses", "[::1]:2"], &[(1, BrokenListener)]),
-        (&["a:1 expired", "b:1"], &[(1, BrokenListener)]),
+        (&["a:1", "b:1 expired"], &[(2, BrokenListener)]),
+        (&["a:1 expired", "b:1 lagging"], &[(1, BrokenListener)]),
+        (&["a:1 expired", "b:1 new"], &[(1, BrokenListener)]),
         (&["a:1", "b:1", "A:1"], &[(3, WrongAddress)]),
         (&["a:1", "a:1 new"], &[(2, WrongAddress)]),
         (&["a:1 a:2", "a:1 a:2 new"], &[(2, WrongAddress)]),
@@ -100,6 +104,19 @@ fn timeouts_and_firewalls_prove_no_fault() {
     ] {
         assert_eq!(faults(nodes), expected, "{nodes:?}");
     }
+}
+
+#[test]
+fn expiry_proves_no_fault_if_voters_fetch_from_an_expired_leader() {
+    assert_eq!(faults(&["a:1 expired", "b:1"]), [(1, ToleratedExpiry)]);
+    assert_eq!(
+        faults(&["a:1 expired", "b:1 expired", "c:1 refuses"]),
+        [
+            (1, ToleratedExpiry),
+            (2, ToleratedExpiry),
+            (3, BrokenListener)
+        ]
+    );
 }
 
 #[test]

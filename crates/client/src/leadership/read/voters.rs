@@ -84,7 +84,7 @@ pub(crate) async fn remaining_voters(
     };
     let broken = probes.broken();
     let mut faults = probes.faults();
-    faults.retain(|id, fault| fault.kind != VoterFaultKind::Firewalled && !stopping.contains(id));
+    faults.retain(|id, fault| !fault.is_likely_harmless() && !stopping.contains(id));
 
     quorum
         .caught_up
