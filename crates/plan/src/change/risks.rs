@@ -132,7 +132,10 @@ impl View {
 
         // Storing a value must change it on no broker.
         let is_unanimous = values == vec![current; self.brokers.len()];
-        let correction = if is_unanimous {
+
+        // On a broker of an earlier release, the command can reset the retention (KAFKA-17584).
+        let are_all_upgraded = brokers.values().all(|broker| broker.would_enable_elr());
+        let correction = if is_unanimous && are_all_upgraded {
             Correction::StoreMinIsr(current)
         } else {
             Correction::FinishRoll

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use klamm_plan::{
-    Controllers, Expectation, Expectations, Hazard, NodeProfile, Quorum, RollPhase, RollPlan,
-    SettingSource, View,
+    Controllers, Correction, Expectation, Expectations, Hazard, MaintenanceRisk, NodeProfile,
+    Quorum, RollPhase, RollPlan, SettingSource, View,
 };
 
 use super::*;
@@ -285,16 +285,21 @@ fn credentials_in_a_url_are_withheld() {
 }
 
 /// Returns the risks of brokers 1 and 2, and of controller 3 if it has a profile.
-fn risks(nodes: &[&str]) -> Vec<String> {
+fn change_risks(nodes: &[&str]) -> Vec<MaintenanceRisk> {
     let mut cluster = Cluster::new("test");
     cluster
         .brokers
         .extend([1, 2].map(|id| (BrokerId(id), None)));
     let (mut view, mut quorum) = (View::new(cluster), Quorum::default());
     quorum.voters = ids(&[3]);
+    quorum.caught_up = ids(&[3]);
     view.controllers = Controllers::Quorum(quorum);
     let profiles = (1..).map(BrokerId).zip(nodes.iter().map(|it| profile(it)));
-    let risks = view.change_risks(&profiles.collect()).into_iter();
+    view.change_risks(&profiles.collect())
+}
+
+fn risks(nodes: &[&str]) -> Vec<String> {
+    let risks = change_risks(nodes).into_iter();
     risks.map(|it| it.finding.detail).collect()
 }
 
@@ -309,6 +314,21 @@ fn disagreements_are_risks() {
             "a.b is 1 in the file of node 2, but the dynamic value 2 overrides it",
         ]
     );
+}
+
+#[test]
+fn min_isr_is_stored_only_once_all_brokers_are_upgraded() {
+    let upgraded = "min.insync.replicas=2 finalized=13";
+    let old = "min.insync.replicas=2 finalized=13 level=14";
+
+    for (second, expected) in [
+        (upgraded, Correction::StoreMinIsr(2)),
+        (old, Correction::FinishRoll),
+    ] {
+        let risks = change_risks(&[upgraded, second, ""]);
+        assert!(risks[1].finding.detail.contains("from 2 to 1"), "{risks:?}");
+        assert_eq!(risks[1].correction, Some(expected));
+    }
 }
 
 #[test]
