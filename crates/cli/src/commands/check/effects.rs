@@ -1,7 +1,7 @@
 //! The table of what applications notice. It names the topics that fail worst, and counts the
-//! others by their effect.
+//! others by their effect. A row with one topic always has its name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::advice::{Effect, TopicEffect};
 
@@ -46,23 +46,27 @@ pub(super) fn table(effects: &[TopicEffect], column: &'static str) -> Table {
         .concat()
         .chunk_by(|a, b| describe(a) == describe(b))
     {
-        let label = match rows {
-            [only] if !only.effect.is_failure() => only.topic.to_string(),
-            _ => plural(rows.len(), noun),
+        let topics: BTreeSet<_> = rows.iter().map(|row| &row.topic).collect();
+        let label = match topics.len() {
+            1 => rows[0].topic.to_string(),
+            count => plural(count, noun),
         };
         add_row(&mut table, label, rows);
     }
     table
 }
 
-fn add_row(table: &mut Table, label: String, topics: &[&TopicEffect]) {
-    let affected: usize = topics.iter().map(|topic| topic.affected).sum();
-    let total: usize = topics.iter().map(|topic| topic.total).sum();
+fn add_row(table: &mut Table, label: String, rows: &[&TopicEffect]) {
+    let affected: usize = rows.iter().map(|row| row.affected).sum();
+
+    // Two effects on one internal topic can have the same description.
+    let totals: BTreeMap<_, _> = rows.iter().map(|row| (&row.topic, row.total)).collect();
+    let total: usize = totals.values().sum();
 
     table.row(vec![
         label.into(),
         format!("{affected} of {total}").into(),
-        describe(topics[0]).into(),
+        describe(rows[0]).into(),
     ]);
 }
 
@@ -86,5 +90,45 @@ fn describe(row: &TopicEffect) -> &'static str {
         (_, WritesFail) => "acks=all writes fail",
         (_, MayBeUnavailable) => "reads and writes may fail",
         (_, WritesMayFail) => "acks=all writes may fail, consumers may stall",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+
+    #[test]
+    fn row_with_one_topic_has_its_name() {
+        let offline = ["a", "b", "c", "d", "e", "f", "g"].map(|topic| (topic, Effect::Unavailable));
+        let others = [
+            ("__consumer_offsets", Effect::Unavailable),
+            ("__consumer_offsets", Effect::WritesFail),
+            ("f", Effect::WritesMayFail),
+        ];
+        let effects: Vec<_> = offline
+            .into_iter()
+            .chain(others)
+            .map(|(topic, effect)| TopicEffect {
+                topic: topic.into(),
+                effect,
+                affected: 1,
+                total: 3,
+            })
+            .collect();
+
+        expect![[r#"
+            TOPIC               PARTITIONS  EFFECT
+            a                       1 of 3  offline: reads and writes fail
+            b                       1 of 3  offline: reads and writes fail
+            c                       1 of 3  offline: reads and writes fail
+            d                       1 of 3  offline: reads and writes fail
+            e                       1 of 3  offline: reads and writes fail
+            2 other topics          2 of 6  offline: reads and writes fail
+            __consumer_offsets      2 of 3  groups cannot join or commit
+            f                       1 of 3  acks=all writes may fail, consumers may stall
+        "#]]
+        .assert_eq(&table(&effects, "EFFECT").render(Default::default()));
     }
 }
