@@ -9,6 +9,7 @@ use klamm_plan::{Assignment, View};
 use crate::commands::reassignments::MAX_NAMED;
 use crate::commands::reassignments::report::list;
 use crate::commands::reassignments::volume::Volume;
+use crate::ui::command;
 use crate::ui::number::size;
 use crate::ui::output::Output;
 use crate::ui::table::{Align, Look, Table, abridged, first_rows, plural, printable, wrapped};
@@ -113,6 +114,10 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
             .map(|topic| format!("{} ({} -> {})", topic.name, topic.before, topic.after))
             .collect(),
     );
+    if !skewed.is_empty() {
+        out.note("to even out the leaders after the reassignment, preview a balance:");
+        out.commands(&[command::planned("balance --plan balance.json --dry-run")]);
+    }
     let volume = Volume::new(view, &plan.pending);
     for warning in volume.warnings() {
         out.warn(&warning);
