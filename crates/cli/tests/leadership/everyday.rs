@@ -244,7 +244,7 @@ impl Session {
         let text = without_disk_usage(&text);
         let lines: Vec<_> = text
             .lines()
-            .filter(|line| !line.starts_with("warning: the new replicas nearly fill"))
+            .filter(|line| !line.starts_with("warning: the new replicas can nearly fill"))
             .filter_map(without_timing)
             .collect();
         on_screen(&(lines.join("\r\n") + "\r\n"), COLUMNS.into())

@@ -1,9 +1,12 @@
 //! The disk space that is available to new replicas.
 
+mod volumes;
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::BrokerId;
 
+use self::volumes::{Volume, log_bytes, open_volumes};
 use crate::risks::NEARLY_FULL_PERCENT;
 use crate::{BrokerState, PartitionId, View};
 
@@ -13,48 +16,85 @@ const MAX_HEADROOM_BYTES: u64 = 10 << 30;
 
 /// The space in those log directories of a broker that accept replicas.
 ///
-/// Kafka puts a new replica into the directory with the fewest partitions, whatever its free space.
-/// The fullest directory therefore decides what fits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Kafka puts a new replica into the directory with the fewest partitions, whatever its free space,
+/// and directories can share a volume. Every limit therefore assumes that one volume receives all
+/// copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskSpace {
-    /// The free space of all directories. More than this cannot fit, but less may not fit either.
+    /// The free space of all volumes. Directories that appear to share a volume count once.
     pub free_bytes: u64,
+    /// The free space if all directories that may be on separate volumes are. More than this cannot
+    /// fit, but less may not fit either.
+    pub most_free_bytes: u64,
     /// The free space of the fullest log directory.
     pub least_free_bytes: u64,
     /// The bytes that running reassignments have yet to copy to the broker.
     pub pending_bytes: u64,
-    /// The size of the fullest directory's volume.
-    volume_bytes: u64,
-    directories: u128,
+    /// The size of all logs of the broker.
+    stored_bytes: u64,
+    volumes: Vec<Volume>,
 }
 
 impl DiskSpace {
     /// Returns the bytes that further copies may take together, even if they and the running ones
-    /// all go to the fullest directory. It keeps 5% of that volume free, or at most 10 GiB,
-    /// except from copies that need less than 1% of the free space.
+    /// all go to one volume. It keeps 5% of that volume free, or at most 10 GiB, except from copies
+    /// that need less than 1% of the free space.
     pub fn room(&self) -> u64 {
-        let headroom = (self.volume_bytes / 100 * HEADROOM_PERCENT).min(MAX_HEADROOM_BYTES);
-        let spare = self.least_free_bytes.saturating_sub(headroom);
-        spare
+        let spare = |volume: &Volume| {
+            let total = volume.total_bytes.unwrap_or_default();
+            let headroom = (total / 100 * HEADROOM_PERCENT).min(MAX_HEADROOM_BYTES);
+            volume.free_bytes.saturating_sub(headroom)
+        };
+        let least_spare = self.volumes.iter().map(spare).min().unwrap_or_default();
+
+        least_spare
             .max(self.negligible_bytes())
             .saturating_sub(self.pending_bytes)
     }
 
-    /// Estimates the percentage of the fullest directory that is in use once the broker has also
-    /// received `incoming_bytes`, in equal parts for its directories. Returns it from 90 up.
+    /// Returns the highest percentage that a volume can reach once the broker has also received
+    /// `incoming_bytes`, if that is at least 90.
     pub fn nearly_full_percent(&self, incoming_bytes: u64) -> Option<u128> {
         let incoming = u128::from(self.pending_bytes) + u128::from(incoming_bytes);
-        let used = u128::from(self.volume_bytes.saturating_sub(self.least_free_bytes));
-        let used = used + incoming / self.directories;
-        let percent = (used * 100).checked_div(self.volume_bytes.into())?;
-        (percent >= NEARLY_FULL_PERCENT).then_some(percent)
+        let percents = self.volumes.iter().filter_map(|volume| {
+            let total = volume.total_bytes?;
+            let used = u128::from(total.saturating_sub(volume.free_bytes));
+            ((used + incoming) * 100).checked_div(total.into())
+        });
+        percents
+            .max()
+            .filter(|&percent| percent >= NEARLY_FULL_PERCENT)
+    }
+
+    /// Returns the most bytes that a rebalance or a fill may copy to the broker, so that every
+    /// volume stays below 90%.
+    pub(super) fn placement_limit(&self) -> u64 {
+        let spare = |volume: &Volume| {
+            let Some(total) = volume.total_bytes.filter(|&total| total > 0) else {
+                return volume.free_bytes;
+            };
+            let highest_use = (u128::from(total) * NEARLY_FULL_PERCENT - 1) / 100;
+            let used = total.saturating_sub(volume.free_bytes);
+            (highest_use as u64).saturating_sub(used)
+        };
+        let least_spare = self.volumes.iter().map(spare).min().unwrap_or_default();
+
+        // The present logs count too, or every run would add another negligible part.
+        let negligible = self.negligible_bytes().saturating_sub(self.stored_bytes);
+        least_spare
+            .max(negligible)
+            .saturating_sub(self.pending_bytes)
+    }
+
+    /// Returns the bytes that the broker's logs could take. It omits what other files use.
+    pub(super) fn capacity_bytes(&self) -> u64 {
+        self.stored_bytes.saturating_add(self.free_bytes)
     }
 
     /// Whether a broker that is being filled should stop short of `incoming_bytes`.
     pub(super) fn is_exhausted_by(&self, incoming_bytes: u64) -> bool {
-        incoming_bytes > self.negligible_bytes()
-            && self.nearly_full_percent(incoming_bytes).is_some()
+        incoming_bytes > self.placement_limit()
     }
 
     /// A large volume that others share can be nearly full, and still have ample space for Kafka.
@@ -63,23 +103,36 @@ impl DiskSpace {
     }
 
     fn of(broker: &BrokerState) -> Option<Self> {
-        let volumes = broker
-            .log_dirs
-            .iter()
-            .flatten()
-            .filter(|dir| dir.error.is_none() && !dir.is_cordoned)
-            .filter_map(|dir| Some((dir.usable_bytes?, dir.total_bytes)));
-        let (least_free_bytes, volume_bytes) = volumes.clone().min()?;
+        let volumes = open_volumes(broker);
+        let free = volumes.iter().map(|volume| volume.free_bytes);
+        let most_free = volumes.iter().map(|volume| {
+            let disks = if volume.may_be_several() {
+                volume.directories
+            } else {
+                1
+            };
+            volume.free_bytes.saturating_mul(disks)
+        });
+        let stored = broker.log_dirs.iter().flatten().map(log_bytes);
 
         Some(Self {
-            free_bytes: volumes
-                .clone()
-                .fold(0, |sum, (free, _)| sum.saturating_add(free)),
-            least_free_bytes,
+            least_free_bytes: free.clone().min()?,
+            free_bytes: free.fold(0, u64::saturating_add),
+            most_free_bytes: most_free.fold(0, u64::saturating_add),
             pending_bytes: 0,
-            volume_bytes: volume_bytes.unwrap_or_default(),
-            directories: volumes.count() as u128,
+            stored_bytes: stored.fold(0, u64::saturating_add),
+            volumes,
         })
+    }
+
+    /// Returns the size that each directory reports, in ascending order.
+    fn directory_sizes(&self) -> Vec<Option<u64>> {
+        let mut sizes = Vec::new();
+        for volume in &self.volumes {
+            sizes.extend((0..volume.directories).map(|_| volume.total_bytes));
+        }
+        sizes.sort_unstable();
+        sizes
     }
 }
 
@@ -91,6 +144,19 @@ impl View {
             .iter()
             .filter_map(|(&id, broker)| Some((id, DiskSpace::of(broker)?)))
             .collect();
+
+        // The empty disks of a new broker look like one volume, but those of its peers do not.
+        let separate_disks: Vec<_> = space
+            .values()
+            .filter(|space| space.volumes.iter().all(|volume| volume.directories == 1))
+            .map(DiskSpace::directory_sizes)
+            .collect();
+        for space in space.values_mut() {
+            let is_uncertain = space.free_bytes < space.most_free_bytes;
+            if is_uncertain && separate_disks.contains(&space.directory_sizes()) {
+                space.free_bytes = space.most_free_bytes;
+            }
+        }
 
         let running = self.reassignments.keys();
         for (id, pending) in running.flat_map(|partition| self.pending_bytes(partition)) {
@@ -127,7 +193,7 @@ impl View {
     }
 }
 
-fn replica_bytes(broker: &BrokerState, id: &PartitionId) -> Option<u64> {
+pub(super) fn replica_bytes(broker: &BrokerState, id: &PartitionId) -> Option<u64> {
     let mut dirs = broker.log_dirs.iter().flatten();
     dirs.find_map(|dir| dir.replicas.get(id).copied())
 }

@@ -77,7 +77,7 @@ impl Spreader {
         let candidates = candidates.map(|(&id, &rack)| Broker {
             id,
             rack,
-            space: space.get(&id).copied(),
+            space: space.get(&id).cloned(),
             hosted_bytes: hosted_bytes(view, id),
             incoming_bytes: 0,
             in_topic: 0,
@@ -281,6 +281,7 @@ impl Broker {
         let incoming = u64::try_from(self.incoming_bytes + u128::from(bytes)).unwrap_or(u64::MAX);
         let percent = self
             .space
+            .as_ref()
             .and_then(|space| space.nearly_full_percent(incoming));
         (percent, self.in_topic)
     }

@@ -168,7 +168,7 @@ fn new_broker_stays_below_ninety_percent_in_every_log_directory() {
         let filling = fill_brokers(&view, &ids(&[2]), |_, _| true).unwrap();
         let moved = filling.assignments.iter();
         let bytes: u64 = moved.map(|it| sizes[it.partition.1 as usize]).sum();
-        assert!(bytes / dirs + 100 < free, "seed {seed}");
+        assert!(bytes + 100 < free, "seed {seed}");
         let has_share = filling.assignments.len() == 6;
         assert!(
             has_share || filling.short_of_space == ids(&[2]),

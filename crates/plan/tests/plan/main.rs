@@ -8,6 +8,7 @@ mod balance_drains;
 mod balance_load;
 mod change;
 mod check;
+mod disk_space;
 mod drain;
 mod drain_ended;
 mod effect;

@@ -260,7 +260,7 @@ fn fullest_open_log_directory_limits_the_space() {
     let space = |dirs| {
         let mut view = without_racks(1, &[]);
         view.brokers.get_mut(&BrokerId(1)).unwrap().log_dirs = Some(dirs);
-        view.disk_space()[&BrokerId(1)]
+        view.disk_space()[&BrokerId(1)].clone()
     };
     let uneven = space(vec![
         dir(9_000, 9_000, false),
@@ -268,7 +268,7 @@ fn fullest_open_log_directory_limits_the_space() {
         dir(1_000, 0, true),
     ]);
     assert_eq!(uneven.room(), 150);
-    let percents = [199, 200].map(|bytes| uneven.nearly_full_percent(bytes));
+    let percents = [99, 100].map(|bytes| uneven.nearly_full_percent(bytes));
     assert_eq!(percents, [None, Some(90)]);
     assert_eq!(space(vec![dir(1_000, 40, false)]).room(), 0);
     assert_eq!(space(vec![dir(1 << 40, 5_000, false)]).room(), 50);

@@ -30,7 +30,7 @@ impl Volume {
             let bytes = view.partition_bytes(&assignment.partition);
             for &id in &assignment.adding {
                 let incoming = brokers.entry(id).or_insert_with(|| Incoming {
-                    space: space.get(&id).copied(),
+                    space: space.get(&id).cloned(),
                     ..Default::default()
                 });
                 incoming.replicas += 1;
@@ -44,8 +44,8 @@ impl Volume {
     /// Fails if the new replicas would fill a broker's disks, which would take it offline.
     pub(super) fn require_space(&self, what: &str) -> Result<(), Problem> {
         for (id, bytes, space) in self.disks() {
-            if bytes.saturating_add(space.pending_bytes) > space.free_bytes {
-                let (needed, free) = (size(bytes), size(space.free_bytes));
+            if bytes.saturating_add(space.pending_bytes) > space.most_free_bytes {
+                let (needed, free) = (size(bytes), size(space.most_free_bytes));
                 let mut cause =
                     format!("broker {id} would receive {needed}, but has only {free} free");
                 if space.pending_bytes > 0 {
@@ -67,13 +67,13 @@ impl Volume {
         let (mut full, mut tight) = (Vec::new(), Vec::new());
         for (id, bytes, space) in self.disks() {
             if let Some(percent) = space.nearly_full_percent(bytes) {
-                full.push(format!("broker {id} ({percent}%)"));
+                full.push(format!("broker {id} ({}%)", percent.min(100)));
             } else if bytes.saturating_add(space.pending_bytes) > space.least_free_bytes / 2 {
                 tight.push(format!("broker {id}"));
             }
         }
         let risks = [
-            (full, "the new replicas nearly fill"),
+            (full, "the new replicas can nearly fill a log directory of"),
             (
                 tight,
                 "the new replicas can take over half of the free space in a log directory of",
@@ -116,8 +116,8 @@ impl Volume {
                 id.0.into(),
                 incoming.replicas.into(),
                 self.received(|receiver| receiver == **id).into(),
-                cell(incoming.space.map(|it| it.pending_bytes)),
-                cell(incoming.space.map(|it| it.free_bytes)),
+                cell(incoming.space.as_ref().map(|it| it.pending_bytes)),
+                cell(incoming.space.as_ref().map(|it| it.free_bytes)),
             ]);
         }
         match rows.len().saturating_sub(MAX_ROWS) {
@@ -128,8 +128,8 @@ impl Volume {
     }
 
     /// Iterates over the brokers that report their disk space, with the bytes that they receive.
-    fn disks(&self) -> impl Iterator<Item = (BrokerId, u64, DiskSpace)> {
-        (self.0.iter()).filter_map(|(&id, it)| Some((id, it.bytes, it.space?)))
+    fn disks(&self) -> impl Iterator<Item = (BrokerId, u64, &DiskSpace)> {
+        (self.0.iter()).filter_map(|(&id, it)| Some((id, it.bytes, it.space.as_ref()?)))
     }
 }
 

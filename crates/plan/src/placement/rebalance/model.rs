@@ -174,6 +174,7 @@ impl<'a> Model<'a> {
 
         let is_exhausted = broker
             .space
+            .as_ref()
             .is_some_and(|space| space.is_exhausted_by(incoming));
         if is_exhausted {
             broker.was_short_of_space.set(true);
@@ -281,7 +282,8 @@ fn brokers(context: &Context<'_>) -> Vec<Broker> {
         .brokers
         .iter()
         .filter(|(id, _)| require_fillable(view, **id).is_ok());
-    let has_capacities = states.clone().all(|(_, state)| capacity(state).is_some());
+    let capacity = |id| Some(space.get(&id)?.capacity_bytes() as f64).filter(|&bytes| bytes > 0.0);
+    let has_capacities = states.clone().all(|(&id, _)| capacity(id).is_some());
 
     let broker = |(&id, state)| Broker {
         id,
@@ -289,20 +291,12 @@ fn brokers(context: &Context<'_>) -> Vec<Broker> {
         is_drained: context.roles.drained.contains(&id),
         usage: hidden_usage(state),
         is_unmeasured: false,
-        capacity: capacity(state).filter(|_| has_capacities).unwrap_or(1.0),
-        space: space.get(&id).copied(),
+        capacity: capacity(id).filter(|_| has_capacities).unwrap_or(1.0),
+        space: space.get(&id).cloned(),
         incoming_bytes: 0,
         was_short_of_space: Cell::new(false),
     };
     states.map(broker).collect()
-}
-
-fn capacity(broker: &BrokerState) -> Option<f64> {
-    let dirs = broker.log_dirs.iter().flatten();
-    let volumes = dirs
-        .filter(|dir| dir.error.is_none())
-        .map(|dir| dir.total_bytes.map(|bytes| bytes as f64));
-    volumes.sum::<Option<f64>>().filter(|&bytes| bytes > 0.0)
 }
 
 fn hidden_usage(broker: &BrokerState) -> Usage {

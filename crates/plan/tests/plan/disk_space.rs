@@ -1,0 +1,89 @@
+//! The space of brokers with several log directories.
+
+use klamm_plan::{BrokerId, DiskSpace, LogDir, ReassignmentGoal, View};
+
+use crate::placement::without_racks;
+use crate::reassignment_goal::adding;
+
+/// The size of a directory's volume, its free space, and the size of the directory's logs.
+type Dir = (u64, u64, u64);
+
+fn set_dirs(view: &mut View, id: i32, dirs: &[Dir]) {
+    let dirs = (0..).zip(dirs).map(|(index, &(total, free, logs))| {
+        let mut dir = LogDir::default();
+        dir.total_bytes = Some(total);
+        dir.usable_bytes = Some(free);
+        dir.replicas.insert(("other".into(), index), logs);
+        dir
+    });
+    view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(dirs.collect());
+}
+
+fn space(dirs: &[Dir]) -> DiskSpace {
+    let mut view = without_racks(1, &[]);
+    set_dirs(&mut view, 1, dirs);
+    view.disk_space().remove(&BrokerId(1)).unwrap()
+}
+
+/// Returns the bytes that a fill and a rebalance copy to broker 2, from 40 partitions of this size.
+fn copied_bytes(dirs: &[Dir], size: u64) -> [u64; 2] {
+    let mut view = without_racks(2, &[&[1][..]; 40]);
+    set_dirs(&mut view, 2, dirs);
+    let mut source = LogDir::default();
+    source.replicas = (0..40).map(|index| (("t".into(), index), size)).collect();
+    view.brokers.get_mut(&BrokerId(1)).unwrap().log_dirs = Some(vec![source]);
+
+    let mut rebalance = ReassignmentGoal::default();
+    rebalance.rebalance = true;
+    [adding(2), rebalance].map(|goal| {
+        let filling = goal.place(&view, &Default::default()).unwrap();
+        filling.assignments.len() as u64 * size
+    })
+}
+
+#[test]
+fn directories_on_one_volume_count_once() {
+    let free = |dirs: &[Dir]| {
+        let space = space(dirs);
+        [space.free_bytes, space.most_free_bytes]
+    };
+    let shared = [(10_000, 4_000, 3_000), (10_000, 4_005, 3_000)];
+    assert_eq!(free(&shared), [4_000, 4_000]);
+
+    let equally_full_disks = [(10_000, 4_000, 6_000); 2];
+    assert_eq!(free(&equally_full_disks), [8_000, 8_000]);
+
+    let empty = [(10_000, 10_000, 0); 2];
+    assert_eq!(free(&empty), [10_000, 20_000]);
+}
+
+#[test]
+fn empty_directories_count_as_disks_if_those_of_a_peer_are() {
+    let mut view = without_racks(2, &[]);
+    set_dirs(&mut view, 1, &[(10_000, 4_000, 6_000); 2]);
+    set_dirs(&mut view, 2, &[(10_000, 10_000, 0); 2]);
+    assert_eq!(view.disk_space()[&BrokerId(2)].free_bytes, 20_000);
+}
+
+#[test]
+fn any_volume_may_receive_all_copies() {
+    let equal = space(&[(1_000, 500, 500); 4]);
+    assert_eq!(equal.nearly_full_percent(480), Some(98));
+
+    // The volume with the most free space is the closest to its limits.
+    let unequal = space(&[(1_000, 900, 100), (10_000, 1_200, 8_800)]);
+    assert_eq!(unequal.nearly_full_percent(200), Some(90));
+    assert_eq!(unequal.room(), 700);
+}
+
+#[test]
+fn generated_copies_take_no_volume_to_ninety_percent() {
+    assert_eq!(copied_bytes(&[(1_000, 1_000, 0); 4], 100), [800; 2]);
+    assert_eq!(copied_bytes(&[(1_000, 500, 500); 4], 480), [0; 2]);
+}
+
+#[test]
+fn nearly_full_volume_takes_copies_only_while_the_logs_are_negligible() {
+    assert_eq!(copied_bytes(&[(1_000_000, 50_000, 0)], 100), [500; 2]);
+    assert_eq!(copied_bytes(&[(1_000_000, 49_500, 500)], 100), [0; 2]);
+}
