@@ -2,8 +2,9 @@
 //! rebalance a cluster.
 
 mod fill;
+mod leaderships;
 mod rebalance;
-mod shares;
+mod search;
 mod space;
 mod spread;
 mod trim;
@@ -21,7 +22,7 @@ pub use self::space::DiskSpace;
 use self::spread::{Draft, Spreader};
 use self::trim::Trimmer;
 use crate::reassignment::{require_min_isr, require_successors};
-use crate::{BrokerStatus, Partition, PartitionId, View};
+use crate::{BrokerStatus, Cluster, Partition, PartitionId, View};
 
 /// The goal of [`place_replicas`]. The default changes nothing.
 #[derive(Clone, Debug, Default)]
@@ -263,6 +264,29 @@ impl View {
             Some(_) => Ok(()),
         }
     }
+}
+
+/// Gives `cluster` the state after `assignments`, in which the new replicas are in sync.
+fn apply(cluster: &mut Cluster, assignments: Vec<Assignment>) {
+    for assignment in assignments {
+        let (name, index) = &assignment.partition;
+        if let Some(partition) = cluster.partition_mut(name, *index) {
+            partition.isr.extend(assignment.adding);
+            partition.replicas = assignment.replicas;
+        }
+    }
+}
+
+/// Returns the replica lists that differ between two states of the same partitions.
+fn changes(before: &Cluster, after: &Cluster) -> Vec<Assignment> {
+    before
+        .partitions()
+        .zip(after.partitions())
+        .filter(|((.., old), (.., new))| old.replicas != new.replicas)
+        .map(|((name, _, old), (.., new))| {
+            Assignment::replacing((name.clone(), old.index), old, new.replicas.clone())
+        })
+        .collect()
 }
 
 /// Fails if a new reassignment could not copy from the partition.

@@ -1,34 +1,23 @@
 //! Repairs the racks of an existing cluster, and evens out its brokers with few copies.
 //!
-//! A pass has four steps:
-//!
-//! 1. `racks` replaces each follower whose rack has two replicas more than another.
-//! 2. `level` evens out each topic's replica counts, and lets the sizes decide the remainders.
-//! 3. That levelling is discarded if it stays within the tolerance, because copies are expensive.
-//! 4. `leaders` reorders replicas, so that no broker newly appears to be drained.
-//!
-//! Passes repeat until one moves nothing. That last pass is what a second run would do, so a second
-//! run moves nothing either, unless the first one was short of disk space, or has emptied a drained
-//! broker, which then looks like a new one.
-//!
-//! They terminate because no move worsens the racks, and each one lowers the first of these sums of
-//! squares that it changes: a partition's replicas by rack, a topic's by broker, and the bytes by
-//! broker.
+//! 1. The [search](super::search) repairs the racks, and then levels the brokers.
+//! 2. That levelling is discarded if it stays within the tolerance, because copies are expensive.
+//! 3. `leaders` reorders replicas, so that no broker newly appears to be drained.
 
 mod leaders;
-mod level;
-mod model;
-mod racks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
 use self::leaders::Roles;
-use self::model::Model;
 use super::fill::{require_fillable, require_movable};
-use super::{Assignment, Filling, PlacementObstacle};
-use crate::{Cluster, Partition, PartitionId, View};
+use super::search::{Model, Search, Terms};
+use super::{Assignment, DiskSpace, Filling, PlacementObstacle, apply, changes};
+use crate::{Partition, PartitionId, View};
+
+/// The least gain for each byte that is worth a copy.
+const LOWEST_PRICE: f64 = 0.05;
 
 /// What a [rebalance](crate::ReassignmentGoal::rebalance) achieves, and what it leaves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,9 +29,12 @@ pub struct Rebalance {
     pub after: BTreeMap<BrokerId, BrokerUsage>,
     /// The number of partitions that are spread better over the racks.
     pub repaired_partitions: usize,
-    /// The fullest broker after the reassignment, if it is fuller than any is now. Only the repair
-    /// of the racks can cause that.
-    pub overfilled_broker: Option<BrokerId>,
+    /// The brokers whose disks become fuller than the fullest one is now, and more than 5% above
+    /// their share. Only a repair of the racks leads to that.
+    pub overfilled_brokers: BTreeSet<BrokerId>,
+    /// Whether a broker that is [short of space](Filling::short_of_space) may have more room once
+    /// the reassignment has finished.
+    pub may_gain_space: bool,
     /// The brokers that appear to be drained, and therefore become no preferred leader.
     pub drained_brokers: BTreeSet<BrokerId>,
     /// The topics with a partition of unknown size. If there is any, only the racks are repaired.
@@ -53,8 +45,10 @@ pub struct Rebalance {
     pub unrepaired_topics: BTreeSet<SmallString>,
     /// The topics whose replica counts stay uneven, although their racks permit a move.
     pub uneven_topics: BTreeSet<SmallString>,
-    /// The brokers whose bytes stay more than 10% above or below the mean.
-    pub uneven_brokers: BTreeSet<BrokerId>,
+    /// The brokers whose bytes stay more than 10% above or below their share.
+    pub uneven_disks: BTreeSet<BrokerId>,
+    /// The brokers whose replicas stay more than 10%, and at least two, off their share.
+    pub uneven_counts: BTreeSet<BrokerId>,
 }
 
 /// What a broker stores, including the partitions that are not selected.
@@ -63,11 +57,14 @@ pub struct Rebalance {
 pub struct BrokerUsage {
     /// The number of replicas.
     pub replicas: usize,
-    /// The size of their partitions, or `None` if one of those is unknown.
+    /// Their size, or `None` if that of one partition is unknown.
     pub bytes: Option<u64>,
+    /// The stored and the free bytes, to which its share is proportional. If any broker does not
+    /// report them, this is `None` for all, and the shares are equal.
+    pub capacity: Option<u64>,
 }
 
-/// The input that all passes share.
+/// The input of a rebalance.
 struct Context<'a> {
     view: &'a View,
     is_selected: &'a dyn Fn(&str, i32) -> bool,
@@ -94,51 +91,95 @@ pub(crate) fn rebalance_around(
         return Err(obstacles);
     }
 
-    let mut cluster = view.cluster.clone();
-    let mut short_of_space = BTreeSet::new();
-    let mut model = Model::new(&context, &cluster);
-    let fullest_before = model.highest_fill();
+    let start = context.model();
+    let mut search = Search::new(start.clone());
+    let repaired_partitions = search.repair_racks();
+    if start.unmeasured_topics.is_empty() {
+        let mut levelled = search.clone();
+        levelled.level(LOWEST_PRICE);
+        if levelled.model.improves_on(&search.model) {
+            search = levelled;
+        } else {
+            search.model.keep_refusals_of(&levelled.model);
+        }
+    }
+    let model = search.model;
+
+    let (unrepaired_topics, needed_brokers) = model.unrepaired();
+    let short_of_space = &model.short_of_space() | &needed_brokers;
+    let assignments = context.assignments(&model);
     let mut report = Rebalance {
-        before: model.usage(),
+        before: start.usage(),
+        after: model.usage(),
+        repaired_partitions,
+        overfilled_brokers: model.overfilled_since(&start),
+        may_gain_space: may_gain_space(view, &assignments, &short_of_space),
         drained_brokers: context.roles.drained.clone(),
+        unmeasured_topics: start.unmeasured_topics.clone(),
         hidden_topics: context.hidden_topics(),
+        unrepaired_topics,
         ..Rebalance::default()
     };
-
-    loop {
-        report.repaired_partitions += model.repair_racks();
-        let levelled = model.levelled();
-        short_of_space.extend(levelled.short_of_space());
-        if levelled.exceeds_tolerance(&model) {
-            model = levelled;
-        }
-
-        let assignments = model.assignments();
-        if assignments.is_empty() {
-            break;
-        }
-        apply(&mut cluster, assignments);
-        leaders::assign(&context, &mut cluster);
-        model = Model::new(&context, &cluster);
-    }
-
-    report.after = model.usage();
-    report.overfilled_broker = model.fullest_above(fullest_before);
-    report.unrepaired_topics = model.unrepaired_topics();
-    if model.unmeasured_topics.is_empty() {
+    if report.unmeasured_topics.is_empty() {
         report.uneven_topics = model.uneven_topics();
-        report.uneven_brokers = model.uneven_brokers();
+        report.uneven_disks = model.uneven_disks();
+        report.uneven_counts = model.uneven_counts();
     }
-    report.unmeasured_topics = model.unmeasured_topics;
 
     Ok(Filling {
-        assignments: changes(&view.cluster, &cluster),
+        assignments,
         short_of_space,
+        bloated_brokers: start.bloated_brokers(),
+        has_unequal_disks: start.has_unequal_disks(),
         rebalance: Some(report),
     })
 }
 
-impl Context<'_> {
+/// Whether one of `brokers` loses a replica, or gets one that takes space on only some volumes.
+fn may_gain_space(view: &View, assignments: &[Assignment], brokers: &BTreeSet<BrokerId>) -> bool {
+    let space = view.disk_space();
+    assignments.iter().any(|assignment| {
+        let (name, index) = &assignment.partition;
+        let now = view.cluster.partition(name, *index);
+        let mut old = now.iter().flat_map(|partition| &partition.replicas);
+        let frees_space = old.any(|id| brokers.contains(id) && !assignment.replicas.contains(id));
+
+        let added = assignment.adding.iter().filter(|id| brokers.contains(id));
+        let mut receivers = added.filter_map(|id| space.get(id));
+        frees_space || receivers.any(DiskSpace::may_have_several_volumes)
+    })
+}
+
+impl<'a> Context<'a> {
+    fn model(&self) -> Model<'a> {
+        let mut brokers: BTreeSet<_> = self.view.brokers.keys().copied().collect();
+        brokers.retain(|&id| require_fillable(self.view, id).is_ok());
+
+        let terms = Terms {
+            takers: brokers.clone(),
+            brokers,
+            drained: self.roles.drained.clone(),
+            new: self.roles.new.clone(),
+            is_fill: false,
+            is_counted: &|_, _| true,
+            is_movable: &|name, partition| self.is_movable(name, partition),
+        };
+        Model::new(self.view, &terms)
+    }
+
+    /// Returns the replica lists of `model`, and the reorders that they need.
+    fn assignments(&self, model: &Model<'_>) -> Vec<Assignment> {
+        let moves = model.assignments();
+        if moves.is_empty() {
+            return moves;
+        }
+
+        let mut cluster = self.view.cluster.clone();
+        apply(&mut cluster, moves);
+        leaders::assign(self, &mut cluster);
+        changes(&self.view.cluster, &cluster)
+    }
+
     /// Returns the selected partitions that cannot move, or that have a replica on a broker that
     /// could only give replicas away. A passing fault would otherwise empty such a broker.
     fn obstacles(&self) -> BTreeMap<PlacementObstacle, BTreeSet<PartitionId>> {
@@ -176,26 +217,4 @@ impl Context<'_> {
         (self.is_selected)(name, partition.index)
             && !self.pinned.contains(&(name.clone(), partition.index))
     }
-}
-
-/// Gives `cluster` the state after `assignments`, in which the new replicas are in sync.
-fn apply(cluster: &mut Cluster, assignments: Vec<Assignment>) {
-    for assignment in assignments {
-        let (name, index) = &assignment.partition;
-        if let Some(partition) = cluster.partition_mut(name, *index) {
-            partition.isr.extend(assignment.adding);
-            partition.replicas = assignment.replicas;
-        }
-    }
-}
-
-fn changes(before: &Cluster, after: &Cluster) -> Vec<Assignment> {
-    before
-        .partitions()
-        .zip(after.partitions())
-        .filter(|((.., old), (.., new))| old.replicas != new.replicas)
-        .map(|((name, _, old), (.., new))| {
-            Assignment::replacing((name.clone(), old.index), old, new.replicas.clone())
-        })
-        .collect()
 }

@@ -92,9 +92,9 @@ impl DiskSpace {
         self.stored_bytes.saturating_add(self.free_bytes)
     }
 
-    /// Whether a broker that is being filled should stop short of `incoming_bytes`.
-    pub(super) fn is_exhausted_by(&self, incoming_bytes: u64) -> bool {
-        incoming_bytes > self.placement_limit()
+    /// Whether the copies can spread over several volumes, so that another run may find more room.
+    pub(super) fn may_have_several_volumes(&self) -> bool {
+        self.most_free_bytes > self.least_free_bytes
     }
 
     /// A large volume that others share can be nearly full, and still have ample space for Kafka.

@@ -34,8 +34,8 @@ pub struct ReassignmentGoal {
     /// Whether to repair the racks and even out the brokers. Such a goal must neither name brokers
     /// nor state a factor.
     ///
-    /// Racks come first, then each topic's replica counts, and sizes decide the remainders. Brokers
-    /// that are even within 10% stay as they are. [`Filling::rebalance`] has the effect.
+    /// Racks come first. The disks, the replicas and each topic are then evened out together, unless
+    /// that gains less than 10%. [`Filling::rebalance`] has the effect.
     pub rebalance: bool,
     /// The minimum number of replicas.
     pub replication_factor: Option<usize>,

@@ -64,14 +64,20 @@ fn add_topics(cluster: &mut Cluster, brokers: i32, [count, size, factor]: [i32; 
 }
 
 #[test]
-fn new_broker_gets_its_share_of_each_topic_and_no_more_in_total() {
+fn new_broker_gets_its_share_of_each_topic_and_overtakes_no_giver() {
     for seed in 0..400 {
         let (view, new) = grown(&mut Rng::with_seed(seed), &[None]);
         let after = filled(&view, &new).cluster;
         let brokers = after.brokers.len();
-        for id in new {
+        for &id in &new {
             let total = share(partitions(&after), brokers)[0];
-            assert_eq!(load(partitions(&after), id)[0], total, "seed {seed}");
+            let own = load(partitions(&after), id)[0];
+            let old = (1..new[0]).map(|id| load(partitions(&after), id)[0]);
+            let most = old.max().unwrap() + after.topics.len();
+            assert!(
+                (total..=most).contains(&own),
+                "seed {seed}: {own} {total} {most}"
+            );
             for Topic { partitions, .. } in after.topics.values() {
                 let (load, share) = (load(partitions, id), share(partitions, brokers));
                 assert!(load[0] >= share[0] && load[1] >= share[1], "seed {seed}");
@@ -169,7 +175,11 @@ fn new_broker_stays_below_ninety_percent_in_every_log_directory() {
         let moved = filling.assignments.iter();
         let bytes: u64 = moved.map(|it| sizes[it.partition.1 as usize]).sum();
         assert!(bytes + 100 < free, "seed {seed}");
-        let has_share = filling.assignments.len() == 6;
+
+        // The share follows the disks, and whole partitions can only come close to it.
+        let stored = sizes.iter().sum::<u64>() as f64;
+        let capacity = view.disk_space()[&BrokerId(2)].free_bytes as f64;
+        let has_share = (bytes + 150) as f64 > stored * capacity / (stored + capacity);
         assert!(
             has_share || filling.short_of_space == ids(&[2]),
             "seed {seed}"

@@ -206,7 +206,7 @@ fn sizes_level_the_bytes() {
 }
 
 #[test]
-fn sizes_change_no_count_and_lose_no_rack() {
+fn sizes_lose_no_rack_and_no_evenness() {
     for seed in 0..60 {
         let (mut view, sizes) = skewed(&mut Rng::with_seed(seed), 8);
         view.cluster.brokers = cluster(8, &[]).brokers;
@@ -214,17 +214,6 @@ fn sizes_change_no_count_and_lose_no_rack() {
         goal.add_brokers.insert(BrokerId(8));
         let [blind, sized] =
             [&view, &with_sizes(&view, &sizes)].map(|it| placed(it, &goal).unwrap());
-        let counts = |lists: &[Vec<i32>], id| {
-            let hosted = lists.iter().filter(|it| it.contains(&id));
-            (
-                hosted.clone().count(),
-                hosted.filter(|it| it[0] == id).count(),
-            )
-        };
-        assert!(
-            (1..=8).all(|id| counts(&blind, id) == counts(&sized, id)),
-            "seed {seed}"
-        );
         assert!(
             sized
                 .iter()

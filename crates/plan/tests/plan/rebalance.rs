@@ -1,5 +1,6 @@
 //! The goal that repairs the racks and evens out the brokers.
 
+mod disks;
 mod layouts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,16 +119,13 @@ fn rack_violations(layout: &Layout) -> usize {
     partitions(&layout.cluster).filter(is_violated).count()
 }
 
-fn fullest(layout: &Layout) -> u64 {
-    layout.stored().into_values().max().unwrap()
+/// Whether a disk has become fuller than the fullest one was, and than 105% of its share.
+fn exceeds_ceiling(before: &Layout, after: &Layout) -> bool {
+    after.fullest_over_share() > before.fullest_over_share().max(1.05) + 1e-9
 }
 
 fn total(layout: &Layout) -> u64 {
     layout.stored().values().sum()
-}
-
-fn fullest_over_mean(layout: &Layout) -> f64 {
-    fullest(layout) as f64 * layout.cluster.brokers.len() as f64 / total(layout) as f64
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -159,14 +157,14 @@ fn untidy_cluster_is_repaired_and_evened_out_with_few_copies() {
         assert_eq!(rack_violations(after), 0, "{name}");
         assert!(is_settled(after), "{name}");
 
-        let has_grown = fullest(after) > fullest(&before);
+        let has_grown = exceeds_ceiling(&before, after);
         let report = &outcome.report;
         assert_eq!(
             report.repaired_partitions,
             rack_violations(&before),
             "{name}"
         );
-        assert_eq!(report.overfilled_broker.is_some(), has_grown, "{name}");
+        assert_eq!(report.overfilled_brokers.is_empty(), !has_grown, "{name}");
         assert!(!has_grown || report.repaired_partitions > 0, "{name}");
         let drained = drained_brokers(&after.cluster, None);
         assert!(drained.is_subset(&report.drained_brokers), "{name}");
@@ -174,7 +172,7 @@ fn untidy_cluster_is_repaired_and_evened_out_with_few_copies() {
         let pairs = partitions(&before.cluster).zip(partitions(&after.cluster));
         let new_leaders = pairs.filter(|(old, new)| old.leader != new.leader).count();
         reordered.push(new_leaders as f64 / before.sizes.len() as f64);
-        peaks.push(fullest_over_mean(after));
+        peaks.push(after.fullest_over_share());
         copied.push(outcome.copied_bytes as f64 / total(&before) as f64);
     }
 
@@ -247,6 +245,17 @@ fn empty_broker_gets_its_share_of_the_preferred_leaders() {
     }
 }
 
+#[test]
+fn new_broker_that_follows_one_partition_is_not_drained() {
+    let mut layout = Layout::empty("----");
+    layout.add("t", &ring(&[1, 2, 3], 48, 3), || 100);
+    layout.add("small", &[vec![1, 4]], || 1);
+
+    let Outcome { after, report, .. } = rebalance(&layout, &goal());
+    assert_eq!(report.drained_brokers, [].into());
+    assert_eq!(count(&after, 4, 1), 12);
+}
+
 /// Once such a broker appears to be drained, the other one in its lists does too.
 #[test]
 fn third_broker_that_shares_all_its_lists_with_one_other_looks_like_no_drain() {
@@ -269,8 +278,8 @@ fn repair_that_fills_a_small_rack_is_reported_and_looks_like_no_drain() {
 
     let Outcome { after, report, .. } = rebalance(&layout, &goal());
     assert_eq!(count(&after, 9, 2), 180);
-    assert_eq!(report.overfilled_broker, Some(BrokerId(9)));
-    assert!(report.uneven_brokers.contains(&BrokerId(9)));
+    assert_eq!(report.overfilled_brokers, ids(&[9]));
+    assert!(report.uneven_disks.contains(&BrokerId(9)));
     assert!(report.uneven_topics.is_empty(), "the racks permit no move");
     assert_eq!(drained_brokers(&after.cluster, None), [].into());
     assert!(is_settled(&after));
@@ -284,13 +293,13 @@ fn many_small_topics_are_evened_out_by_their_remainders() {
             layout.add(&format!("t{topic}"), &[list], || 100);
         }
         let outcome = rebalance(&layout, &goal());
-        assert!(fullest_over_mean(&outcome.after) < 1.05);
+        assert!(outcome.after.fullest_over_share() < 1.05);
         assert!(outcome.copied_bytes <= total(&layout) / 4);
     }
 }
 
 #[test]
-fn small_disk_does_not_become_fuller_than_the_fullest_was() {
+fn small_disk_gets_a_share_by_its_size() {
     let mut layout = Layout::empty("----");
     layout.add("t", &ring(&[1, 2, 3], 60, 2), || 100);
     layout.disks = (1..)
@@ -299,9 +308,9 @@ fn small_disk_does_not_become_fuller_than_the_fullest_was() {
         .collect();
 
     let Outcome { after, report, .. } = rebalance(&layout, &goal());
-    assert_eq!(after.stored()[&BrokerId(4)], 2_000);
-    assert_eq!(report.overfilled_broker, None);
-    assert_eq!(report.uneven_topics, ["t".into()].into());
+    assert_eq!(after.stored()[&BrokerId(4)], 1_700);
+    assert_eq!(report.overfilled_brokers, [].into());
+    assert_eq!(report.uneven_topics, [].into());
     assert!(is_settled(&after));
 }
 
@@ -314,6 +323,7 @@ fn copies_stop_below_ninety_percent_of_a_disk() {
     let outcome = rebalance(&layout, &goal());
     assert_eq!(outcome.copied_bytes, 800);
     assert_eq!(outcome.filling.short_of_space, ids(&[3]));
+    assert!(!outcome.report.may_gain_space);
     assert_eq!(outcome.report.unrepaired_topics, ["t".into()].into());
 }
 
@@ -326,7 +336,9 @@ fn unselected_partitions_stay_but_count_as_bytes() {
     }
     let mut goal = goal();
     goal.excluded_topics = vec!["pinned".into()];
-    assert!(fullest_over_mean(&rebalance(&layout, &goal).after) < 1.05);
+
+    // Broker 1 has 1.67 times its share. It keeps a few replicas, for the sake of the counts.
+    assert!(rebalance(&layout, &goal).after.fullest_over_share() < 1.2);
 }
 
 #[test]
@@ -444,7 +456,7 @@ fn any_small_cluster_is_repaired_and_then_settled() {
             has_emptied_drained_broker || is_settled(&after),
             "seed {seed}"
         );
-        let has_grown = fullest(&after) > fullest(&layout);
+        let has_grown = exceeds_ceiling(&layout, &after);
         assert!(!has_grown || report.repaired_partitions > 0, "seed {seed}");
         for id in report.drained_brokers {
             assert!(

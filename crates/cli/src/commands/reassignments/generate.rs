@@ -77,8 +77,8 @@ pub(super) struct GenerateArgs {
 
     /// Spread each partition over the racks, and even out the brokers, with few copies.
     ///
-    /// Evens out the replicas of each topic, and lets their sizes decide the remainders. The file
-    /// is empty if no rack needs a repair, and the brokers are even within 10%.
+    /// Evens out the disks, the replicas and each topic; a larger disk gets a larger share. The
+    /// file is empty if no rack needs a repair, and the moves would gain less than 10%.
     #[arg(long, group = "goal", requires = "generate")]
     #[arg(conflicts_with_all = ["replication_factor", "allow_lower"])]
     #[arg(conflicts_with_all = ["remove_broker", "add_broker"])]
@@ -136,18 +136,16 @@ async fn generate(
     args.strict.enforce(&view.unverified, out)?;
     let file = File::new(&view.cluster, assignments, overrides).with_goal(goal);
     rebalance::warn(&filling, out);
-    if assignments.is_empty() {
-        let cause = if let Some(effect) = effect {
-            rebalance::why_empty(effect)
-        } else if args.placement.add_broker.is_empty() {
-            "the selected partitions already meet the goal, or are being reassigned to replicas \
-             that do"
-        } else {
-            "the brokers already have their share, as far as their racks and disks allow"
-        };
-        return Ok((file, format!("nothing to execute: {cause}")));
-    }
     let volume = Volume::new(&view, assignments);
+    let table = match effect {
+        Some(effect) => rebalance::table(effect, &volume, &view, out.talk_look()),
+        None => volume.table(out.talk_look()),
+    };
+    if assignments.is_empty() {
+        let cause = why_empty(args, &filling);
+        let text = format!("{table}\nnothing to execute: {cause}");
+        return Ok((file, text.trim_start_matches('\n').to_owned()));
+    }
     volume.require_space(NO_FILE)?;
     for warning in volume.warnings() {
         out.warn(&warning);
@@ -161,16 +159,30 @@ async fn generate(
              once; use klamm, or generate smaller files with --topic"
         ));
     }
-    let table = match effect {
-        Some(effect) => rebalance::table(effect, &volume, &view, out.talk_look()),
-        None => volume.table(out.talk_look()),
-    };
+    let mut summary = String::new();
+    if let Some(effect) = effect {
+        summary += &format!("{} to copy\n", volume.received(|_| true));
+        summary += &rebalance::achievements(&filling, effect);
+    }
     let text = format!(
-        "{table}\n{} to reassign; the cluster is unchanged. {}",
+        "{table}\n{summary}{} to reassign; the cluster is unchanged. {}",
         plural(assignments.len(), "partition"),
         next_step(args, out.talk_look().width)
     );
     Ok((file, text))
+}
+
+fn why_empty(args: &ReassignmentsArgs, filling: &Filling) -> String {
+    if let Some(effect) = &filling.rebalance {
+        return rebalance::why_empty(filling, effect);
+    }
+
+    let cause = if args.placement.add_broker.is_empty() {
+        "the selected partitions already meet the goal, or are being reassigned to replicas that do"
+    } else {
+        "the brokers already have their share, as far as their racks and disks allow"
+    };
+    cause.to_owned()
 }
 
 fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
@@ -248,7 +260,7 @@ fn place(
     rebalance::require_donor(goal, view, &journal, args)?;
     for id in &filling.short_of_space {
         out.warn(&format!(
-            "broker {id} may get less than its share, because further replicas would fill one of \
+            "broker {id} may get less than its share, because further replicas could fill one of \
              its log directories to 90%"
         ));
     }

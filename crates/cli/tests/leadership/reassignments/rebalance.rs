@@ -16,9 +16,11 @@ async fn rebalance_repairs_the_racks_and_then_has_nothing_to_do() {
     let generated = klamm(&f.line(&rebalance)).await;
     let words: Vec<_> = generated.stderr.split_whitespace().collect();
     for text in [
-        "BROKER REPLICAS STORED RECEIVES FREE 1 5 -> 3 0 B -> 0 B 0 B",
-        " 4 0 -> 2 0 B -> 0 B 0 B",
-        "0 B to copy; the file repairs the racks of 4 partitions",
+        "BROKER REPLICAS STORED OF DISK RECEIVES FREE 1 5 -> 3 0 B -> 0 B 0% -> 0% 0 B",
+        " 4 0 -> 2 0 B -> 0 B 0% -> 0% 0 B",
+        "0 B to copy",
+        "the file repairs the racks of 4 partitions",
+        "even afterwards: stored bytes, replicas, topics",
         "--throttle 50000000 --bootstrap-server",
     ] {
         assert!(words.join(" ").contains(text), "{text}\n{generated}");
@@ -37,6 +39,7 @@ async fn rebalance_repairs_the_racks_and_then_has_nothing_to_do() {
 
     let file = f.expect(&rebalance, 0, "the brokers are even").await;
     assert!(file.contains(r#""partitions":[]"#), "{file}");
+    f.expect(&rebalance, 0, "OF DISK").await;
 }
 
 /// A broker that leads nothing may only be new, so no printed command excludes it in silence.

@@ -7,20 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use super::{Context, apply};
-use crate::placement::fill::share_leaderships;
+use super::Context;
+use crate::placement::leaderships::share_leaderships;
 use crate::{Cluster, drained_brokers};
 
 /// A broker that still appears to be drained is put first in one of this many lists at a time.
 const PROMOTION_STEP: usize = 20;
 /// Five rounds suffice for one broker. The limit ends a contest for too few partitions.
 const MAX_ROUNDS: usize = 12;
+/// A broker that leads nothing is new, and not drained, if it is in at most this many lists, and if
+/// the mean broker is in `NEW_BROKER_DIVISOR` times as many. So few lists prove no drain.
+const MAX_NEW_BROKER_LISTS: usize = 3;
+const NEW_BROKER_DIVISOR: usize = 5;
 
 /// The brokers that lead nothing before the rebalance, or almost nothing.
 pub(super) struct Roles {
     pub(super) drained: BTreeSet<BrokerId>,
-    /// The brokers without a replica that a drain could have reordered.
-    empty: BTreeSet<BrokerId>,
+    /// Those that have hardly any replica that a drain could have reordered.
+    pub(super) new: BTreeSet<BrokerId>,
 }
 
 /// The replicated partitions of one broker.
@@ -33,26 +37,29 @@ struct Counts {
 
 impl Roles {
     pub(super) fn new(cluster: &Cluster) -> Self {
-        let mut empty: BTreeSet<_> = cluster.brokers.keys().copied().collect();
-        for id in replicated_lists(cluster).flatten() {
-            empty.remove(id);
+        let mut lists: BTreeMap<_, usize> = BTreeMap::new();
+        for &id in replicated_lists(cluster).flatten() {
+            *lists.entry(id).or_default() += 1;
         }
-        Self {
-            drained: &drained_brokers(cluster, None) - &empty,
-            empty,
-        }
+        let mean = lists.values().sum::<usize>() / cluster.brokers.len().max(1);
+        let most = MAX_NEW_BROKER_LISTS.min(mean / NEW_BROKER_DIVISOR);
+
+        let (new, drained) = drained_brokers(cluster, None)
+            .into_iter()
+            .partition(|id| lists.get(id).is_none_or(|&count| count <= most));
+        Self { drained, new }
     }
 }
 
-/// Gives their share of the preferred leaders to the brokers that were empty, and to those that
+/// Gives their share of the preferred leaders to the brokers that are new, and to those that
 /// newly appear to be drained in `cluster`.
 pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
     let newly_drained =
         |cluster: &Cluster| &drained_brokers(cluster, None) - &context.roles.drained;
 
-    // While an empty broker leads nothing, the others in its lists can appear to be drained too.
+    // While a new broker leads nothing, the others in its lists can appear to be drained too.
     // They must still give it its share.
-    share(context, cluster, context.roles.empty.clone());
+    share(context, cluster, context.roles.new.clone());
     share(context, cluster, newly_drained(cluster));
 
     // The share is too small for a broker with far more replicas than others, as in a small rack.
@@ -73,14 +80,13 @@ fn share(context: &Context<'_>, cluster: &mut Cluster, mut receivers: BTreeSet<B
         return;
     }
 
-    let reorders = share_leaderships(
+    share_leaderships(
         context.view,
         cluster,
         &receivers,
         context.pinned,
         context.is_selected,
     );
-    apply(cluster, reorders);
 }
 
 /// Puts a broker first in some of its lists, and returns whether there was any.

@@ -14,6 +14,8 @@ pub(super) struct Layout {
     pub(super) sizes: BTreeMap<PartitionId, u64>,
     /// The size of each broker's disk, if it reports one.
     pub(super) disks: BTreeMap<BrokerId, u64>,
+    /// A broker whose replicas are five times as large as the others.
+    pub(super) bloated: Option<BrokerId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,7 @@ impl Layout {
             cluster,
             sizes: BTreeMap::new(),
             disks: BTreeMap::new(),
+            bloated: None,
         }
     }
 
@@ -81,6 +84,73 @@ impl Layout {
             }
         }
         layout
+    }
+
+    /// The later half of the brokers have larger disks, and the fullest of the others is at 88%.
+    pub(super) fn mixed_disks(rng: &mut Rng, racks: &str) -> Self {
+        let mut layout = Self::random(rng, History::Even, racks);
+        let stored = layout.stored();
+        let small_brokers = racks.len() / 2;
+        let small = stored.values().take(small_brokers).max().unwrap() * 100 / 88;
+        let large = small * rng.u64(3..=4) / 2;
+
+        for (index, &id) in stored.keys().enumerate() {
+            let size = if index < small_brokers { small } else { large };
+            layout.disks.insert(id, size);
+        }
+        layout
+    }
+
+    /// All counts are equal, but many partitions of broker 1 are large.
+    pub(super) fn skewed_keys(rng: &mut Rng, racks: &str) -> Self {
+        let mut layout = Self::empty(racks);
+        let brokers: Vec<_> = (1..).take(racks.len()).collect();
+        for name in ["a", "b", "c"] {
+            let lists = ring(&brokers, brokers.len() * 2 * rng.usize(1..=3), 3);
+            let mut is_on_first = lists.iter().map(|list| list.contains(&1));
+            layout.add(name, &lists, || {
+                let is_hot = is_on_first.next().unwrap() && rng.u8(..10) < 6;
+                let mean = if is_hot { 40.0 } else { 10.0 };
+                (mean * GIB * log_normal(rng, 0.5)) as u64
+            });
+        }
+        layout
+    }
+
+    /// One large topic covers all brokers, and many tiny ones only the first half.
+    pub(super) fn small_topics(rng: &mut Rng, racks: &str) -> Self {
+        let mut layout = Self::empty(racks);
+        let lists = striped(rng, racks, 4 * racks.len(), 3);
+        layout.add("large", &lists, || 50 << 30);
+        for topic in 0..20 * racks.len() {
+            let lists = striped(rng, &racks[..racks.len() / 2], 1, 3);
+            layout.add(&format!("t{topic}"), &lists, || rng.u64(..40 << 20));
+        }
+        layout
+    }
+
+    /// Most bytes are in a few topics of one partition.
+    pub(super) fn giants(rng: &mut Rng, racks: &str) -> Self {
+        let mut layout = Self::empty(racks);
+        for topic in 0..racks.len() + 2 {
+            let lists = striped(rng, racks, 1, 2);
+            layout.add(&format!("giant{topic}"), &lists, || rng.u64(100..500) << 30);
+        }
+        for topic in 0..8 {
+            let lists = striped(rng, racks, 12, 2);
+            layout.add(&format!("t{topic}"), &lists, || rng.u64(1 << 30..4 << 30));
+        }
+        layout
+    }
+
+    /// Returns the fullest disk, as a multiple of the use that all disks would have if they were
+    /// even. No placement reaches less than 1.
+    pub(super) fn fullest_over_share(&self) -> f64 {
+        let stored = self.stored();
+        let size = |id| self.disks.get(id).map_or(1.0, |&bytes| bytes as f64);
+        let even = stored.values().sum::<u64>() as f64 / stored.keys().map(size).sum::<f64>();
+        let uses = stored.iter().map(|(id, &bytes)| bytes as f64 / size(id));
+        uses.fold(0.0, f64::max) / even
     }
 
     pub(super) fn add(&mut self, name: &str, lists: &[Vec<i32>], mut size: impl FnMut() -> u64) {
@@ -129,7 +199,11 @@ impl Layout {
         for (name, _, partition) in self.cluster.partitions() {
             let id = (name.clone(), partition.index);
             for broker in &partition.replicas {
-                let log = self.sizes.get(&id).map(|&bytes| (id.clone(), bytes));
+                let factor = if self.bloated == Some(*broker) { 5 } else { 1 };
+                let log = self
+                    .sizes
+                    .get(&id)
+                    .map(|bytes| (id.clone(), bytes * factor));
                 logs.get_mut(broker).unwrap().extend(log);
             }
         }

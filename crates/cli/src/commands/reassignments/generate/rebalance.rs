@@ -75,12 +75,32 @@ pub(super) fn unverified(rebalance: &Rebalance) -> Vec<Unverified> {
         .collect()
 }
 
-/// Names the side effects of a rebalance, and whatever stays uneven.
+/// Names the side effects of a rebalance or a fill, and whatever stays uneven.
 pub(super) fn warn(filling: &Filling, out: &Output) {
-    let Some(rebalance) = &filling.rebalance else {
-        return;
-    };
+    let has_moves = !filling.assignments.is_empty();
+    if !filling.bloated_brokers.is_empty() {
+        out.warn(&format!(
+            "the replicas on {} are over 50% larger than those of the same partitions elsewhere, \
+             so only a rack repair moves them; check the log cleaner and the retention there",
+            named_brokers(&filling.bloated_brokers)
+        ));
+    }
+    if has_moves && filling.has_unequal_disks {
+        out.note(
+            "the brokers' shares follow their disk space, so those with larger disks get more \
+             replicas, and receive more writes",
+        );
+    }
 
+    if let Some(rebalance) = &filling.rebalance {
+        warn_of_side_effects(rebalance, has_moves, out);
+        for note in uneven_notes(rebalance) {
+            out.note(&note);
+        }
+    }
+}
+
+fn warn_of_side_effects(rebalance: &Rebalance, has_moves: bool, out: &Output) {
     if let Some(warning) = overfill_warning(rebalance) {
         out.warn(&warning);
     }
@@ -91,11 +111,10 @@ pub(super) fn warn(filling: &Filling, out: &Output) {
         ));
     }
 
-    let has_moves = !filling.assignments.is_empty();
-    if has_moves && !filling.short_of_space.is_empty() {
+    if rebalance.may_gain_space {
         out.note(
-            "a broker frees the space of its old replicas only after the copies, so repeat this \
-             command once the file is executed",
+            "a broker that is short of space may have more room once this file is executed, so \
+             repeat this command then",
         );
     }
     if has_moves && !rebalance.drained_brokers.is_empty() {
@@ -105,71 +124,113 @@ pub(super) fn warn(filling: &Filling, out: &Output) {
             abridged(&rebalance.drained_brokers, MAX_NAMED)
         ));
     }
+}
+
+fn uneven_notes(rebalance: &Rebalance) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !rebalance.uneven_disks.is_empty() {
+        notes.push(format!(
+            "the stored bytes stay more than 10% above or below the share of {}",
+            named_brokers(&rebalance.uneven_disks)
+        ));
+    }
+    if !rebalance.uneven_counts.is_empty() {
+        notes.push(format!(
+            "the number of replicas stays more than 10% above or below the share of {}",
+            named_brokers(&rebalance.uneven_counts)
+        ));
+    }
     if !rebalance.uneven_topics.is_empty() {
-        out.note(&format!(
-            "these topics stay uneven, because the brokers that have fewer of their replicas are \
-             too full, or drained: {}",
+        notes.push(format!(
+            "the replicas of these topics stay unevenly spread: {}",
             abridged(&rebalance.uneven_topics, MAX_NAMED)
         ));
     }
-    if !rebalance.uneven_brokers.is_empty() {
-        out.note(&format!(
-            "the stored bytes of {} stay more than 10% from the mean; unequal racks or disks, \
-             large partitions and unselected topics can cause that",
-            named_brokers(&rebalance.uneven_brokers)
-        ));
-    }
+    notes
 }
 
 fn overfill_warning(rebalance: &Rebalance) -> Option<String> {
-    let id = rebalance.overfilled_broker?;
+    if rebalance.overfilled_brokers.is_empty() {
+        return None;
+    }
+
+    let growths = rebalance.overfilled_brokers.iter().map(|id| {
+        let before = stored(rebalance.before[id]);
+        let after = stored(rebalance.after[id]);
+        format!("broker {id} from {before} to {after}")
+    });
     Some(format!(
-        "repairing the racks takes broker {id} from {} to {}, which is fuller than the fullest \
-         broker is now; if its rack has fewer brokers than the others, add one there first",
-        stored(rebalance.before[&id]),
-        stored(rebalance.after[&id])
+        "repairing the racks makes disks fuller than the fullest one is now: {}. If a rack has less \
+         disk space than the others, add a broker there first",
+        abridged(growths, MAX_NAMED)
     ))
 }
 
 /// Explains an empty file.
-pub(super) fn why_empty(rebalance: &Rebalance) -> &'static str {
+pub(super) fn why_empty(filling: &Filling, rebalance: &Rebalance) -> String {
     let is_even = rebalance.unrepaired_topics.is_empty()
-        && rebalance.uneven_topics.is_empty()
-        && rebalance.uneven_brokers.is_empty();
-    if !rebalance.unmeasured_topics.is_empty() {
+        && filling.bloated_brokers.is_empty()
+        && uneven_notes(rebalance).is_empty();
+    let cause = if !rebalance.unmeasured_topics.is_empty() {
         "no rack can be repaired, and the sizes are unknown"
     } else if !rebalance.hidden_topics.is_empty() {
         "no move improves the topics that this user may describe"
     } else if is_even {
-        "the racks need no repair, and the brokers are even within the tolerance of 10%"
+        "the racks need no repair, and the brokers are even in their bytes, replicas and topics"
     } else {
-        "no permitted move repairs a rack, or makes the brokers clearly more even"
-    }
+        "klamm found no permitted move that repairs a rack, or makes the brokers clearly more even"
+    };
+    cause.to_owned()
 }
 
-/// Renders each broker's usage before and after, and the total to copy.
+/// Renders each broker's usage before and after.
 pub(super) fn table(rebalance: &Rebalance, volume: &Volume, view: &View, look: Look) -> String {
-    let columns = ["BROKER", "REPLICAS", "STORED", "RECEIVES", "FREE"];
+    let columns = [
+        "BROKER", "REPLICAS", "STORED", "OF DISK", "RECEIVES", "FREE",
+    ];
     let mut table = Table::new(&columns.map(|name| (name, Align::Right)));
     let space = view.disk_space();
     for (id, &before) in &rebalance.before {
         let after = rebalance.after[id];
+        let percents = disk_percent(before).zip(disk_percent(after));
+        let percents = percents.map(|(before, after)| format!("{before}% -> {after}%"));
         let free = space.get(id).map(|space| space.free_bytes);
         table.row(vec![
             id.0.into(),
             format!("{} -> {}", before.replicas, after.replicas).into(),
             format!("{} -> {}", stored(before), stored(after)).into(),
+            percents.unwrap_or_else(|| "-".to_owned()).into(),
             volume.received(|receiver| receiver == *id).into(),
             free.map_or("-".to_owned(), size).into(),
         ]);
     }
+    table.render(look)
+}
 
-    let mut total = format!("{} to copy", volume.received(|_| true));
+/// Returns the lines that say what a file with moves achieves.
+pub(super) fn achievements(filling: &Filling, rebalance: &Rebalance) -> String {
+    let mut text = String::new();
     if rebalance.repaired_partitions > 0 {
         let repaired = plural(rebalance.repaired_partitions, "partition");
-        total += &format!("; the file repairs the racks of {repaired}");
+        text += &format!("the file repairs the racks of {repaired}\n");
     }
-    format!("{}\n{total}", table.render(look))
+
+    let has_even_bytes = rebalance.uneven_disks.is_empty() && filling.bloated_brokers.is_empty();
+    let measures = [
+        ("stored bytes", has_even_bytes),
+        ("replicas", rebalance.uneven_counts.is_empty()),
+        ("topics", rebalance.uneven_topics.is_empty()),
+    ];
+    let even = measures.into_iter().filter(|&(_, is_even)| is_even);
+    let even: Vec<_> = even.map(|(name, _)| name).collect();
+    if !even.is_empty() && unverified(rebalance).is_empty() {
+        text += &format!("even afterwards: {}\n", even.join(", "));
+    }
+    text
+}
+
+fn disk_percent(usage: BrokerUsage) -> Option<u128> {
+    (u128::from(usage.bytes?) * 100).checked_div(usage.capacity?.into())
 }
 
 fn stored(usage: BrokerUsage) -> String {
@@ -183,6 +244,7 @@ mod tests {
     #[test]
     fn unread_topics_are_not_verified_and_not_called_even() {
         let even = Rebalance::default();
+        let why_empty = |rebalance: &Rebalance| why_empty(&Filling::default(), rebalance);
         assert!(unverified(&even).is_empty() && why_empty(&even).contains("are even"));
 
         let mut hidden = even.clone();
@@ -196,6 +258,19 @@ mod tests {
     }
 
     #[test]
+    fn bloated_or_uneven_brokers_are_not_called_even() {
+        let id = klamm_client::BrokerId(3);
+        let mut bloated = Filling::default();
+        bloated.bloated_brokers.insert(id);
+        let mut uneven = Rebalance::default();
+        uneven.uneven_counts.insert(id);
+
+        assert!(!why_empty(&bloated, &Rebalance::default()).contains("are even"));
+        assert!(!why_empty(&Filling::default(), &uneven).contains("are even"));
+        assert_eq!(achievements(&bloated, &uneven), "even afterwards: topics\n");
+    }
+
+    #[test]
     fn overfill_warning_attributes_the_sizes_to_the_growing_broker() {
         let id = klamm_client::BrokerId(4);
         let mut rebalance = Rebalance::default();
@@ -203,7 +278,7 @@ mod tests {
         rebalance.after.entry(id).or_default().bytes = Some(4 << 20);
         assert_eq!(overfill_warning(&rebalance), None);
 
-        rebalance.overfilled_broker = Some(id);
+        rebalance.overfilled_brokers.insert(id);
         let warning = overfill_warning(&rebalance).unwrap();
         assert!(
             warning.contains("broker 4 from 1.0 MiB to 4.0 MiB"),

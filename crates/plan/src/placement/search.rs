@@ -1,0 +1,144 @@
+//! The search for replica moves that a rebalance and a fill share.
+//!
+//! It minimizes the brokers' squared distances from their shares of four measures: bytes, replicas,
+//! and each topic's bytes and replicas. Shares follow the sizes of the disks.
+//!
+//! A *step* moves one replica, or exchanges two replicas of one topic. It must gain more for each
+//! byte that it copies than a *price*. The price falls from sweep to sweep, so the most useful steps
+//! come first. The sweeps end because every step lowers the sum by a minimum amount.
+//!
+//! No step spreads a partition less evenly over the racks, or takes a volume to 90%. Only the repair
+//! of a rack may exceed the *ceiling*, which is the fullest disk or 105% of a share.
+//!
+//! Each replica tries only a few takers, so the cost grows with the replicas, and the result is a
+//! local optimum.
+
+mod findings;
+mod measure;
+mod model;
+mod racks;
+
+use std::cmp::Reverse;
+
+pub(super) use self::model::{Model, Terms};
+use self::model::{Move, Step};
+
+/// The price falls by this ratio from sweep to sweep, beginning below `PRICE_LIMIT`.
+const PRICE_RATIO: f64 = 1.5;
+const PRICE_LIMIT: f64 = 2.0;
+/// The surplus of bytes that the ceiling always permits.
+const SLACK: f64 = 0.05;
+/// The takers that each measure proposes, and the partners of an exchange on either side of the
+/// ideal size.
+const PROBES: usize = 3;
+
+#[derive(Clone)]
+pub(super) struct Search<'a> {
+    pub(super) model: Model<'a>,
+    /// The highest surplus of bytes to which a step may take a broker.
+    ceiling: f64,
+}
+
+/// The best step so far for one replica.
+struct Offer {
+    /// The gain for each byte of cost that another step must exceed.
+    value: f64,
+    step: Option<Step>,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(model: Model<'a>) -> Self {
+        Self {
+            ceiling: model.ceiling(),
+            model,
+        }
+    }
+
+    /// Takes steps until none is worth `lowest_price`, which must be positive.
+    pub(super) fn level(&mut self, lowest_price: f64) {
+        // Large replicas go first, while the brokers are furthest apart.
+        let mut order: Vec<_> = (0..self.model.lists.len()).collect();
+        order.sort_by_key(|&list| Reverse(self.model.lists[list].settled_bytes));
+
+        let higher_prices = (PRICE_LIMIT / lowest_price).log(PRICE_RATIO) as i32;
+        for exponent in (1..=higher_prices).rev() {
+            self.sweep(&order, lowest_price * PRICE_RATIO.powi(exponent));
+        }
+        while self.sweep(&order, lowest_price) {}
+    }
+
+    /// Gives each replica its best step above the price. Returns whether there was any.
+    fn sweep(&mut self, order: &[usize], price: f64) -> bool {
+        let mut has_moved = false;
+        let mut takers = Vec::new();
+        for &list in order {
+            for slot in (0..self.model.lists[list].replicas.len()).rev() {
+                let giver = self.model.lists[list].replicas[slot];
+                if let Some(step) = self.best_step(list, giver, price, &mut takers) {
+                    self.model.take(step);
+                    has_moved = true;
+                }
+            }
+        }
+        has_moved
+    }
+
+    /// `takers` is only a buffer.
+    fn best_step(
+        &self,
+        list: usize,
+        giver: usize,
+        price: f64,
+        takers: &mut Vec<usize>,
+    ) -> Option<Step> {
+        let model = &self.model;
+        let least_gain = price * model.least_cost(list, giver);
+        if !model.may_give(list, giver) || model.highest_gain(list, giver) <= least_gain {
+            return None;
+        }
+
+        self.find_takers(list, giver, takers);
+        let mut offer = Offer {
+            value: price,
+            step: None,
+        };
+        for &taker in takers.iter() {
+            let first = Move { list, giver, taker };
+            self.consider(Step::of(first), &mut offer);
+
+            if model.highest_exchange_gain(first) > least_gain {
+                for back in model.partners(first, PROBES) {
+                    if model.permits(back) {
+                        self.consider(Step::exchange(first, back), &mut offer);
+                    }
+                }
+            }
+        }
+        offer.step
+    }
+
+    /// Lists the permitted takers that are lowest in each measure, and those that need no copy.
+    fn find_takers(&self, list: usize, giver: usize, takers: &mut Vec<usize>) {
+        let model = &self.model;
+        let is_permitted = |&taker: &usize| model.permits(Move { list, giver, taker });
+
+        takers.clear();
+        takers.extend(model.lists[list].former_holders().filter(is_permitted));
+        for (measure, _) in model.guides(list, giver) {
+            let lowest = measure.lowest_takers(&model.shares);
+            for taker in lowest.filter(is_permitted).take(PROBES) {
+                if !takers.contains(&taker) {
+                    takers.push(taker);
+                }
+            }
+        }
+    }
+
+    fn consider(&self, step: Step, offer: &mut Offer) {
+        let value = self.model.gain(step) / self.model.cost(step);
+        if value > offer.value && self.model.stays_below(step, self.ceiling) {
+            offer.value = value;
+            offer.step = Some(step);
+        }
+    }
+}
