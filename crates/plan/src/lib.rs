@@ -90,7 +90,7 @@ pub use maintenance::{Correction, MaintenanceRisk};
 pub use merge::{Difference, Snapshots};
 pub use placement::{
     Assignment, BrokerUsage, DiskSpace, Filling, PlacementObstacle, PlacementOptions, Rebalance,
-    fill_brokers, place_replicas,
+    Remainder, fill_brokers, place_replicas,
 };
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{elect, transfer, transfer_partitions};

@@ -2,7 +2,9 @@
 //!
 //! 1. The [search](super::search) repairs the racks, and then levels the brokers.
 //! 2. That levelling is discarded if it stays within the tolerance, because copies are expensive.
-//! 3. `leaders` reorders replicas, so that no broker newly appears to be drained.
+//! 3. If the result exceeds the budget, the search starts again within it. The tolerance has judged
+//!    the whole plan, so a small budget does not make it empty.
+//! 4. `leaders` reorders replicas, so that no broker newly appears to be drained.
 
 mod leaders;
 
@@ -32,6 +34,9 @@ pub struct Rebalance {
     /// The brokers whose disks become fuller than the fullest one is now, and more than 5% above
     /// their share. Only a repair of the racks leads to that.
     pub overfilled_brokers: BTreeSet<BrokerId>,
+    /// What [the limit](crate::ReassignmentGoal::max_bytes) leaves for later runs. The fields about
+    /// what stays unrepaired or uneven describe the cluster after those.
+    pub remainder: Option<Remainder>,
     /// Whether a broker that is [short of space](Filling::short_of_space) may have more room once
     /// the reassignment has finished.
     pub may_gain_space: bool,
@@ -49,6 +54,16 @@ pub struct Rebalance {
     pub uneven_disks: BTreeSet<BrokerId>,
     /// The brokers whose replicas stay more than 10%, and at least two, off their share.
     pub uneven_counts: BTreeSet<BrokerId>,
+}
+
+/// The part of a rebalance that exceeds its [limit](crate::ReassignmentGoal::max_bytes).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Remainder {
+    /// The bytes that an unlimited rebalance would copy in addition. Later runs may need fewer.
+    pub bytes: u64,
+    /// The smallest limit that admits a move, if this one admits none.
+    pub least_limit: Option<u64>,
 }
 
 /// What a broker stores, including the partitions that are not selected.
@@ -78,6 +93,7 @@ struct Context<'a> {
 pub(crate) fn rebalance_around(
     view: &View,
     pinned: &BTreeSet<PartitionId>,
+    max_bytes: Option<u64>,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Filling, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
     let context = Context {
@@ -93,26 +109,48 @@ pub(crate) fn rebalance_around(
 
     let start = context.model();
     let mut search = Search::new(start.clone());
-    let repaired_partitions = search.repair_racks();
+    let mut repaired_partitions = search.repair_racks();
+    let mut is_levelled = false;
     if start.unmeasured_topics.is_empty() {
         let mut levelled = search.clone();
         levelled.level(LOWEST_PRICE);
-        if levelled.model.improves_on(&search.model) {
+        is_levelled = levelled.model.improves_on(&search.model);
+        if is_levelled {
             search = levelled;
         } else {
             search.model.keep_refusals_of(&levelled.model);
         }
     }
-    let model = search.model;
+    let whole = search.model;
 
-    let (unrepaired_topics, needed_brokers) = model.unrepaired();
-    let short_of_space = &model.short_of_space() | &needed_brokers;
-    let assignments = context.assignments(&model);
+    let mut limited = None;
+    if let Some(budget) = max_bytes.filter(|&budget| budget < whole.copied_bytes()) {
+        let search = limited.insert(Search::new(start.clone()).with_budget(budget));
+        repaired_partitions = search.repair_racks();
+        if is_levelled {
+            search.level(LOWEST_PRICE);
+        }
+    }
+    let model = limited.as_ref().map_or(&whole, |search| &search.model);
+
+    let (unrepaired_topics, needed_brokers) = whole.unrepaired();
+    let short_of_space = &whole.short_of_space() | &needed_brokers;
+    let assignments = context.assignments(model);
+    let remainder = limited.as_ref().map(|search| {
+        let whole_bytes = whole.copied_bytes();
+        let least_limit = search.least_budget().unwrap_or(whole_bytes);
+        Remainder {
+            bytes: whole_bytes - model.copied_bytes(),
+            least_limit: assignments.is_empty().then(|| least_limit.min(whole_bytes)),
+        }
+    });
+
     let mut report = Rebalance {
         before: start.usage(),
         after: model.usage(),
         repaired_partitions,
         overfilled_brokers: model.overfilled_since(&start),
+        remainder,
         may_gain_space: may_gain_space(view, &assignments, &short_of_space),
         drained_brokers: context.roles.drained.clone(),
         unmeasured_topics: start.unmeasured_topics.clone(),
@@ -121,9 +159,9 @@ pub(crate) fn rebalance_around(
         ..Rebalance::default()
     };
     if report.unmeasured_topics.is_empty() {
-        report.uneven_topics = model.uneven_topics();
-        report.uneven_disks = model.uneven_disks();
-        report.uneven_counts = model.uneven_counts();
+        report.uneven_topics = whole.uneven_topics();
+        report.uneven_disks = whole.uneven_disks();
+        report.uneven_counts = whole.uneven_counts();
     }
 
     Ok(Filling {

@@ -18,6 +18,7 @@ mod measure;
 mod model;
 mod racks;
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 
 pub(super) use self::model::{Model, Terms};
@@ -37,6 +38,10 @@ pub(super) struct Search<'a> {
     pub(super) model: Model<'a>,
     /// The highest surplus of bytes to which a step may take a broker.
     ceiling: f64,
+    /// The most bytes that all steps together may copy.
+    budget: u64,
+    /// The smallest budget that would have admitted a further step.
+    least_budget: Cell<Option<u64>>,
 }
 
 /// The best step so far for one replica.
@@ -51,7 +56,27 @@ impl<'a> Search<'a> {
         Self {
             ceiling: model.ceiling(),
             model,
+            budget: u64::MAX,
+            least_budget: Cell::new(None),
         }
+    }
+
+    pub(super) fn with_budget(self, budget: u64) -> Self {
+        Self { budget, ..self }
+    }
+
+    pub(super) fn least_budget(&self) -> Option<u64> {
+        self.least_budget.get()
+    }
+
+    /// Whether a step fits into the budget. A refusal is recorded.
+    fn affords(&self, step: Step) -> bool {
+        let needed = self.model.copied_bytes_after(step);
+        if needed > self.budget {
+            let least = self.least_budget().unwrap_or(u64::MAX).min(needed);
+            self.least_budget.set(Some(least));
+        }
+        needed <= self.budget
     }
 
     /// Takes steps until none is worth `lowest_price`, which must be positive.
@@ -136,7 +161,7 @@ impl<'a> Search<'a> {
 
     fn consider(&self, step: Step, offer: &mut Offer) {
         let value = self.model.gain(step) / self.model.cost(step);
-        if value > offer.value && self.model.stays_below(step, self.ceiling) {
+        if value > offer.value && self.model.stays_below(step, self.ceiling) && self.affords(step) {
             offer.value = value;
             offer.step = Some(step);
         }

@@ -37,6 +37,9 @@ pub struct ReassignmentGoal {
     /// Racks come first. The disks, the replicas and each topic are then evened out together, unless
     /// that gains less than 10%. [`Filling::rebalance`] has the effect.
     pub rebalance: bool,
+    /// The most bytes that a rebalance may copy, apart from the partitions that are already
+    /// underway. It then makes only its most useful moves. Other goals must not have a limit.
+    pub max_bytes: Option<u64>,
     /// The minimum number of replicas.
     pub replication_factor: Option<usize>,
     /// Whether a partition with more replicas than that
@@ -145,7 +148,7 @@ impl ReassignmentGoal {
         let is_selected = |name: &str, index| self.selects(name, index);
         let pinned = underway.keys().cloned().collect();
         if self.rebalance {
-            return rebalance_around(view, &pinned, is_selected);
+            return rebalance_around(view, &pinned, self.max_bytes, is_selected);
         }
         if !self.add_brokers.is_empty() {
             return fill_around(view, &self.add_brokers, &pinned, is_selected);

@@ -1,5 +1,6 @@
 //! The goal that repairs the racks and evens out the brokers.
 
+mod budget;
 mod disks;
 mod layouts;
 

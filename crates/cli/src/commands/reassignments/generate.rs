@@ -14,7 +14,7 @@ use klamm_plan::{
 
 use super::file::{self, File};
 use super::volume::Volume;
-use super::{MAX_NAMED, ReassignmentsArgs, journal};
+use super::{MAX_NAMED, ReassignmentsArgs, journal, throttle};
 use crate::connect::{Target, UNREACHABLE_ADVICE, block_on, broker_target, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
 use crate::engines::remedy::goals::level_factors;
@@ -41,7 +41,7 @@ const MAX_CHANGES: usize = 10_000;
 #[command(group = ArgGroup::new("goal").multiple(true))]
 #[command(group = ArgGroup::new("generating")
     .args(["generate", "replication_factor", "allow_lower"])
-    .args(["remove_broker", "add_broker", "rebalance", "exclude_topic"])
+    .args(["remove_broker", "add_broker", "rebalance", "max_bytes", "exclude_topic"])
     .multiple(true)
     .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute"]))]
 pub(super) struct GenerateArgs {
@@ -83,6 +83,14 @@ pub(super) struct GenerateArgs {
     #[arg(conflicts_with_all = ["replication_factor", "allow_lower"])]
     #[arg(conflicts_with_all = ["remove_broker", "add_broker"])]
     rebalance: bool,
+
+    /// Limit --rebalance to its most useful moves, which copy at most this much: 500GB, 2TiB.
+    ///
+    /// A later run continues the rebalance.
+    #[arg(long, value_name = "SIZE", value_parser = throttle::parse_size, requires = "rebalance")]
+    #[arg(conflicts_with_all = ["replication_factor", "allow_lower"])]
+    #[arg(conflicts_with_all = ["remove_broker", "add_broker"])]
+    max_bytes: Option<u64>,
 
     /// Leave out topics that match this name or pattern; may be repeated.
     #[arg(long, value_name = "PATTERN", requires = "generate")]
@@ -190,6 +198,7 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
     goal.remove_brokers.extend(&flags.remove_broker);
     goal.add_brokers.extend(&flags.add_broker);
     goal.rebalance = flags.rebalance;
+    goal.max_bytes = flags.max_bytes;
     (goal.replication_factor, goal.allow_lower) = (flags.replication_factor, flags.allow_lower);
     goal.topics = args.topic.iter().map(ToString::to_string).collect();
     goal.excluded_topics = flags

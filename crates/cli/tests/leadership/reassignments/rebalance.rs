@@ -114,3 +114,26 @@ async fn file_that_piles_up_preferred_leaders_gets_a_warning() {
     let dry_run = EXECUTE.replace("--yes", "--dry-run");
     f.expect(&dry_run, 0, "on one broker: t (2 -> 6)").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limited_rebalance_says_what_remains_and_what_would_fit() {
+    let f = Fixture::new(&[&[1] as &[i32]; 6]).await;
+    for partition in 0..6 {
+        f.write(partition).await;
+    }
+
+    let limited = format!("{GENERATE} --rebalance --max-bytes");
+    let refused = klamm(&f.line(&format!("{limited} 1"))).await;
+    let mut words = refused.stderr.split_whitespace();
+    let least = words.find(|&word| word == "--max-bytes").and(words.next());
+    assert!(refused.stdout.contains(r#""partitions":[]"#), "{refused}");
+
+    let least = least.unwrap();
+    let file = f
+        .expect(&format!("{limited} {least}"), 0, "remains; repeat")
+        .await;
+    assert_eq!(file.matches(r#""replicas""#).count(), 1, "{file}");
+
+    let other_goal = format!("{GENERATE} --add-broker 3 --max-bytes 1GB");
+    f.expect(&other_goal, 2, "cannot be used").await;
+}

@@ -33,6 +33,8 @@ pub(in crate::placement) struct Model<'a> {
     /// The mean number of preferred leaderships, rounded down.
     leader_share: usize,
     has_new_brokers: bool,
+    /// The bytes that the planned replicas must copy.
+    copied_bytes: u128,
     pub(in crate::placement) unmeasured_topics: BTreeSet<SmallString>,
 }
 
@@ -309,6 +311,20 @@ impl Model<'_> {
         step.moves().map(cost).sum()
     }
 
+    pub(in crate::placement) fn copied_bytes(&self) -> u64 {
+        u64::try_from(self.copied_bytes).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn copied_bytes_after(&self, step: Step) -> u64 {
+        let mut bytes = self.copied_bytes;
+        for change in step.moves() {
+            let list = &self.lists[change.list];
+            bytes += u128::from(list.copy_to(change.taker));
+            bytes -= u128::from(list.copy_to(change.giver));
+        }
+        u64::try_from(bytes).unwrap_or(u64::MAX)
+    }
+
     /// Returns the lowest cost of any step that begins with this replica.
     pub(super) fn least_cost(&self, list: usize, giver: usize) -> f64 {
         self.cost_of_giving(list, giver, self.has_new_brokers)
@@ -368,6 +384,8 @@ impl Model<'_> {
             topic.bytes.add(&self.shares, broker, sign * settled);
             topic.replicas.add(&self.shares, broker, sign);
         }
+        self.copied_bytes += u128::from(list.copy_to(taker));
+        self.copied_bytes -= u128::from(list.copy_to(giver));
         self.brokers[giver].room += list.copy_to(giver);
         self.brokers[giver].hosted.remove(&change.list);
         self.brokers[taker].room -= list.copy_to(taker);

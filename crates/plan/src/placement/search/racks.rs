@@ -4,7 +4,7 @@ use super::Search;
 use super::model::{Model, Move, Step};
 
 impl Search<'_> {
-    /// Repairs the partitions for which there is space, and returns their number.
+    /// Repairs the partitions that fit into the disks and the budget, and returns their number.
     pub(in crate::placement) fn repair_racks(&mut self) -> usize {
         // Small partitions go first, so that limited space repairs the most.
         let mut order: Vec<_> = (0..self.model.lists.len()).collect();
@@ -31,7 +31,7 @@ impl Search<'_> {
         let mut best = None;
         for change in model.repairs(list) {
             let step = Step::of(change);
-            if !model.has_space(change) {
+            if !model.has_space(change) || !self.affords(step) {
                 continue;
             }
 

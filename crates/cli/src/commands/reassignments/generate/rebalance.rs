@@ -168,6 +168,17 @@ fn overfill_warning(rebalance: &Rebalance) -> Option<String> {
 
 /// Explains an empty file.
 pub(super) fn why_empty(filling: &Filling, rebalance: &Rebalance) -> String {
+    if let Some(remainder) = rebalance.remainder
+        && let Some(least) = remainder.least_limit
+    {
+        return format!(
+            "no move fits into the limit. The smallest one needs --max-bytes {least} ({}), and the \
+             whole rebalance copies {}",
+            size(least),
+            size(remainder.bytes)
+        );
+    }
+
     let is_even = rebalance.unrepaired_topics.is_empty()
         && filling.bloated_brokers.is_empty()
         && uneven_notes(rebalance).is_empty();
@@ -213,6 +224,11 @@ pub(super) fn achievements(filling: &Filling, rebalance: &Rebalance) -> String {
     if rebalance.repaired_partitions > 0 {
         let repaired = plural(rebalance.repaired_partitions, "partition");
         text += &format!("the file repairs the racks of {repaired}\n");
+    }
+    if let Some(remainder) = rebalance.remainder {
+        let bytes = size(remainder.bytes);
+        text += &format!("about {bytes} remains; repeat this command after the execution\n");
+        return text;
     }
 
     let has_even_bytes = rebalance.uneven_disks.is_empty() && filling.bloated_brokers.is_empty();

@@ -213,6 +213,7 @@ impl<'a> Builder<'a, '_> {
             lists: Vec::new(),
             bytes,
             replicas,
+            copied_bytes: 0,
             fee: FEE * mean_replica,
             leader_share,
             has_new_brokers: !self.terms.new.is_empty(),
