@@ -95,8 +95,8 @@ pub use placement::{
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{elect, transfer, transfer_partitions};
 pub use reassignment::{
-    ConfigUpdates, ConfigValues, ReassignmentGoal, ReassignmentJournal, ReassignmentPlan,
-    ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
+    ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
+    ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
 };
 #[doc(hidden)]
 pub use reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};

@@ -1,6 +1,7 @@
 //! Why a running reassignment cannot finish, and whether it is safe to cancel.
 
 mod configs;
+mod effort;
 mod execution;
 mod goal;
 mod journal;
@@ -12,6 +13,7 @@ mod window;
 use klamm_protocol::BrokerId;
 
 pub use configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
+pub use effort::ReassignmentEffort;
 pub use execution::{ReassignmentPlan, ReassignmentState};
 pub(crate) use execution::{require_min_isr, require_successors};
 pub use goal::ReassignmentGoal;

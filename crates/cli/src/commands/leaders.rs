@@ -8,6 +8,7 @@ mod report;
 mod run;
 mod size;
 mod snapshot;
+mod topics;
 
 pub(crate) use args::LeadersArgs;
 pub(crate) use run::run;

@@ -3,6 +3,7 @@
 
 mod cancel;
 mod configs;
+mod effort;
 mod execute;
 mod file;
 mod generate;

@@ -110,7 +110,7 @@ impl Fixture {
         .await;
     }
 
-    async fn produce(&self, partitions: std::ops::Range<i32>, count: usize, acks: Acks) {
+    pub(super) async fn produce(&self, partitions: std::ops::Range<i32>, count: usize, acks: Acks) {
         let options = ProducerOptions {
             acks,
             idempotence: acks == Acks::All,

@@ -300,3 +300,18 @@ fn new_preferred_leaders_are_spread() {
         }
     }
 }
+
+#[test]
+fn copy_time_follows_the_busiest_sender_or_receiver() {
+    let effort = |lists: &[&[i32]], options: PlacementOptions| {
+        let mut view = without_racks(3, lists);
+        set_disk(&mut view, 1, 0, &[100, 100]);
+        set_disk(&mut view, 2, 800, &[100, 100]);
+        let assignments = place_replicas(&view, &options, |_, _| true).unwrap();
+        let effort = klamm_plan::ReassignmentEffort::new(&view, &assignments);
+        let seconds = effort.copy_time(10).as_secs();
+        (effort.bytes, effort.leader_changes, seconds)
+    };
+    assert_eq!(effort(&[&[1], &[1]], options(3, &[])), (400, 0, 40));
+    assert_eq!(effort(&[&[1, 2], &[2, 1]], options(0, &[1])), (200, 1, 20));
+}

@@ -85,6 +85,13 @@ pub(crate) struct LeadersArgs {
     #[arg(long)]
     pub(crate) size: bool,
 
+    /// List topics by their stored bytes, the largest first; requires --size.
+    ///
+    /// With --broker, only the replicas on those brokers count.
+    #[arg(long, requires = "size", conflicts_with_all = ["partitions", "traffic"])]
+    #[arg(conflicts_with_all = ["not_preferred", "leaderless", "under_replicated"])]
+    pub(crate) topics: bool,
+
     /// Measure the bytes per second that each leader stores.
     ///
     /// Reads the log sizes about once a second, which needs DESCRIBE on the cluster. The result

@@ -10,6 +10,7 @@ use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printab
 use super::load::{self, Load};
 use super::size::{self, BrokerSize, Stored};
 use super::snapshot::{BrokerRow, Snapshot, Totals, is_under_replicated};
+use super::topics::TopicRow;
 
 /// On a narrower terminal, the traffic and the sizes replace the columns about differences and
 /// replicas.
@@ -23,7 +24,7 @@ pub(crate) fn render(snapshot: &Snapshot, partitions: bool, format: Format, look
     match (format, partitions) {
         (Format::Table, false) => brokers_table(snapshot, look),
         (Format::Table, true) => partitions_table(snapshot, look),
-        (Format::Json, _) => json(snapshot, partitions),
+        (Format::Json, _) => json(snapshot, partitions, None),
         (Format::Plain, false) => snapshot.brokers.iter().map(plain_broker).collect(),
         (Format::Plain, true) => snapshot
             .partitions
@@ -165,7 +166,7 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
     out
 }
 
-fn totals(snapshot: &Snapshot, look: Look) -> String {
+pub(super) fn totals(snapshot: &Snapshot, look: Look) -> String {
     let Totals {
         topics,
         partitions,
@@ -189,7 +190,7 @@ fn totals(snapshot: &Snapshot, look: Look) -> String {
         text = format!("{scope}\n  {counts}");
     }
     if let Some(stored) = snapshot.total_size() {
-        text = format!("{text}\n{}", stored.summary());
+        text = format!("{text}\n{}", stored.summary(&snapshot.selected_brokers));
     }
     if let Some((traffic, load)) = snapshot.traffic.as_ref().zip(snapshot.total_load()) {
         text = format!("{text}\n{}", load.summary(traffic.duration));
@@ -265,6 +266,8 @@ struct Document<'a> {
     brokers: &'a [BrokerRow],
     #[serde(skip_serializing_if = "Option::is_none")]
     partitions: Option<Vec<PartitionDocument<'a>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topics: Option<&'a [TopicRow<'a>]>,
 }
 
 #[derive(Serialize)]
@@ -293,7 +296,11 @@ fn numbers(ids: &[BrokerId]) -> Vec<i32> {
     ids.iter().map(|id| id.0).collect()
 }
 
-fn json(snapshot: &Snapshot, partitions: bool) -> String {
+pub(super) fn json(
+    snapshot: &Snapshot,
+    partitions: bool,
+    topics: Option<&[TopicRow<'_>]>,
+) -> String {
     let rows = || {
         snapshot
             .partitions
@@ -320,6 +327,7 @@ fn json(snapshot: &Snapshot, partitions: bool) -> String {
         size: snapshot.total_size(),
         brokers: &snapshot.brokers,
         partitions: partitions.then(|| rows().collect()),
+        topics,
     };
     json_line(&document)
 }

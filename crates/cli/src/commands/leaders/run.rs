@@ -24,6 +24,7 @@ use super::load::Traffic;
 use super::report::render;
 use super::size::{Sizes, unread_brokers};
 use super::snapshot::Snapshot;
+use super::topics;
 
 /// Runs `klamm leaders`.
 pub(crate) fn run(args: &LeadersArgs, out: &Output) -> Result<Exit, Problem> {
@@ -51,6 +52,7 @@ async fn leaders(args: &LeadersArgs, target: &Target, out: &Output) -> Result<Ex
         partitions: args.lists_partitions(),
         sample: args.sample(),
         shows_sizes: args.size,
+        lists_topics: args.topics,
         format: args.output,
         out,
         is_first: Cell::new(true),
@@ -77,6 +79,7 @@ struct View<'a> {
     /// How long to sample the traffic, with `--traffic`.
     sample: Option<Duration>,
     shows_sizes: bool,
+    lists_topics: bool,
     format: Format,
     out: &'a Output,
     /// Only the first report has progress and warnings, which would disturb the `--watch` display.
@@ -102,6 +105,9 @@ impl View<'_> {
 
         self.is_first.set(false);
         let look = self.out.look();
+        if self.lists_topics {
+            return Ok(topics::render(&snapshot, self.format, look));
+        }
         Ok(render(&snapshot, self.partitions, self.format, look))
     }
 

@@ -1,13 +1,13 @@
 //! The figures of `--size`, and their text.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use klamm_client::{BrokerId, TopicPartition};
 use klamm_plan::{LogDir, Partition, PartitionId, Unverified, View};
 use serde::Serialize;
 
 use crate::ui::number::size;
-use crate::ui::table::{Align, Cell, Style, plural};
+use crate::ui::table::{Align, Cell, Style, named_brokers, plural};
 
 /// The heading of [`Stored::cell`].
 pub(super) const PARTITION_COLUMN: (&str, Align) = ("STORED", Align::Right);
@@ -38,7 +38,7 @@ pub(crate) struct Stored {
     unread: usize,
     /// The bytes of the other replicas.
     #[serde(skip)]
-    read_bytes: u64,
+    pub(super) read_bytes: u64,
 }
 
 /// The size of a broker's matching replicas, and how full its disks are.
@@ -96,11 +96,16 @@ impl Sizes {
         Stored::sum([largest])
     }
 
-    /// Adds up all replicas of `partitions`.
-    pub(super) fn total(&self, partitions: &[(TopicPartition, Partition)]) -> Stored {
-        Stored::sum(partitions.iter().flat_map(|(id, partition)| {
-            let brokers = partition.replicas.iter();
-            brokers.map(move |&broker| self.replica(id, broker))
+    /// Adds up the replicas of `partitions` on the brokers that satisfy `is_counted`.
+    pub(super) fn total<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = &'a (TopicPartition, Partition)>,
+        is_counted: &impl Fn(BrokerId) -> bool,
+    ) -> Stored {
+        Stored::sum(partitions.into_iter().flat_map(|(id, partition)| {
+            let brokers = partition.replicas.iter().copied();
+            let counted = brokers.filter(|&broker| is_counted(broker));
+            counted.map(move |broker| self.replica(id, broker))
         }))
     }
 
@@ -162,8 +167,14 @@ impl Stored {
         Cell::new(self.text(), style)
     }
 
-    pub(super) fn summary(self) -> String {
-        let line = format!("stored in all replicas: {}", self.text());
+    pub(super) fn summary(self, brokers: &[BrokerId]) -> String {
+        let line = match brokers {
+            [] => format!("stored in all replicas: {}", self.text()),
+            _ => {
+                let brokers = named_brokers(&brokers.iter().copied().collect::<BTreeSet<_>>());
+                format!("stored on {brokers}: {}", self.text())
+            }
+        };
         match self.unread {
             0 => line,
             count => format!("{line}; {} not read", plural(count, "replica")),

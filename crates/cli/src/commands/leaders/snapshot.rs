@@ -19,6 +19,8 @@ pub(crate) struct Snapshot {
     pub(crate) totals: Totals,
     pub(crate) traffic: Option<Traffic>,
     pub(crate) sizes: Option<Sizes>,
+    /// The brokers of `--broker`. If there are any, only their replicas count as stored.
+    pub(crate) selected_brokers: Vec<BrokerId>,
 }
 
 /// One broker's leader and replica counts over the partitions that match the filter.
@@ -145,6 +147,7 @@ impl Snapshot {
             totals,
             traffic: None,
             sizes: None,
+            selected_brokers: filter.brokers.clone(),
         }
     }
 
@@ -184,9 +187,14 @@ impl Snapshot {
         Some(self.sizes.as_ref()?.of_partition(id, partition))
     }
 
-    /// Returns the size of all replicas of the matching partitions, with `--size`.
+    /// Returns the size of the selected replicas of the matching partitions, with `--size`.
     pub(crate) fn total_size(&self) -> Option<Stored> {
-        Some(self.sizes.as_ref()?.total(&self.partitions))
+        let sizes = self.sizes.as_ref()?;
+        Some(sizes.total(&self.partitions, &|broker| self.selects(broker)))
+    }
+
+    pub(crate) fn selects(&self, broker: BrokerId) -> bool {
+        self.selected_brokers.is_empty() || self.selected_brokers.contains(&broker)
     }
 
     /// Returns the load of one partition, with `--traffic`.

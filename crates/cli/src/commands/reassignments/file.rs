@@ -1,6 +1,7 @@
 //! Apache Kafka's reassignment file.
 
 mod goal;
+mod lines;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -89,6 +90,11 @@ impl File {
     pub(super) fn with_goal(self, goal: ReassignmentGoal) -> Self {
         let goal = Some(goal.into());
         Self { goal, ..self }
+    }
+
+    /// Renders the file with one partition on each line.
+    pub(super) fn to_json(&self) -> String {
+        lines::render(self)
     }
 
     pub(super) fn goal(&self) -> ReassignmentGoal {

@@ -14,13 +14,13 @@ use klamm_plan::{
 
 use super::file::{self, File};
 use super::volume::Volume;
-use super::{MAX_NAMED, ReassignmentsArgs, journal, throttle};
+use super::{MAX_NAMED, ReassignmentsArgs, effort, journal, throttle};
 use crate::connect::{Target, UNREACHABLE_ADVICE, block_on, broker_target, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
 use crate::engines::remedy::goals::level_factors;
 use crate::ui::command;
 use crate::ui::errors::{Problem, plan_problem};
-use crate::ui::escape::{json_line, quoted};
+use crate::ui::escape::quoted;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::{between, node_id};
@@ -47,8 +47,8 @@ const MAX_CHANGES: usize = 10_000;
 pub(super) struct GenerateArgs {
     /// Print a reassignment file, without changing the cluster.
     ///
-    /// Standard error shows the bytes that each broker will receive, and the command that executes
-    /// the file.
+    /// Standard error shows the bytes that each broker will receive, the leader changes, an estimate
+    /// of the duration at --throttle, and the command that executes the file.
     #[arg(long, requires = "goal", group = "throttled")]
     pub(super) generate: bool,
 
@@ -109,7 +109,7 @@ pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let result = Interrupt::new().race(generate(args, &target, out)).await;
         result.map_err(|by| Problem::interrupted(by, NO_FILE))?
     })?;
-    let json = json_line(&file);
+    let json = file.to_json();
     if json.len() as u64 > file::MAX_BYTES {
         let limit = file::MAX_BYTES >> 20;
         return Err(Problem::failure(NO_FILE)
@@ -167,9 +167,9 @@ async fn generate(
              once; use klamm, or generate smaller files with --topic"
         ));
     }
-    let mut summary = String::new();
+    let throttle = args.throttle_or_default().unsigned_abs();
+    let mut summary = effort::describe(&view, assignments, throttle) + "\n";
     if let Some(effect) = effect {
-        summary += &format!("{} to copy\n", volume.received(|_| true));
         summary += &rebalance::achievements(&filling, effect);
     }
     let text = format!(

@@ -1,5 +1,7 @@
 //! `--rebalance`, and the placements that must not succeed in silence.
 
+use klamm_client::Acks;
+
 use super::*;
 
 const EXECUTE: &str = "reassignments --execute @file --journal @journal --yes";
@@ -26,6 +28,7 @@ async fn rebalance_repairs_the_racks_and_then_has_nothing_to_do() {
         assert!(words.join(" ").contains(text), "{text}\n{generated}");
     }
 
+    assert_eq!(generated.stdout.lines().count(), 4 + 2, "{generated}");
     fs::write(f.expand("@file"), generated.stdout).unwrap();
     let balance = "klamm balance --weight bytes --plan balance.json --exclude-topic pinned --boot";
     f.expect(EXECUTE, 0, balance).await;
@@ -118,9 +121,7 @@ async fn file_that_piles_up_preferred_leaders_gets_a_warning() {
 #[tokio::test(flavor = "multi_thread")]
 async fn limited_rebalance_says_what_remains_and_what_would_fit() {
     let f = Fixture::new(&[&[1] as &[i32]; 6]).await;
-    for partition in 0..6 {
-        f.write(partition).await;
-    }
+    f.produce(0..6, 1, Acks::All).await;
 
     let limited = format!("{GENERATE} --rebalance --max-bytes");
     let refused = klamm(&f.line(&format!("{limited} 1"))).await;
@@ -134,6 +135,36 @@ async fn limited_rebalance_says_what_remains_and_what_would_fit() {
         .await;
     assert_eq!(file.matches(r#""replicas""#).count(), 1, "{file}");
 
+    fs::write(f.expand("@file"), file).unwrap();
+    let dry_run = EXECUTE.replace("--yes", "--dry-run --throttle 1");
+    let preview = f.run(&dry_run).await;
+    let effort = format!("{least} B to copy, 1 leader change; about {least}s at 1 B/s");
+    assert!(preview.contains(&effort), "{preview}");
+
     let other_goal = format!("{GENERATE} --add-broker 3 --max-bytes 1GB");
     f.expect(&other_goal, 2, "cannot be used").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn largest_topics_count_only_the_replicas_of_the_selected_broker() {
+    let f = Fixture::new(&[&[1, 2], &[2, 3]]).await;
+    f.create("empty", &[&[1]]).await;
+    f.produce(0..2, 1, Acks::All).await;
+
+    let report = async |filter: &str| {
+        let command = format!("leaders --size --topics --output json{filter}");
+        serde_json::from_str::<serde_json::Value>(&f.run(&command).await).unwrap()
+    };
+    let all = report("").await;
+    let own = report(" --broker 1").await;
+    let bytes = |value: &serde_json::Value| value["stored_bytes"].as_u64().unwrap();
+
+    assert_eq!(all["topics"][0]["topic"], "t");
+    assert_eq!(all["topics"][1]["topic"], "empty");
+    assert_eq!(own["topics"][0]["replicas"], 1);
+    assert_eq!(bytes(&all["topics"][0]), 4 * bytes(&own["topics"][0]));
+    assert_eq!(bytes(&own["size"]), bytes(&own["brokers"][0]));
+
+    let table = f.run("leaders --size --topics --broker 1").await;
+    assert!(table.contains("stored on broker 1: "), "{table}");
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use klamm_client::leadership::Reassigner;
 use klamm_plan::{Assignment, View};
 
-use crate::commands::reassignments::MAX_NAMED;
 use crate::commands::reassignments::report::list;
 use crate::commands::reassignments::volume::Volume;
+use crate::commands::reassignments::{MAX_NAMED, effort};
 use crate::ui::command;
 use crate::ui::number::size;
 use crate::ui::output::Output;
@@ -29,6 +29,9 @@ pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) ->
         0 => format!("{pending} to start"),
         started => format!("{pending} to start, {started} already running or complete"),
     });
+    if !plan.pending.is_empty() {
+        line(effort::describe(view, &plan.pending, reassigner.throttle()));
+    }
     if plan.assignments().any(|it| !it.adding.is_empty()) {
         line(format!(
             "throttle: {} bytes per second for each broker, including what in-sync followers fetch",

@@ -1,0 +1,47 @@
+//! The line of a preview that states the bytes, the leader changes and the duration.
+
+use klamm_plan::{Assignment, ReassignmentEffort, View};
+
+use crate::ui::number::size;
+use crate::ui::table::plural;
+
+pub(super) fn describe(view: &View, assignments: &[Assignment], throttle: u64) -> String {
+    let effort = ReassignmentEffort::new(view, assignments);
+    let bound = if effort.has_unknown_size {
+        "at least "
+    } else {
+        ""
+    };
+    let mut text = format!(
+        "{bound}{} to copy, {}",
+        size(effort.bytes),
+        plural(effort.leader_changes, "leader change")
+    );
+
+    if effort.bytes > 0 && !effort.has_unknown_size {
+        let time = rounded(effort.copy_time(throttle).as_secs());
+        text += &format!("; about {time} at {}/s", size(throttle));
+    }
+    text
+}
+
+/// Rounds up, because the estimate omits the writes during the copy.
+fn rounded(seconds: u64) -> String {
+    let minutes = seconds.div_ceil(60);
+    match seconds {
+        ..120 => format!("{seconds}s"),
+        _ if minutes < 60 => format!("{minutes}m"),
+        _ => format!("{}h {}m", minutes / 60, minutes % 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_estimates_are_rounded_up_to_minutes() {
+        let shown = [1, 119, 121, 3_599, 90_001].map(rounded);
+        assert_eq!(shown, ["1s", "119s", "3m", "1h 0m", "25h 1m"]);
+    }
+}

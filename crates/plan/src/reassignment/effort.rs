@@ -1,0 +1,64 @@
+//! What executing some assignments takes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use crate::{Assignment, Partition, View};
+
+/// The copies and the leader changes of some assignments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReassignmentEffort {
+    /// The bytes that all new replicas copy.
+    pub bytes: u64,
+    /// Whether the bytes omit a partition whose size no broker has reported.
+    pub has_unknown_size: bool,
+    /// The partitions that get another leader, or another preferred leader.
+    pub leader_changes: usize,
+    /// The most bytes that one broker sends, or that one receives.
+    busiest_bytes: u64,
+}
+
+impl ReassignmentEffort {
+    /// Adds up assignments that have yet to start.
+    pub fn new(view: &View, assignments: &[Assignment]) -> Self {
+        let mut effort = Self::default();
+        let mut sent: BTreeMap<Option<BrokerId>, u64> = BTreeMap::new();
+        let mut received: BTreeMap<BrokerId, u64> = BTreeMap::new();
+
+        for assignment in assignments {
+            let (name, index) = &assignment.partition;
+            let Some(now) = view.cluster.partition(name, *index) else {
+                continue;
+            };
+            effort.leader_changes += usize::from(changes_leader(now, &assignment.replicas));
+
+            let size = view.partition_bytes(&assignment.partition);
+            for &id in &assignment.adding {
+                effort.has_unknown_size |= size.is_none();
+                let sender = sent.entry(now.leader).or_default();
+                for sum in [&mut effort.bytes, sender, received.entry(id).or_default()] {
+                    *sum = sum.saturating_add(size.unwrap_or_default());
+                }
+            }
+        }
+
+        let totals = sent.into_values().chain(received.into_values());
+        effort.busiest_bytes = totals.max().unwrap_or_default();
+        effort
+    }
+
+    /// Returns the time that the busiest broker needs for its copies, at a throttle in bytes per
+    /// second. Writes to the partitions, trials and leader changes add to it.
+    pub fn copy_time(&self, throttle: u64) -> Duration {
+        Duration::from_secs(self.busiest_bytes.div_ceil(throttle.max(1)))
+    }
+}
+
+fn changes_leader(now: &Partition, target: &[BrokerId]) -> bool {
+    let first = target.first().copied();
+    let loses_leader = now.leader.is_some_and(|id| !target.contains(&id));
+    loses_leader || (first != now.preferred_leader() && first != now.leader)
+}
