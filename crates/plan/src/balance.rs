@@ -15,8 +15,11 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use self::candidates::Rules;
 pub use self::skew::SkewedTopic;
+use crate::advice::ReassignmentTraces;
 use crate::assign::{Problem, Solution, Weights};
-use crate::{Cluster, LoadSample, Move, Obstacle, Operation, Partition, Plan, PlanError, Rate};
+use crate::{
+    Cluster, LoadSample, Move, Obstacle, Operation, Partition, Plan, PlanError, Rate, View,
+};
 
 /// The solver takes whole numbers, so it counts rates in thousandths.
 const RATE_SCALE: f64 = 1_000.0;
@@ -55,6 +58,19 @@ pub struct BalanceOptions {
     /// weighted balance gives the [drained](Balance::drained) brokers no further leadership, unless
     /// a leader must change and no other replica is in sync. A balance by counts ends their drain.
     pub drained: BTreeSet<BrokerId>,
+}
+
+impl BalanceOptions {
+    /// Fixes the topics in which a reassignment may be unfinished, and returns whether any was not
+    /// fixed yet. All their partitions keep their leaders, because those that the reassignment has
+    /// yet to start have no surplus replica. `view` must have all topics.
+    pub fn fix_unfinished_topics(&mut self, view: &View) -> bool {
+        let known = self.fixed_topics.len();
+        if let Some(traces) = ReassignmentTraces::find(view) {
+            self.fixed_topics.extend(traces.topics);
+        }
+        self.fixed_topics.len() > known
+    }
 }
 
 /// The result of [`plan_balance`]: a plan, and what an operator should know before executing it.

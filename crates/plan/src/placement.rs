@@ -16,7 +16,7 @@ use thiserror::Error;
 
 pub(crate) use self::fill::fill_around;
 pub use self::fill::{Filling, fill_brokers};
-pub(crate) use self::rebalance::rebalance_around;
+pub(crate) use self::rebalance::{Avoided, rebalance_around};
 pub use self::rebalance::{BrokerUsage, Rebalance, Remainder};
 pub use self::space::DiskSpace;
 use self::spread::{Draft, Spreader};

@@ -9,11 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
 use klamm_client::leadership::read_view;
-use klamm_plan::advice::ReassignmentTraces;
-use klamm_plan::{
-    BalanceOptions, Cluster, Goal, Move, Plan, State, View, drained_brokers, plan_balance,
-};
-use klamm_protocol::SmallString;
+use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State, drained_brokers, plan_balance};
 
 use self::weigh::weigh;
 use crate::connect::read_problem;
@@ -143,7 +139,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
         }
 
         notes::review_reassignment(view, out);
-        let mut unfinished = unfinished_topics(view);
+        options.fix_unfinished_topics(view);
 
         let weighed = weigh(admin, view, &mut selected, &options.fixed_topics, args, out).await;
         let (weights, sample) = weighed.map_err(read_problem)?;
@@ -158,13 +154,10 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             let view = newer.insert(view.map_err(read_problem)?.for_moves());
             selected = select_again(&view.cluster, &selected);
 
-            let latest = unfinished_topics(view);
-            if latest.iter().any(|name| !unfinished.contains(name)) {
+            if options.fix_unfinished_topics(view) {
                 notes::review_reassignment(view, out);
-                unfinished.extend(latest);
             }
         }
-        options.fixed_topics.extend(unfinished);
         let cluster = &newer.as_ref().unwrap_or(view).cluster;
 
         let interrupted = stored.filter(|plan| plan.state() == State::Applying);
@@ -193,12 +186,6 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             ..plan.into()
         })
     })
-}
-
-/// Returns the topics in which a reassignment may be unfinished. All their partitions keep their
-/// leaders, because those that it has yet to start have no surplus replica.
-fn unfinished_topics(view: &View) -> Vec<SmallString> {
-    ReassignmentTraces::find(view).map_or_else(Vec::new, |traces| traces.topics)
 }
 
 /// Returns `cluster` with only the partitions of an `earlier` selection.

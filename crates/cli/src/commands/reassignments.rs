@@ -12,6 +12,7 @@ mod kafka_tool;
 mod progress;
 mod report;
 mod throttle;
+mod unfinished;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -39,6 +39,23 @@ impl ReassignmentTraces {
         has_both.then_some(Self { topics, throttled })
     }
 
+    /// Returns the brokers that a reassignment with such traces may be retiring.
+    ///
+    /// A partition keeps a surplus replica only while its leadership has to move. The replica to
+    /// remove is therefore the leader or the first one, or the second after the hand-over.
+    pub fn retiring_brokers(view: &View) -> BTreeSet<BrokerId> {
+        let mut brokers = BTreeSet::new();
+        for (name, counts) in view.uneven_topics() {
+            for partition in &view.cluster.topics[name].partitions {
+                if partition.replicas.len() > *counts.start() {
+                    brokers.extend(partition.replicas.iter().copied().take(2));
+                    brokers.extend(partition.leader);
+                }
+            }
+        }
+        brokers
+    }
+
     /// Whether the view has surplus replicas, but lacks the brokers' settings and so the throttles.
     pub fn are_unknown(view: &View) -> bool {
         let mut brokers = view.brokers.values();

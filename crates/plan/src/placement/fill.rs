@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 use super::leaderships::share_leaderships;
 use super::search::{Model, Search, Terms};
@@ -73,6 +73,7 @@ pub(crate) fn fill_around(
         return Err(obstacles);
     }
 
+    let is_pinned = |name: &SmallString, index| pinned.contains(&(name.clone(), index));
     let live = view.cluster.brokers.keys().copied();
     let terms = Terms {
         brokers: live.filter(|&id| !view.is_cordoned(id)).collect(),
@@ -81,7 +82,7 @@ pub(crate) fn fill_around(
         new: brokers.clone(),
         is_fill: true,
         is_counted: &is_selected,
-        is_movable: &|name, partition| !pinned.contains(&(name.clone(), partition.index)),
+        is_movable: &|name, partition| !is_pinned(name, partition.index),
     };
     let mut search = Search::new(Model::new(view, &terms));
     search.level(LOWEST_PRICE);
@@ -89,7 +90,7 @@ pub(crate) fn fill_around(
 
     let mut cluster = view.cluster.clone();
     apply(&mut cluster, model.assignments());
-    share_leaderships(view, &mut cluster, brokers, pinned, &is_selected);
+    share_leaderships(view, &mut cluster, brokers, is_pinned, &is_selected);
 
     Ok(Filling {
         assignments: changes(&view.cluster, &cluster),

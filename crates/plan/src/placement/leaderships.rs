@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
-use crate::{Cluster, Partition, PartitionId, View};
+use crate::{Cluster, Partition, View};
 
 /// The index of all topics' counts in [`Sharer::counts`].
 const TOTAL: usize = 0;
@@ -33,12 +33,12 @@ struct List<'a> {
 type Offers = BTreeMap<BrokerId, Vec<usize>>;
 
 /// Gives `receivers` their share of the selected partitions of `cluster`, as far as they have the
-/// replicas. The `pinned` partitions only count towards the shares.
+/// replicas. The pinned partitions only count towards the shares.
 pub(super) fn share_leaderships(
     view: &View,
     cluster: &mut Cluster,
     receivers: &BTreeSet<BrokerId>,
-    pinned: &BTreeSet<PartitionId>,
+    is_pinned: impl Fn(&SmallString, i32) -> bool,
     is_selected: impl Fn(&str, i32) -> bool,
 ) {
     let open_brokers = cluster.brokers.keys().filter(|&&id| !view.is_cordoned(id));
@@ -55,7 +55,7 @@ pub(super) fn share_leaderships(
         sharer.counts.push(BTreeMap::new());
         for partition in &mut topic.partitions {
             if is_selected(name, partition.index) {
-                let is_pinned = pinned.contains(&(name.clone(), partition.index));
+                let is_pinned = is_pinned(name, partition.index);
                 sharer.add(partition, is_pinned);
             }
         }

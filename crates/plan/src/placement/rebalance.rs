@@ -42,6 +42,10 @@ pub struct Rebalance {
     pub may_gain_space: bool,
     /// The brokers that appear to be drained, and therefore become no preferred leader.
     pub drained_brokers: BTreeSet<BrokerId>,
+    /// The topics in which a reassignment may be unfinished. They only count towards the usage.
+    pub unfinished_topics: BTreeSet<SmallString>,
+    /// The brokers that such a reassignment may be retiring. They get no replica.
+    pub retiring_brokers: BTreeSet<BrokerId>,
     /// The topics with a partition of unknown size. If there is any, only the racks are repaired.
     pub unmeasured_topics: BTreeSet<SmallString>,
     /// The selected topics that the user may not describe. They only count towards the usage.
@@ -79,27 +83,34 @@ pub struct BrokerUsage {
     pub capacity: Option<u64>,
 }
 
+/// What a rebalance leaves to an unfinished reassignment.
+#[derive(Default)]
+pub(crate) struct Avoided {
+    pub(crate) topics: BTreeSet<SmallString>,
+    pub(crate) brokers: BTreeSet<BrokerId>,
+}
+
 /// The input of a rebalance.
 struct Context<'a> {
     view: &'a View,
     is_selected: &'a dyn Fn(&str, i32) -> bool,
-    pinned: &'a BTreeSet<PartitionId>,
+    avoided: &'a Avoided,
     roles: Roles,
 }
 
 /// Returns the replica lists that rebalance the selected partitions, or else all partitions that
-/// cannot be reassigned, by obstacle. The other partitions and the `pinned` ones only count towards
+/// cannot be reassigned, by obstacle. The other partitions and the `avoided` topics only count towards
 /// their brokers' usage.
 pub(crate) fn rebalance_around(
     view: &View,
-    pinned: &BTreeSet<PartitionId>,
+    avoided: &Avoided,
     max_bytes: Option<u64>,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Filling, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
     let context = Context {
         view,
         is_selected: &is_selected,
-        pinned,
+        avoided,
         roles: Roles::new(&view.cluster),
     };
     let obstacles = context.obstacles();
@@ -155,6 +166,8 @@ pub(crate) fn rebalance_around(
         drained_brokers: context.roles.drained.clone(),
         unmeasured_topics: start.unmeasured_topics.clone(),
         hidden_topics: context.hidden_topics(),
+        unfinished_topics: avoided.topics.clone(),
+        retiring_brokers: avoided.brokers.clone(),
         unrepaired_topics,
         ..Rebalance::default()
     };
@@ -194,7 +207,7 @@ impl<'a> Context<'a> {
         brokers.retain(|&id| require_fillable(self.view, id).is_ok());
 
         let terms = Terms {
-            takers: brokers.clone(),
+            takers: &brokers - &self.avoided.brokers,
             brokers,
             drained: self.roles.drained.clone(),
             new: self.roles.new.clone(),
@@ -230,7 +243,7 @@ impl<'a> Context<'a> {
 
         let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for (name, _, partition) in view.cluster.partitions() {
-            if !(self.is_selected)(name, partition.index) {
+            if !self.is_movable(name, partition) {
                 continue;
             }
             let of_broker = partition.replicas.iter().find_map(|id| unfit.get(id));
@@ -252,7 +265,6 @@ impl<'a> Context<'a> {
     }
 
     fn is_movable(&self, name: &SmallString, partition: &Partition) -> bool {
-        (self.is_selected)(name, partition.index)
-            && !self.pinned.contains(&(name.clone(), partition.index))
+        (self.is_selected)(name, partition.index) && !self.avoided.topics.contains(name)
     }
 }

@@ -12,8 +12,9 @@ use std::ops::RangeInclusive;
 
 use klamm_protocol::{BrokerId, SmallString};
 
-use super::relocation::Relocation;
-use crate::placement::{fill_around, rackless_brokers, rebalance_around};
+use super::relocation::{Relocation, without};
+use crate::advice::ReassignmentTraces;
+use crate::placement::{Avoided, fill_around, rackless_brokers, rebalance_around};
 use crate::{
     Filling, PartitionId, PlacementObstacle, PlacementOptions, ReassignmentJournal, View,
     matches_glob, place_replicas,
@@ -146,11 +147,11 @@ impl ReassignmentGoal {
 
     fn place_around(&self, view: &View, underway: &Underway) -> Result<Filling, Obstacles> {
         let is_selected = |name: &str, index| self.selects(name, index);
-        let pinned = underway.keys().cloned().collect();
         if self.rebalance {
-            return rebalance_around(view, &pinned, self.max_bytes, is_selected);
+            return rebalance_around(view, &avoided(view, underway), self.max_bytes, is_selected);
         }
         if !self.add_brokers.is_empty() {
+            let pinned = underway.keys().cloned().collect();
             return fill_around(view, &self.add_brokers, &pinned, is_selected);
         }
 
@@ -214,6 +215,23 @@ impl View {
             (lowest < highest).then_some((name, lowest..=highest))
         })
     }
+}
+
+/// Returns what a rebalance must not use. In `view`, the partitions that are `underway` have their
+/// targets, so any traces are those of a run with another journal.
+fn avoided(view: &View, underway: &Underway) -> Avoided {
+    let mut avoided = Avoided::default();
+    if let Some(traces) = ReassignmentTraces::find(view) {
+        avoided.topics.extend(traces.topics);
+        avoided.brokers = ReassignmentTraces::retiring_brokers(view);
+    }
+
+    for ((name, _), relocation) in underway {
+        avoided.topics.insert(name.clone());
+        let removed = without(&relocation.original, &relocation.target);
+        avoided.brokers.extend(removed);
+    }
+    avoided
 }
 
 /// Returns `view` with the replica lists that the partitions will have once they have finished.

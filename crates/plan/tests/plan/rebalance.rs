@@ -400,6 +400,31 @@ fn broker_that_accepts_no_replicas_gets_none() {
 }
 
 #[test]
+fn interrupted_retirement_keeps_its_topic_and_its_broker_gets_nothing() {
+    // The surplus replica is first before the hand-over, and second after it.
+    for surplus in [vec![4, 1, 2, 3], vec![3, 4, 1, 2]] {
+        let mut layout = Layout::empty("-----");
+        layout.add("done", &ring(&[1, 2, 3], 12, 3), || 100);
+        let mut lists = ring(&[1, 2, 3], 6, 3);
+        lists.push(surplus);
+        layout.add("unfinished", &lists, || 100);
+        let mut view = layout.view();
+        let throttled = view.brokers.get_mut(&BrokerId(1)).unwrap();
+        throttled.has_throttle_rate = true;
+
+        let filling = place(&view, &goal());
+        assert!(!filling.assignments.is_empty());
+        for assignment in &filling.assignments {
+            assert_eq!(assignment.partition.0.as_str(), "done");
+            assert!(!assignment.replicas.contains(&BrokerId(4)));
+        }
+        let report = filling.rebalance.unwrap();
+        assert_eq!(report.unfinished_topics, ["unfinished".into()].into());
+        assert!(report.retiring_brokers.contains(&BrokerId(4)));
+    }
+}
+
+#[test]
 fn impossible_rebalance_names_the_obstacle() {
     let mut layout = Layout::empty("abca-");
     let lists = [[1, 2], [1, 2], [1, 2], [1, 3], [1, 4], [1, 5]];

@@ -187,3 +187,12 @@ fn dynamic_retention_that_deletes_sooner_is_not_made_permanent() {
         assert_eq!(others, review, "{dynamic}");
     }
 }
+
+#[test]
+fn balance_fixes_the_topics_of_an_interrupted_reassignment() {
+    let mut options = klamm_plan::BalanceOptions::default();
+    assert!(!options.fix_unfinished_topics(&drained()));
+    assert!(options.fix_unfinished_topics(&interrupted_retirement()));
+    assert!(!options.fix_unfinished_topics(&interrupted_retirement()));
+    assert_eq!(options.fixed_topics, ["t".into()].into());
+}

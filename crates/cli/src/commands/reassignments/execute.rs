@@ -237,6 +237,9 @@ async fn confirm<'a>(
         Ok(reassigner)
     };
     let reassigner = journal::open(admin, journal, out).await?;
+    if !journal.exists() {
+        super::unfinished::warn(reassigner.view(), out);
+    }
     let changed = reassigner.report().unrestored.len();
     if changed > 0 {
         out.note(&format!(

@@ -14,7 +14,7 @@ use klamm_plan::{
 
 use super::file::{self, File};
 use super::volume::Volume;
-use super::{MAX_NAMED, ReassignmentsArgs, effort, journal, throttle};
+use super::{MAX_NAMED, ReassignmentsArgs, effort, journal, throttle, unfinished};
 use crate::connect::{Target, UNREACHABLE_ADVICE, block_on, broker_target, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
 use crate::engines::remedy::goals::level_factors;
@@ -264,6 +264,9 @@ fn place(
     }
     note_higher_factors(view, goal, out);
     let journal = journal::read(args, view, out);
+    if journal.is_empty() {
+        unfinished::warn(view, out);
+    }
     let placed = goal.place(view, &journal);
     let filling = placed.map_err(|obstacles| impossible(args, view, goal, &obstacles))?;
     rebalance::require_donor(goal, view, &journal, args)?;

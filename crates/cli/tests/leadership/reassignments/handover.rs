@@ -46,7 +46,16 @@ async fn interrupted_retirement_is_visible_without_its_journal() {
     let owner = klamm(&f.line("reassignments --journal @journal")).await;
     assert!(!owner.stderr.contains(UNFINISHED), "{owner}");
 
-    f.run(EXECUTE).await;
+    let rebalance = klamm(&f.line("reassignments --generate --rebalance")).await;
+    for text in [UNFINISHED, "this rebalance leaves out t"] {
+        assert!(rebalance.stderr.contains(text), "{rebalance}");
+    }
+    f.expect("reassignments --execute @file --dry-run", 0, UNFINISHED)
+        .await;
+
+    let continued = klamm(&f.line(EXECUTE)).await;
+    assert_eq!(continued.code, Some(0), "{continued}");
+    assert!(!continued.stderr.contains(UNFINISHED), "{continued}");
     for command in ["check", "reassignments"] {
         let finished = klamm(&f.line(command)).await;
         assert!(!finished.to_string().contains(UNFINISHED), "{finished}");

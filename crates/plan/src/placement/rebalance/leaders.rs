@@ -65,7 +65,7 @@ pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
     // The share is too small for a broker with far more replicas than others, as in a small rack.
     for _ in 0..MAX_ROUNDS {
         let mut has_promoted = false;
-        for id in newly_drained(cluster) {
+        for id in &newly_drained(cluster) - &context.avoided.brokers {
             has_promoted |= promote(context, cluster, id);
         }
         if !has_promoted {
@@ -75,7 +75,8 @@ pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
 }
 
 fn share(context: &Context<'_>, cluster: &mut Cluster, mut receivers: BTreeSet<BrokerId>) {
-    receivers.retain(|&id| context.view.accepts_replicas(id));
+    receivers
+        .retain(|&id| context.view.accepts_replicas(id) && !context.avoided.brokers.contains(&id));
     if receivers.is_empty() {
         return;
     }
@@ -84,7 +85,7 @@ fn share(context: &Context<'_>, cluster: &mut Cluster, mut receivers: BTreeSet<B
         context.view,
         cluster,
         &receivers,
-        context.pinned,
+        |name, _| context.avoided.topics.contains(name),
         context.is_selected,
     );
 }

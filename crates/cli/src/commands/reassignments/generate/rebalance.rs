@@ -111,6 +111,17 @@ fn warn_of_side_effects(rebalance: &Rebalance, has_moves: bool, out: &Output) {
         ));
     }
 
+    if !rebalance.unfinished_topics.is_empty() {
+        let mut text = format!(
+            "because of the unfinished reassignment, this rebalance leaves out {}",
+            abridged(&rebalance.unfinished_topics, MAX_NAMED)
+        );
+        if !rebalance.retiring_brokers.is_empty() {
+            let brokers = named_brokers(&rebalance.retiring_brokers);
+            text += &format!(", and gives no replica to {brokers}, which it may be retiring");
+        }
+        out.note(&text);
+    }
     if rebalance.may_gain_space {
         out.note(
             "a broker that is short of space may have more room once this file is executed, so \
@@ -186,6 +197,8 @@ pub(super) fn why_empty(filling: &Filling, rebalance: &Rebalance) -> String {
         "no rack can be repaired, and the sizes are unknown"
     } else if !rebalance.hidden_topics.is_empty() {
         "no move improves the topics that this user may describe"
+    } else if !rebalance.unfinished_topics.is_empty() {
+        "the unfinished reassignment leaves no useful move"
     } else if is_even {
         "the racks need no repair, and the brokers are even in their bytes, replicas and topics"
     } else {
@@ -239,7 +252,8 @@ pub(super) fn achievements(filling: &Filling, rebalance: &Rebalance) -> String {
     ];
     let even = measures.into_iter().filter(|&(_, is_even)| is_even);
     let even: Vec<_> = even.map(|(name, _)| name).collect();
-    if !even.is_empty() && unverified(rebalance).is_empty() {
+    let covers_all = unverified(rebalance).is_empty() && rebalance.unfinished_topics.is_empty();
+    if !even.is_empty() && covers_all {
         text += &format!("even afterwards: {}\n", even.join(", "));
     }
     text
