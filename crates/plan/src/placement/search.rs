@@ -14,6 +14,7 @@
 //! local optimum.
 
 mod findings;
+mod leaders;
 mod measure;
 mod model;
 mod racks;
@@ -27,6 +28,8 @@ use self::model::{Move, Step};
 /// The price falls by this ratio from sweep to sweep, beginning below `PRICE_LIMIT`.
 const PRICE_RATIO: f64 = 1.5;
 const PRICE_LIMIT: f64 = 2.0;
+/// Every move to a new broker gains much. Below this limit, the costs still decide their order.
+const NEW_BROKER_PRICE_LIMIT: f64 = 12.0;
 /// The surplus of bytes that the ceiling always permits.
 const SLACK: f64 = 0.05;
 /// The takers that each measure proposes, and the partners of an exchange on either side of the
@@ -85,7 +88,11 @@ impl<'a> Search<'a> {
         let mut order: Vec<_> = (0..self.model.lists.len()).collect();
         order.sort_by_key(|&list| Reverse(self.model.lists[list].settled_bytes));
 
-        let higher_prices = (PRICE_LIMIT / lowest_price).log(PRICE_RATIO) as i32;
+        let limit = match self.model.leaderships {
+            Some(_) => NEW_BROKER_PRICE_LIMIT,
+            None => PRICE_LIMIT,
+        };
+        let higher_prices = (limit / lowest_price).log(PRICE_RATIO) as i32;
         for exponent in (1..=higher_prices).rev() {
             self.sweep(&order, lowest_price * PRICE_RATIO.powi(exponent));
         }

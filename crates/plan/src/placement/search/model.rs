@@ -11,11 +11,13 @@ use std::ops::Range;
 use klamm_protocol::{BrokerId, SmallString};
 
 pub(in crate::placement) use self::build::Terms;
+use super::leaders::Leaderships;
 use super::measure::{Measure, Shares};
 use crate::Partition;
 use crate::placement::Assignment;
 
-/// Moving a preferred leader's replica also changes the leader, so it costs this much more.
+/// Moving a preferred leader's replica also changes the leader, so it costs this much more. It
+/// costs this much less if a new broker is due that leadership.
 const LEADER_COST: f64 = 1.5;
 
 #[derive(Clone)]
@@ -30,9 +32,8 @@ pub(in crate::placement) struct Model<'a> {
     pub(super) replicas: Measure,
     /// What every copy costs on top of its bytes, so that empty logs have a cost too.
     fee: f64,
-    /// The mean number of preferred leaderships, rounded down.
-    leader_share: usize,
-    has_new_brokers: bool,
+    /// Only a search with a new broker counts them.
+    pub(super) leaderships: Option<Leaderships>,
     /// The bytes that the planned replicas must copy.
     copied_bytes: u128,
     pub(in crate::placement) unmeasured_topics: BTreeSet<SmallString>,
@@ -59,7 +60,6 @@ pub(super) struct Broker {
     /// none.
     room: u64,
     pub(super) was_short_of_space: Cell<bool>,
-    leaderships: usize,
     /// The lists in which it has a replica.
     hosted: BTreeSet<usize>,
 }
@@ -304,9 +304,12 @@ impl Model<'_> {
 
     pub(super) fn cost(&self, step: Step) -> f64 {
         let cost = |change: Move| {
-            let taker = &self.brokers[change.taker];
-            let lacks_leaders = taker.is_new && taker.leaderships < self.leader_share;
-            self.cost_of_giving(change.list, change.giver, lacks_leaders)
+            let Move { list, giver, taker } = change;
+            let is_due = |counts: &Leaderships| counts.is_due(self.lists[list].topic, giver, taker);
+            let is_leadership_due = self.brokers[taker].is_new
+                && self.lists[list].replicas[0] == giver
+                && self.leaderships.as_ref().is_some_and(is_due);
+            self.cost_of_giving(list, giver, is_leadership_due)
         };
         step.moves().map(cost).sum()
     }
@@ -327,20 +330,16 @@ impl Model<'_> {
 
     /// Returns the lowest cost of any step that begins with this replica.
     pub(super) fn least_cost(&self, list: usize, giver: usize) -> f64 {
-        self.cost_of_giving(list, giver, self.has_new_brokers)
+        self.cost_of_giving(list, giver, self.leaderships.is_some())
     }
 
-    fn cost_of_giving(&self, list: usize, giver: usize, taker_lacks_leaders: bool) -> f64 {
+    fn cost_of_giving(&self, list: usize, giver: usize, is_leadership_due: bool) -> f64 {
         // Redirecting a planned copy adds no bytes.
         let list = &self.lists[list];
         let cost = (list.copy_bytes - list.copy_to(giver)) as f64 + self.fee;
         if list.replicas[0] != giver {
-            return cost;
-        }
-
-        // A new broker needs leaderships, and no reorder can pass on those of its own rack.
-        let has_spare_leaders = self.brokers[giver].leaderships > self.leader_share;
-        if has_spare_leaders && taker_lacks_leaders {
+            cost
+        } else if is_leadership_due {
             cost / LEADER_COST
         } else {
             cost * LEADER_COST
@@ -391,14 +390,16 @@ impl Model<'_> {
         self.brokers[taker].room -= list.copy_to(taker);
         self.brokers[taker].hosted.insert(change.list);
 
-        self.brokers[list.replicas[0]].leaderships -= 1;
+        let old_leader = list.replicas[0];
         let slot = list.replicas.iter().position(|&broker| broker == giver);
         let slot = slot.expect("the giver has a replica");
         list.replicas[slot] = taker;
         if let Some(stored_slot) = list.stored_slot(taker) {
             list.replicas.swap(slot, stored_slot);
         }
-        self.brokers[list.replicas[0]].leaderships += 1;
+        if let Some(leaderships) = &mut self.leaderships {
+            leaderships.transfer(list.topic, old_leader, list.replicas[0]);
+        }
     }
 
     /// Returns the lists whose brokers have changed, sorted by partition.

@@ -28,27 +28,25 @@ fn medians(family: Family) -> [f64; 2] {
         copied.push(outcome.copied_bytes as f64 / total(&before) as f64);
     }
 
-    let [peak, copied] = [peaks, copied].map(median);
-    println!("medians: fullest {peak:.3}, copied {copied:.3}");
-    [peak, copied]
+    [peaks, copied].map(median)
 }
 
 #[test]
 fn mixed_disks_end_equally_full() {
     let [peak, copied] = medians(Layout::mixed_disks);
-    assert!(peak <= 1.1 && copied <= 0.25);
+    assert!(peak <= 1.1 && copied <= 0.25, "{peak}, {copied}");
 }
 
 #[test]
 fn skewed_keys_are_evened_out_although_the_counts_are_equal() {
     let [peak, copied] = medians(Layout::skewed_keys);
-    assert!(peak <= 1.1 && copied <= 0.25);
+    assert!(peak <= 1.1 && copied <= 0.25, "{peak}, {copied}");
 }
 
 #[test]
 fn giant_partitions_are_spread() {
     let [peak, copied] = medians(Layout::giants);
-    assert!(peak <= 1.25 && copied <= 0.4);
+    assert!(peak <= 1.25 && copied <= 0.4, "{peak}, {copied}");
 }
 
 #[test]

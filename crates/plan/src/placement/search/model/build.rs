@@ -8,6 +8,7 @@ use klamm_protocol::{BrokerId, SmallString};
 use super::{Broker, List, Model, Topic};
 use crate::placement::DiskSpace;
 use crate::placement::search::findings::TOLERANCE;
+use crate::placement::search::leaders::Leaderships;
 use crate::placement::search::measure::{Measure, Shares};
 use crate::placement::space::replica_bytes;
 use crate::{Partition, View};
@@ -106,6 +107,11 @@ impl<'a> Model<'a> {
             }
         }
 
+        if let Some(leaderships) = &mut self.leaderships {
+            let leaders = lists.iter().filter_map(|list| list.replicas.first());
+            leaderships.add_topic(&leaders.copied().collect::<Vec<_>>());
+        }
+
         lists.retain(|list| (terms.is_movable)(name, list.partition));
         lists.sort_by_key(|list| list.settled_bytes);
         let start = self.lists.len();
@@ -151,7 +157,7 @@ impl<'a> Builder<'a, '_> {
         let settled_bytes = in_sync.fold(copy_bytes, u64::min);
 
         let mut stored = Vec::with_capacity(partition.replicas.len());
-        for (slot, id) in partition.replicas.iter().enumerate() {
+        for id in &partition.replicas {
             let Ok(index) = self.brokers.binary_search_by_key(id, |broker| broker.id) else {
                 continue;
             };
@@ -160,7 +166,6 @@ impl<'a> Builder<'a, '_> {
             let own_bytes = reported(id).unwrap_or(copy_bytes).max(settled_bytes);
             stored.push((index, own_bytes));
             self.usage[index].add(own_bytes, settled_bytes);
-            self.brokers[index].leaderships += usize::from(slot == 0);
             self.brokers[index].is_unmeasured |= size.is_none();
         }
         if size.is_none() && !stored.is_empty() {
@@ -204,8 +209,8 @@ impl<'a> Builder<'a, '_> {
             replicas.add(&shares, broker, usage.replicas);
         }
 
-        let leaderships: usize = self.brokers.iter().map(|broker| broker.leaderships).sum();
-        let leader_share = leaderships / self.brokers.len().max(1);
+        let has_new_brokers = !self.terms.new.is_empty();
+        let leaderships = has_new_brokers.then(|| Leaderships::new(self.brokers.len()));
         Model {
             brokers: self.brokers,
             shares,
@@ -215,8 +220,7 @@ impl<'a> Builder<'a, '_> {
             replicas,
             copied_bytes: 0,
             fee: FEE * mean_replica,
-            leader_share,
-            has_new_brokers: !self.terms.new.is_empty(),
+            leaderships,
             unmeasured_topics: self.unmeasured_topics,
         }
     }
@@ -252,7 +256,6 @@ fn brokers(view: &View, terms: &Terms<'_>) -> Vec<Broker> {
             capacity: capacity(id).filter(|_| has_capacities),
             room: space.get(id).map_or(u64::MAX, DiskSpace::placement_limit),
             was_short_of_space: Cell::new(false),
-            leaderships: 0,
             hosted: BTreeSet::new(),
         });
     }
