@@ -13,6 +13,7 @@ pub(super) mod configs;
 mod differences;
 mod finish;
 mod prepare;
+mod refresh;
 mod remove;
 mod report;
 mod request;
@@ -41,6 +42,7 @@ use super::{
     Admission, AdmissionStep, Event, LeadershipError, MissingRecords, ReassignmentJournalFile,
     read_view,
 };
+use crate::leadership::read::view::Refresher;
 use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartition};
 
 /// Executes reassignments. Requires ALTER on the cluster, and ALTER_CONFIGS on the cluster and the
@@ -75,6 +77,7 @@ pub struct Reassigner<'a> {
     view: View,
     /// The latest view that has measured replication, if it has a stalled link.
     stalled_view: Option<View>,
+    refresher: Refresher,
     options: ReassignOptions,
     plan: ReassignmentPlan,
     schedule: ReassignmentSchedule,
@@ -248,6 +251,7 @@ impl<'a> Reassigner<'a> {
             admin,
             file,
             stalled_view: (!view.stalled_links.is_empty()).then(|| view.clone()),
+            refresher: Refresher::default(),
             view,
             options,
             plan: ReassignmentPlan::default(),

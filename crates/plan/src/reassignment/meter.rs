@@ -13,12 +13,12 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Meter {
     logs: BTreeMap<PartitionId, Log>,
-    sampled_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Log {
     bytes: Option<u64>,
+    sampled_at: Option<Duration>,
     /// A moving average in bytes per second. It never returns to zero.
     write_rate: Option<u64>,
     /// The fewest bytes that the copy has ever lacked.
@@ -39,15 +39,15 @@ impl Meter {
         now: Duration,
         ids: impl Iterator<Item = &'a PartitionId>,
     ) {
-        let elapsed = self.sampled_at.map(|then| now.saturating_sub(then));
-        if elapsed.is_some_and(|elapsed| elapsed < MIN_INTERVAL) {
-            return;
-        }
-        self.sampled_at = Some(now);
-
         for id in ids {
             let log = self.logs.entry(id.clone()).or_default();
+            let elapsed = log.sampled_at.map(|then| now.saturating_sub(then));
+            if elapsed.is_some_and(|elapsed| elapsed < MIN_INTERVAL) {
+                continue;
+            }
+
             let before = log.bytes;
+            log.sampled_at = Some(now);
             log.bytes = view.partition_bytes(id);
 
             // Retention and compaction hide the writes of an interval.
@@ -61,6 +61,11 @@ impl Meter {
                 log.write_rate = Some(log.write_rate.map_or(rate, average));
             }
         }
+    }
+
+    /// Whether two samples have been far enough apart to give write rates.
+    pub(super) fn has_rates(&self) -> bool {
+        self.logs.values().any(|log| log.write_rate.is_some())
     }
 
     /// Records the bytes that a copy lacks, and returns whether it has gained on the writes.

@@ -21,6 +21,7 @@
 //! has those lists from the first step to the last, so another run can continue or revert them.
 
 mod copies;
+mod focus;
 mod hand_over;
 mod progress;
 mod review;
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use self::focus::is_current;
 pub use self::hand_over::{HandOver, Removal};
 use super::meter::Meter;
 use super::relocation::{Relocation, Stage, is_same_set, without};
@@ -70,6 +72,8 @@ pub struct ReassignmentSchedule {
     throttles_followers: bool,
     meter: Meter,
     windows: Windows,
+    /// The partitions that the latest view has read, if it has not read all.
+    focus: Option<BTreeSet<PartitionId>>,
     /// The brokers that this run has admitted as leaders.
     admitted: BTreeSet<BrokerId>,
     /// The brokers that the operator accepts as leaders without a trial.
@@ -189,10 +193,24 @@ impl ReassignmentSchedule {
 
     /// Adopts a view that was read at the time `now`. All other methods expect that view.
     pub fn observe(&mut self, view: &View, now: Duration) {
+        self.focus = None;
+        self.update(view, now);
+    }
+
+    /// Like [`Self::observe`], for a view in which only the [`focus`](Self::focus) is current.
+    pub fn observe_focus(&mut self, view: &View, now: Duration, focus: BTreeSet<PartitionId>) {
+        self.focus = Some(focus);
+        self.update(view, now);
+    }
+
+    fn update(&mut self, view: &View, now: Duration) {
         let elapsed = now.saturating_sub(self.now);
         self.now = now;
 
         for relocation in self.relocations.values_mut() {
+            if !is_current(self.focus.as_ref(), &relocation.id) {
+                continue;
+            }
             relocation.update(view);
 
             // Reverting this partition would need a new copy.
@@ -210,7 +228,10 @@ impl ReassignmentSchedule {
             };
         }
 
-        self.meter.sample(view, now, self.relocations.keys());
+        match &self.focus {
+            Some(focus) => self.meter.sample(view, now, focus.iter()),
+            None => self.meter.sample(view, now, self.relocations.keys()),
+        }
         self.update_windows(view, elapsed);
         self.note_obstacles_after_copy(view);
         if self.relocations.values().any(Relocation::is_underway) {

@@ -106,6 +106,19 @@ impl Windows {
         }
     }
 
+    /// Returns windows that admit the most that these could once all running copies have ended.
+    pub(super) fn emptied(&self) -> Self {
+        let window = Window {
+            credit: self.burst.into(),
+            ..Window::default()
+        };
+        let endpoints = self.windows.keys();
+        Self {
+            windows: endpoints.map(|&endpoint| (endpoint, window)).collect(),
+            ..*self
+        }
+    }
+
     /// Adds a copy, unless one of its windows is full.
     pub(super) fn try_add(&mut self, demand: &Demand) -> bool {
         if !demand

@@ -1,6 +1,7 @@
 //! The steps of a run of reassignments.
 
 mod changes;
+mod focus;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -29,6 +29,7 @@ mod replication;
 mod round;
 mod scope;
 mod settings;
+mod sizes;
 mod starting;
 mod unserved;
 
@@ -55,6 +56,7 @@ pub use replication::compare_followers;
 pub(crate) use replication::wait_for_followers;
 pub(crate) use scope::{Scope, partitions_where};
 pub(crate) use settings::MIN_ISR;
+pub(crate) use sizes::Sizes;
 pub(crate) use starting::find_starting;
 
 use self::metadata::MetadataReader;

@@ -26,8 +26,13 @@ impl Reassigner<'_> {
             return Ok(false);
         }
 
-        // A broker that has hung is still in the ISRs, and must not keep the only copy.
-        self.read_with_replication().await?;
+        // A broker that has hung is still in the ISRs, and must not keep the only copy. A hand-over
+        // needs a complete view, as the baseline of its health checks.
+        let is_read =
+            self.schedule.hand_over(&self.view).is_none() && self.read_focus(true).await?;
+        if !is_read || self.schedule.hand_over(&self.view).is_some() {
+            self.read_with_replication().await?;
+        }
         self.check_cordons().await?;
 
         // Take-backs come first, then removals, and then further hand-overs.

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Cancellation, ReassignError, ReassignEvent, ReassignReport, Reassigner};
 use crate::ClientError;
-use crate::leadership::read::view::{evidence_timeout, reread_view};
+use crate::leadership::read::view::{Refresher, evidence_timeout, reread_view};
 use crate::leadership::{
     LeadershipError, Poller, ViewOptions, postcondition, read_view, topic_partition,
 };
@@ -263,6 +263,11 @@ impl Reassigner<'_> {
     /// Reads the cluster. A failure that would end the run must last, because the brokers' metadata
     /// can trail the controller's list of reassignments.
     async fn read_settled(&mut self) -> Result<(), ReassignError> {
+        // A run ends only on a complete view.
+        if self.read_focus(false).await? && self.schedule.open_count() > 0 {
+            return Ok(());
+        }
+
         let mut poller = Poller::new(evidence_timeout(self.admin));
         loop {
             self.read().await?;
@@ -308,6 +313,7 @@ impl Reassigner<'_> {
             .map_err(LeadershipError::Plan)?;
         journal.keep_min_isrs(&self.view.cluster, &mut view.cluster);
 
+        self.refresher = Refresher::after(self.admin, &view, Instant::now());
         self.view = view;
         self.schedule
             .observe(&self.view, self.scheduled_at.elapsed());

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use super::focus::is_current;
 use super::{Lists, ReassignmentSchedule};
 use crate::TemporaryConfig::{FollowerRate, FollowerReplicas};
 use crate::reassignment::execution::{is_writable, require_successors, validate};
-use crate::reassignment::meter::is_internal;
+use crate::reassignment::meter::{Meter, is_internal};
 use crate::reassignment::relocation::{Relocation, Stage};
 use crate::reassignment::window::Demand;
 use crate::{
@@ -67,17 +68,16 @@ impl ReassignmentSchedule {
             .values_mut()
             .filter(|relocation| relocation.stage == Stage::Waiting)
             .collect();
-        // The partitions that allow a trial go first, and the coordinators last.
-        waiting.sort_by_cached_key(|relocation| {
-            let id = &relocation.id;
-            let allows_trial = untested.contains(id) && self.meter.is_written(id);
-            (is_internal(id), !allows_trial)
-        });
+        waiting.sort_by_cached_key(|relocation| start_rank(&relocation.id, &untested, &self.meter));
 
         let is_paced = self.options.pace;
         let mut is_queued = false;
         let mut short_of_space = Vec::new();
         for relocation in waiting {
+            if !is_current(self.focus.as_ref(), &relocation.id) {
+                is_queued = true;
+                continue;
+            }
             let Some(now) = relocation.partition(view) else {
                 continue;
             };
@@ -128,6 +128,28 @@ impl ReassignmentSchedule {
             self.give_up_on_space(short_of_space);
         }
         requests
+    }
+
+    /// Returns the waiting partitions that could start if all running copies ended.
+    pub(super) fn next_copies(&self, view: &View) -> BTreeSet<PartitionId> {
+        let untested = self.untested_promotions(view);
+        let mut waiting: Vec<_> = self
+            .in_stage(&Stage::Waiting)
+            .filter(|relocation| relocation.obstacle.is_none())
+            .collect();
+        waiting.sort_by_cached_key(|relocation| start_rank(&relocation.id, &untested, &self.meter));
+
+        let mut capacity = Capacity::new(view, self.options.batch_size);
+        let mut windows = self.windows.emptied();
+        let mut next = BTreeSet::new();
+        for relocation in waiting {
+            let demand = self.meter.demand(view, relocation);
+            if capacity.allows(view, relocation, &demand) && windows.try_add(&demand) {
+                capacity.add(view, relocation, &demand);
+                next.insert(relocation.id.clone());
+            }
+        }
+        next
     }
 
     /// Returns the throttles and the min ISRs that the copies need.
@@ -278,6 +300,12 @@ impl ReassignmentSchedule {
             }
         }
     }
+}
+
+/// The partitions that allow a trial go first, and the coordinators last.
+fn start_rank(id: &PartitionId, untested: &BTreeSet<PartitionId>, meter: &Meter) -> (bool, bool) {
+    let allows_trial = untested.contains(id) && meter.is_written(id);
+    (is_internal(id), !allows_trial)
 }
 
 /// Explains why a waiting partition must not start its copy, whatever room there is for it.

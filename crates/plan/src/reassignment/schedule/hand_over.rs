@@ -162,6 +162,17 @@ impl ReassignmentSchedule {
             .collect()
     }
 
+    /// Returns the partitions whose next step is to elect their new leader.
+    pub(super) fn awaiting_hand_over(&self, view: &View) -> BTreeSet<PartitionId> {
+        let mut awaiting = BTreeSet::new();
+        for (relocation, action) in self.actions(view) {
+            if let Action::HandOver(_) = action {
+                awaiting.insert(relocation.id.clone());
+            }
+        }
+        awaiting
+    }
+
     pub(super) fn note_obstacles_after_copy(&mut self, view: &View) {
         let mut obstacles = BTreeMap::new();
         for (relocation, action) in self.actions(view) {

@@ -122,6 +122,10 @@ impl Refresher {
         self.partial_until.is_some()
     }
 
+    pub(crate) fn allows_partial_read(&self) -> bool {
+        self.partial_until > Some(Instant::now())
+    }
+
     pub(crate) async fn read(
         &mut self,
         admin: &Admin,
@@ -131,8 +135,7 @@ impl Refresher {
     ) -> Result<Reading, LeadershipError> {
         let query = query.into();
 
-        let may_be_partial = self.partial_until > Some(Instant::now());
-        if may_be_partial
+        if self.allows_partial_read()
             && let Some(previous) = previous
             && let Some(view) = self.read_partial(admin, query, previous, focus).await?
         {
@@ -154,7 +157,7 @@ impl Refresher {
     }
 
     /// Returns `None` if everything must be read.
-    async fn read_partial(
+    pub(crate) async fn read_partial(
         &mut self,
         admin: &Admin,
         mut query: Query<'_>,
