@@ -70,6 +70,14 @@ enum Scenario {
     Generate,
     /// `reassignments --generate --rebalance` at the same sizes, for 33 untidy brokers
     Rebalance,
+    /// Like `generate`, for 200 brokers of which 100 are new
+    GenerateWide,
+    /// Like `rebalance`, for 200 brokers of which 100 are new
+    RebalanceWide,
+    /// `reassignments --generate --remove-broker` at the same sizes, for 30 brokers
+    Remove,
+    /// `reassignments --generate --replication-factor 4` on the same clusters
+    Factor,
     /// `check --ready` with `check` as its peer, at 30 brokers, with 10,000 and 100,000 partitions
     Ready,
     /// `leaders --traffic` at 30 brokers, with 10,000 and 100,000 growing logs
@@ -187,17 +195,21 @@ impl Scenario {
             Self::ElectShort => (30, 30_000),
             Self::Generate => (31, 100_000),
             Self::Rebalance => (33, 100_000),
+            Self::GenerateWide | Self::RebalanceWide => (200, 100_000),
+            Self::Remove | Self::Factor => (30, 100_000),
             Self::Ready | Self::Traffic | Self::Balance => (30, 100_000),
             _ => (30, 90_000),
         };
+        let brokers = options.brokers.unwrap_or(brokers);
         Spec {
-            brokers: options.brokers.unwrap_or(brokers),
+            brokers,
             empty_brokers: match self {
                 Self::Generate => 1,
                 Self::Rebalance => 3,
+                Self::GenerateWide | Self::RebalanceWide => brokers / 2,
                 _ => 0,
             },
-            is_untidy: self == Self::Rebalance,
+            is_untidy: matches!(self, Self::Rebalance | Self::RebalanceWide),
             partitions: options.partitions.unwrap_or(partitions),
             has_growing_logs: matches!(self, Self::Traffic | Self::Balance),
             backoff_ms: match self {
@@ -214,8 +226,10 @@ impl Scenario {
             Self::Drain => Command::Drain,
             Self::Traffic => Command::Traffic,
             Self::Balance => Command::Balance,
-            Self::Generate => Command::Generate,
-            Self::Rebalance => Command::Rebalance,
+            Self::Generate | Self::GenerateWide => Command::Generate,
+            Self::Rebalance | Self::RebalanceWide => Command::Rebalance,
+            Self::Remove => Command::Remove,
+            Self::Factor => Command::Factor,
             Self::Elect | Self::ElectShort => Command::Elect,
             Self::Roll => Command::Roll(Wait {
                 lead_in: Duration::ZERO,
@@ -250,7 +264,11 @@ impl Scenario {
                 growth: Target::most(15.0),
                 ..Limits::default()
             },
-            Self::Rebalance => Limits {
+            Self::Rebalance
+            | Self::GenerateWide
+            | Self::RebalanceWide
+            | Self::Remove
+            | Self::Factor => Limits {
                 cpu: Target::most(30_000.0),
                 memory: Target::most(300.0),
                 growth: Target::most(20.0),

@@ -1,7 +1,4 @@
-//! Rebalances an untidy Apache Kafka cluster with three racks.
-//!
-//! The last third of the brokers came late. A third of the topics are older than the racks, a third
-//! are only older than those brokers, and the others cover all brokers.
+//! Rebalances two Apache Kafka clusters with three racks: an untidy one, and one with skewed keys.
 //!
 //! Both tools generate a file for the same state, and the files are rated by the sizes that the
 //! brokers report. klamm then executes its own under load. The run fails if an `acks=all` record is
@@ -30,7 +27,7 @@ use super::reassign::{APACHE_TOOL, store};
 use super::setup::Size;
 use crate::client::wait_for_metadata;
 use crate::process::{self, apache_command, klamm_tool};
-use crate::{Report, Result, Samples, Target, Unit, connect};
+use crate::{Report, Result, Samples, Target, Unit, connect, selected};
 
 const RACKS: u32 = 3;
 const LOAD: Size = Size::Small;
@@ -38,17 +35,29 @@ const IDLE_TOPICS: usize = 27;
 const PARTITION_COUNTS: [u16; 8] = [1, 3, 6, 6, 9, 12, 18, 24];
 /// A topic's partitions have this size, doubled up to six times.
 const MIN_PARTITION_BYTES: usize = 20_000;
+/// With skewed keys, 60% of the partitions on broker 1 are this many times as large as the others.
+const HOT_FACTOR: usize = 4;
 const THROTTLE: &str = "2MB";
 const POLL: Poll = Poll::within(Duration::from_secs(600)).every(Duration::from_millis(500));
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The number of brokers in each rack, of which one came late
+    /// The clusters to rebalance [default: all]
+    scenarios: Vec<Scenario>,
+    /// The number of brokers in each rack, of which one came late if the cluster is untidy
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=8))]
     rack_size: u32,
     /// Files of kafka-reassign-partitions.sh, which places at random
     #[arg(long, default_value = "5")]
     samples: NonZeroUsize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Scenario {
+    /// A third of the brokers came late, and a third of the topics are older than the racks
+    Untidy,
+    /// The counts are even, but many partitions of one broker are large
+    SkewedKeys,
 }
 
 type PartitionId = (String, i32);
@@ -77,7 +86,18 @@ struct Testbed {
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     namespace::enter(false)?;
-    let testbed = Testbed::start(options.rack_size)?;
+    for scenario in selected(&options.scenarios) {
+        rebalance(scenario, options, report)?;
+    }
+    Ok(())
+}
+
+fn rebalance(scenario: Scenario, options: &Options, report: &mut Report) -> Result<()> {
+    let label = match scenario {
+        Scenario::Untidy => "untidy",
+        Scenario::SkewedKeys => "skewed keys",
+    };
+    let testbed = Testbed::start(scenario, options.rack_size)?;
     let before = testbed.layout()?;
     let file = testbed.generate_with_klamm()?;
 
@@ -85,7 +105,8 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     for _ in 0..options.samples.get() {
         planned.push((false, before.after(&testbed.generate_with_apache_tool()?)?));
     }
-    report_files(&before, &planned, options.rack_size * RACKS, report);
+    report_files(label, &before, &planned, options.rack_size * RACKS, report);
+    let estimate = testbed.estimate(&file)?;
 
     let mut clients = Clients::start(&testbed.nodes, LOAD, true)?;
     let start = clients.recover()?;
@@ -111,17 +132,24 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
             Unit::Count,
         ),
         ("longest send", longest, Unit::Milliseconds),
+        ("estimated time", estimate, Unit::Milliseconds),
         ("time", milliseconds, Unit::Milliseconds),
     ] {
-        let name = format!("execute klamm's file: {name}");
+        let name = format!("{label}, execute klamm's file: {name}");
         report.add(Samples::of_klamm(value).row(name, unit, Target::NONE));
     }
     Ok(())
 }
 
 /// Each of the `planned` layouts comes with whether klamm has planned it.
-fn report_files(before: &Layout, planned: &[(bool, Layout)], brokers: u32, report: &mut Report) {
-    let name = format!("rebalance {brokers} brokers, {} partitions", before.0.len());
+fn report_files(
+    label: &str,
+    before: &Layout,
+    planned: &[(bool, Layout)],
+    brokers: u32,
+    report: &mut Report,
+) {
+    let name = format!("{label}, {brokers} brokers, {} partitions", before.0.len());
     let mut add = |figure, unit, target, notes, value: &dyn Fn(&Layout) -> f64| {
         let mut samples = Samples::default();
         for (is_klamm, layout) in planned {
@@ -209,7 +237,7 @@ impl Layout {
 }
 
 impl Testbed {
-    fn start(rack_size: u32) -> Result<Self> {
+    fn start(scenario: Scenario, rack_size: u32) -> Result<Self> {
         let brokers = rack_size * RACKS;
         let mut spec = Spec::separate(1, brokers)
             .heap_mib(384)
@@ -239,14 +267,24 @@ impl Testbed {
         }
 
         for (number, (name, count, bytes)) in shapes.into_iter().enumerate() {
-            let lists = match number % 3 {
-                0 => without_racks(&mut rng, brokers - RACKS, count),
-                1 => across_racks(&mut rng, rack_size - 1, count),
+            let is_skewed = scenario == Scenario::SkewedKeys && name.starts_with("idle-");
+            let lists = match (scenario, number % 3) {
+                (Scenario::Untidy, 0) => without_racks(&mut rng, brokers - RACKS, count),
+                (Scenario::Untidy, 1) => across_racks(&mut rng, rack_size - 1, count),
+                _ if is_skewed => {
+                    let count = count.next_multiple_of(rack_size as u16);
+                    across_racks(&mut rng, rack_size, count)
+                }
                 _ => across_racks(&mut rng, rack_size, count),
             };
+            let size = |list: &Vec<u32>| {
+                let is_hot = is_skewed && list.contains(&1) && rng.u8(..10) < 6;
+                if is_hot { bytes * HOT_FACTOR } else { bytes }
+            };
+            let sizes: Vec<_> = lists.iter().map(size).collect();
             testbed
                 .runtime
-                .block_on(testbed.create(&name, &lists, bytes))?;
+                .block_on(testbed.create(&name, &lists, &sizes))?;
             testbed.topics.push(name);
         }
         testbed.wait_for("the topics", |metadata| {
@@ -255,17 +293,22 @@ impl Testbed {
         Ok(testbed)
     }
 
-    async fn create(&self, name: &str, lists: &[Vec<u32>], bytes: usize) -> Result<()> {
+    async fn create(&self, name: &str, lists: &[Vec<u32>], sizes: &[usize]) -> Result<()> {
         let brokers = ServerAddress::parse_list(&self.nodes.bootstrap())?;
         let mut config = ClientConfig::new(Bootstrap::Brokers(brokers));
         (config.default_api_timeout, config.request_timeout) = (TIMEOUT, TIMEOUT);
 
         let admin = Admin::connect(config.clone()).await?;
         create_topics(&admin, &[new_topic(name, lists, &[])]).await?;
-        let partitions: Vec<_> = (0..lists.len() as i32)
-            .map(|index| TopicPartition::new(name, index))
-            .collect();
-        store(config, &partitions, bytes).await
+        let mut by_size: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+        for (index, &bytes) in (0..).zip(sizes) {
+            let partition = TopicPartition::new(name, index);
+            by_size.entry(bytes).or_default().push(partition);
+        }
+        for (bytes, partitions) in by_size {
+            store(config.clone(), &partitions, bytes).await?;
+        }
+        Ok(())
     }
 
     /// Reads the logs that the brokers have.
@@ -330,6 +373,26 @@ impl Testbed {
         // The present assignment comes first.
         let proposed = text.lines().rfind(|line| line.starts_with('{'));
         Ok(proposed.ok_or("the tool has proposed nothing")?.to_owned())
+    }
+
+    /// Returns the milliseconds that klamm's dry run predicts.
+    fn estimate(&self, file: &str) -> Result<f64> {
+        let path = self.path("rebalance.json");
+        fs::write(&path, file)?;
+        let args = ["--execute", &path, "--throttle", THROTTLE, "--dry-run"];
+        let preview = self.output(&klamm_tool("reassignments"), &args)?;
+
+        let words = preview.split_whitespace();
+        let after_about = words.skip_while(|&word| word != "about").skip(1);
+        let mut milliseconds = None;
+        for word in after_about.take_while(|&word| word != "at") {
+            for (unit, factor) in [('s', 1e3), ('m', 60e3), ('h', 3_600e3)] {
+                if let Some(number) = word.strip_suffix(unit) {
+                    *milliseconds.get_or_insert(0.0) += number.parse::<f64>()? * factor;
+                }
+            }
+        }
+        Ok(milliseconds.ok_or("the dry run has no estimate")?)
     }
 
     /// Returns the milliseconds that klamm takes.

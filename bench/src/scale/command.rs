@@ -30,6 +30,8 @@ pub(super) enum Command {
     Elect,
     Generate,
     Rebalance,
+    Remove,
+    Factor,
     Traffic,
     Balance,
     Roll(Wait),
@@ -67,7 +69,7 @@ impl Command {
             Self::Check | Self::Ready => "check",
             Self::Drain => "drain",
             Self::Elect => "elect",
-            Self::Generate | Self::Rebalance => "reassignments",
+            Self::Generate | Self::Rebalance | Self::Remove | Self::Factor => "reassignments",
             Self::Traffic => "leaders",
             Self::Balance => "balance",
             Self::Roll(_) => "roll",
@@ -130,6 +132,11 @@ impl Command {
         match self {
             Self::Generate => placement::require_share(&words, spec)?,
             Self::Rebalance => placement::require_rebalance(&words, mock.cluster())?,
+            Self::Remove => {
+                let hosted = mock.cluster().read().broker(BROKER).hosted.len();
+                placement::require_moves(&words, hosted)?;
+            }
+            Self::Factor => placement::require_moves(&words, spec.partitions as usize)?,
             Self::Traffic => load::require_accuracy(&words, mock.cluster())?,
             _ => {}
         }
@@ -141,6 +148,8 @@ impl Command {
         let (broker, plan) = (&BROKER.to_string(), &plan.display().to_string());
         // The command returns at once, so that the roll itself must wait for the broker.
         let restart = &format!("echo $KLAMM_NODE_ID >>'{}'", restarts.display());
+        let new_brokers = spec.brokers - spec.empty_brokers + 1..=spec.brokers;
+        let new_brokers: Vec<_> = new_brokers.map(|id| id.to_string()).collect();
         let words: &[&str] = match self {
             Self::Check => &["--strict"],
             Self::Ready => &["--ready", broker],
@@ -150,7 +159,9 @@ impl Command {
                 "--all-topic-partitions",
                 "--pace",
             ],
-            Self::Generate => &["--generate", "--add-broker", &spec.brokers.to_string()],
+            Self::Generate => &["--generate", "--add-broker", &new_brokers.join(",")],
+            Self::Remove => &["--generate", "--remove-broker", broker],
+            Self::Factor => &["--generate", "--replication-factor=4", "--all"],
             Self::Rebalance => &["--generate", "--rebalance"],
             Self::Traffic => &["--traffic"],
             Self::Balance => &["--weight", "bytes", "--sample=10s", "--plan", plan],
@@ -162,9 +173,13 @@ impl Command {
     /// Checks the final state of a cluster in which [`BROKER`] first led `led` partitions.
     pub(super) fn verify(self, cluster: &Cluster, led: usize) -> Result<()> {
         let (leaders, elections) = match self {
-            Self::Check | Self::Ready | Self::Generate | Self::Rebalance | Self::Traffic => {
-                (led, 0)
-            }
+            Self::Check
+            | Self::Ready
+            | Self::Generate
+            | Self::Rebalance
+            | Self::Remove
+            | Self::Factor
+            | Self::Traffic => (led, 0),
             Self::Balance => return load::require_even(cluster),
             Self::Drain => (0, led),
             Self::Elect | Self::Roll(_) => (led, led),
@@ -203,7 +218,13 @@ impl Command {
     /// A check must send none, and a move needs them to compare the logs.
     pub(super) fn verify_lookups(self, lookups: usize) -> Result<()> {
         let compares_logs = match self {
-            Self::Check | Self::Ready | Self::Generate | Self::Rebalance | Self::Traffic => false,
+            Self::Check
+            | Self::Ready
+            | Self::Generate
+            | Self::Rebalance
+            | Self::Remove
+            | Self::Factor
+            | Self::Traffic => false,
             Self::Drain | Self::Balance | Self::Elect | Self::Roll(_) => true,
         };
 

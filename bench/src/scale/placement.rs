@@ -19,16 +19,30 @@ struct File {
 struct Entry {
     topic: String,
     partition: usize,
-    replicas: [i32; RACKS],
+    replicas: Vec<i32>,
 }
 
-/// Checks that the file gives the new broker most of its share. The broker's rack may hold less
+/// Checks that the file gives the new brokers most of their share. A broker's rack may hold less
 /// than the average.
 pub(super) fn require_share(command: &[String], spec: Spec) -> Result<()> {
-    let moved = generate(command)?.len();
-    let share = spec.partitions as usize * RACKS / spec.brokers as usize;
+    let entries = generate(command)?;
+    let replicas = entries.iter().flat_map(|entry| &entry.replicas);
+    let moved = replicas
+        .filter(|&&id| id > spec.brokers - spec.empty_brokers)
+        .count();
+
+    let mean = spec.partitions as usize * RACKS / spec.brokers as usize;
+    let share = mean * spec.empty_brokers as usize;
     if moved < share / 2 {
         return Err(format!("found {moved} moves, but expected about {share}").into());
+    }
+    Ok(())
+}
+
+pub(super) fn require_moves(command: &[String], expected: usize) -> Result<()> {
+    let moved = generate(command)?.len();
+    if moved != expected {
+        return Err(format!("found {moved} moves, but expected {expected}").into());
     }
     Ok(())
 }
@@ -75,7 +89,7 @@ fn lists_after(cluster: &Cluster, entries: Vec<Entry>) -> Result<Vec<Vec<[i32; R
         let list = cluster
             .position(&entry.topic.as_str().into())
             .and_then(|topic| lists[topic].get_mut(entry.partition));
-        *list.ok_or("the file has an unknown partition")? = entry.replicas;
+        *list.ok_or("the file has an unknown partition")? = entry.replicas[..].try_into()?;
     }
     Ok(lists)
 }
