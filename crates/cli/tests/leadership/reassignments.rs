@@ -141,11 +141,16 @@ async fn generated_file_unblocks_a_stop() {
     let cluster = usable_cluster(&f.admin).await;
     let topic_id = cluster.topics["t"].id.unwrap().to_string();
     expect![[r#"
-        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}],"cluster_id":"ID","goal":{"replication_factor":3,"topics":["t"]},"topic_ids":{"t":"ID"}}
+        {"version":1,"partitions":[
+        {"topic":"t","partition":0,"replicas":[1,2,3]}
+        ],"min_isr_overrides":[
+        {"topic":"t","temporary":1,"original":null}
+        ],"cluster_id":"ID","goal":{"replication_factor":3,"topics":["t"]},"topic_ids":{"t":"ID"}}
     "#]]
     .assert_eq(&generated.stdout.replace(&cluster.id, "ID").replace(&topic_id, "ID"));
     let (_, steps) = generated.stderr.split_once("\n\n").unwrap();
     expect![[r#"
+        0 B to copy, 0 leader changes
         1 partition to reassign; the cluster is unchanged. Save the JSON as reassignment.json, and run:
             klamm reassignments --execute reassignment.json --throttle 50000000 --bootstrap-server SERVERS
     "#]].assert_eq(&steps.replace(&f.cluster.bootstrap_servers(), "SERVERS"));

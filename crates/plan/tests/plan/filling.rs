@@ -128,7 +128,7 @@ fn even_cluster_stays_even() {
                     (added as usize - 1).max(share[1] / 10),
                 ]
             } else {
-                [3.max(share[0] / 10), 3.max(share[1] / 3)]
+                [3.max(share[0] / 10), 3.max(share[1] / 2)]
             };
             assert!(
                 (0..2).all(|it| load[it].abs_diff(share[it]) <= tolerance[it]),

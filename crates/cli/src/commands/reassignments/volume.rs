@@ -73,7 +73,7 @@ impl Volume {
             }
         }
         let risks = [
-            (full, "the new replicas can nearly fill a log directory of"),
+            (full, "the new replicas can nearly fill"),
             (
                 tight,
                 "the new replicas can take over half of the free space in a log directory of",

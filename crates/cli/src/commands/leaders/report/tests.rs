@@ -459,10 +459,10 @@ fn sizes_follow_the_filters_and_combine_with_the_traffic() {
              1  kafka-1.example:9092      2          0  30.0 KiB        30%  300 B/s    30%
 
         2 partitions of 1 topic: 2 off their preferred leader, 0 leaderless, 2 under-replicated
-        stored in all replicas: at least 50.0 KiB; 3 replicas not read
+        stored on broker 1: 30.0 KiB
         traffic over 10s: 300 B/s
 
-        {"ok":true,"counts":{"topics":1,"partitions":2,"not_preferred":2,"leaderless":0,"under_replicated":2},"traffic":{"sample_ms":10000,"bytes_per_second":300,"share":0.3,"unmeasured":0},"size":{"stored_bytes":null,"unread":3},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":2,"preferred":0,"difference":2,"out_of_sync":0,"replicas":2,"drained":false,"bytes_per_second":300,"share":0.3,"unmeasured":0,"stored_bytes":30720,"unread":0,"disk_used":0.3}],"partitions":[{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[],"bytes_per_second":100,"share":0.1,"unmeasured":0,"stored_bytes":20480,"unread":0},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[],"bytes_per_second":200,"share":0.2,"unmeasured":0,"stored_bytes":10240,"unread":0}]}
+        {"ok":true,"counts":{"topics":1,"partitions":2,"not_preferred":2,"leaderless":0,"under_replicated":2},"traffic":{"sample_ms":10000,"bytes_per_second":300,"share":0.3,"unmeasured":0},"size":{"stored_bytes":30720,"unread":0},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":2,"preferred":0,"difference":2,"out_of_sync":0,"replicas":2,"drained":false,"bytes_per_second":300,"share":0.3,"unmeasured":0,"stored_bytes":30720,"unread":0,"disk_used":0.3}],"partitions":[{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[],"bytes_per_second":100,"share":0.1,"unmeasured":0,"stored_bytes":20480,"unread":0},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[],"bytes_per_second":200,"share":0.2,"unmeasured":0,"stored_bytes":10240,"unread":0}]}
     "#]].assert_eq(&reports.join("\n"));
 }
 
