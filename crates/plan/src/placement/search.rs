@@ -35,6 +35,9 @@ const SLACK: f64 = 0.05;
 /// The takers that each measure proposes, and the partners of an exchange on either side of the
 /// ideal size.
 const PROBES: usize = 3;
+/// The lists whose replicas compete for the next step. In list order, the same broker would give
+/// up a replica of every topic that has the same layout.
+const WINDOW: usize = 16;
 
 #[derive(Clone)]
 pub(super) struct Search<'a> {
@@ -52,6 +55,25 @@ struct Offer {
     /// The gain for each byte of cost that another step must exceed.
     value: f64,
     step: Option<Step>,
+}
+
+/// A replica that may begin a step.
+#[derive(Clone, Copy)]
+struct Candidate {
+    list: usize,
+    giver: usize,
+    /// The most that the step is expected to gain for each byte of cost.
+    promise: f64,
+}
+
+impl Candidate {
+    fn new(list: usize, giver: usize) -> Self {
+        Self {
+            list,
+            giver,
+            promise: 0.0,
+        }
+    }
 }
 
 impl<'a> Search<'a> {
@@ -103,16 +125,37 @@ impl<'a> Search<'a> {
     fn sweep(&mut self, order: &[usize], price: f64) -> bool {
         let mut has_moved = false;
         let mut takers = Vec::new();
-        for &list in order {
-            for slot in (0..self.model.lists[list].replicas.len()).rev() {
-                let giver = self.model.lists[list].replicas[slot];
+        let mut candidates = Vec::new();
+        for window in order.chunks(WINDOW) {
+            for &list in window {
+                let givers = self.model.lists[list].replicas.iter();
+                candidates.extend(givers.map(|&giver| Candidate::new(list, giver)));
+            }
+
+            self.rank(&mut candidates, price);
+            while let Some(Candidate { list, giver, .. }) = candidates.pop() {
                 if let Some(step) = self.best_step(list, giver, price, &mut takers) {
                     self.model.take(step);
+                    self.rank(&mut candidates, price);
                     has_moved = true;
                 }
             }
         }
         has_moved
+    }
+
+    /// Keeps the candidates that may be worth the price, and puts the most promising one last.
+    fn rank(&self, candidates: &mut Vec<Candidate>, price: f64) {
+        let model = &self.model;
+        candidates.retain_mut(|candidate| {
+            let Candidate { list, giver, .. } = *candidate;
+            if !model.lists[list].replicas.contains(&giver) || !model.may_give(list, giver) {
+                return false;
+            }
+            candidate.promise = model.highest_gain(list, giver) / model.least_cost(list, giver);
+            candidate.promise > price
+        });
+        candidates.sort_by(|one, other| one.promise.total_cmp(&other.promise));
     }
 
     /// `takers` is only a buffer.
@@ -125,9 +168,6 @@ impl<'a> Search<'a> {
     ) -> Option<Step> {
         let model = &self.model;
         let least_gain = price * model.least_cost(list, giver);
-        if !model.may_give(list, giver) || model.highest_gain(list, giver) <= least_gain {
-            return None;
-        }
 
         self.find_takers(list, giver, takers);
         let mut offer = Offer {

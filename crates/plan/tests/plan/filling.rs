@@ -120,15 +120,12 @@ fn even_cluster_stays_even() {
         let share = share(partitions(&after), after.brokers.len());
         for id in 1..=old + added {
             let load = load(partitions(&after), id);
-            // Several new brokers compete for the last leaderships. The replicas decide which old
-            // brokers can give them.
+            // The last replicas are not worth their copies, and several new brokers compete for the
+            // last leaderships.
             let tolerance = if id > old {
-                [
-                    1.max(share[0] / 20),
-                    (added as usize - 1).max(share[1] / 10),
-                ]
+                [1 + share[0] / 100, added as usize - 1]
             } else {
-                [3.max(share[0] / 10), 3.max(share[1] / 2)]
+                [3.max(share[0] / 10), 3]
             };
             assert!(
                 (0..2).all(|it| load[it].abs_diff(share[it]) <= tolerance[it]),
