@@ -107,6 +107,10 @@ impl Checker {
                 cluster.was_disturbed_since(since)
                     || cluster.spec.defect == Some((id, BadChange::Compacts))
             }
+            // The operator forces a broker whose compacted logs it has copied again.
+            AdmissionResult::Untested if admission.detail.contains("forced") => {
+                cluster.spec.defect == Some((id, BadChange::Compacts))
+            }
             // The command may have had only idle partitions to give to the broker, or those of a
             // leader that accepts no record.
             AdmissionResult::Untested => {
