@@ -6,7 +6,6 @@ use std::time::Instant;
 use klamm_client::TopicSelection;
 use klamm_client::leadership::{Outcome, observe};
 use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
-use klamm_plan::{BrokerStatus, Obstacle};
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 
@@ -88,9 +87,11 @@ async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced()
     let outdated = klamm_plan::View::new(snapshot);
     let read_at = Instant::now() - std::time::Duration::from_secs(1);
     let mut executor = Executor::with_view(&f.admin, plan, outdated, read_at);
-    executor.run(Default::default(), |_| {}).await.unwrap();
-    let obstacle = Obstacle::Faulty(BrokerId(1), BrokerStatus::Silent);
-    assert_eq!(executor.finish().outcomes, [Outcome::Skipped(obstacle)]);
+    let error = executor.run(Default::default(), |_| {}).await.unwrap_err();
+    assert!(
+        error.to_string().contains("broker 1 is not fenced"),
+        "{error}"
+    );
     assert_eq!(f.leaders_at(3).await, before);
 
     f.run("drain 2 --plan @q").await;

@@ -147,7 +147,12 @@ async fn generated_file_unblocks_a_stop() {
         {"topic":"t","temporary":1,"original":null}
         ],"cluster_id":"ID","goal":{"replication_factor":3,"topics":["t"]},"topic_ids":{"t":"ID"}}
     "#]]
-    .assert_eq(&generated.stdout.replace(&cluster.id, "ID").replace(&topic_id, "ID"));
+    .assert_eq(
+        &generated
+            .stdout
+            .replace(&cluster.id, "ID")
+            .replace(&topic_id, "ID"),
+    );
     let (_, steps) = generated.stderr.split_once("\n\n").unwrap();
     expect![[r#"
         0 B to copy, 0 leader changes
@@ -230,7 +235,7 @@ async fn impossible_or_invalid_request_prints_no_file() {
     let without_strict = "--execute reassignment.json --throttle 50000000 --bootstrap-server";
     let file = f.expect(command, 0, without_strict).await;
     assert!(
-        file.contains(r#"[{"topic":"t","partition":0,"replicas":[1,2]}]"#),
+        file.contains("[\n{\"topic\":\"t\",\"partition\":0,\"replicas\":[1,2]}\n]"),
         "{file}"
     );
 }

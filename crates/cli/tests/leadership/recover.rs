@@ -478,7 +478,8 @@ async fn unclean_recovery_changes_nothing_without_topic_read_or_cluster_alter_ac
     let denied = "broker 2 cannot be read: TOPIC_AUTHORIZATION_FAILED";
     f.expect(&command, 1, denied).await;
     let elect = "elect --election-type unclean --topic t --partition 0 --dry-run";
-    f.expect(elect, 0, "could not be compared").await;
+    f.expect(elect, 0, "not verified: that t-0 gets its best replica")
+        .await;
     f.assert_state([-1; 4], ORDERS).await;
 
     let f = Fixture::offline().await;

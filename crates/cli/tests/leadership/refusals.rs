@@ -44,7 +44,20 @@ async fn refusal_prints_the_repair_and_then_the_override() {
 
     let refusal = f.expect_refusal("drain 1 --yes --no-pace").await;
     let (_, advice) = refusal.stderr.split_once("  next step: ").unwrap();
-    expect![[r#""#]].assert_eq(&f.anonymize(advice).await);
+    expect![[r#"
+        decide which of these values is intended. If it is that of broker 2, give it to the other brokers, or to the topic. Otherwise, correcting broker 2 is not enough, because it also deletes records as a follower:
+            # 1. drain broker 2, because Kafka's rebalancer can elect it; the dry run records its retention in the drain's plan
+            klamm drain 2 --no-pace --bootstrap-server SERVERS
+            klamm restore 2 --dry-run --no-pace --bootstrap-server SERVERS
+            # 2. correct the setting on broker 2
+            # 3. copy its incomplete replicas again, if this dry run lists any
+            klamm restore 2 --dry-run --no-pace --bootstrap-server SERVERS
+            # 4. restore it, and then repeat this command
+            klamm restore 2 --no-pace --bootstrap-server SERVERS
+            # alternative: repeat this command with --expect log.retention.ms
+            #    to accept that the differing settings delete or reject records
+            # see docs/guides/refused-broker.md
+    "#]].assert_eq(&f.anonymize(advice).await);
 
     f.expect_refusal("drain 1 --force-broker 2").await;
     f.run(&format!("drain 1 {}", printed_override(&refusal)))
@@ -54,9 +67,10 @@ async fn refusal_prints_the_repair_and_then_the_override() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_confirmed_copy_ends_a_recorded_compaction() {
-    let f = Fixture::with_differing_successor("log.cleanup.policy", "compact").await;
+    let f = Fixture::with_differing_successor("log.cleanup.policy", "delete").await;
     let before = f.partitions().await;
     f.run("drain 2").await;
+    f.set_on_broker_2("log.cleanup.policy", "compact").await;
     f.expect_refusal("restore 2").await;
 
     // The flag does not accept the setting itself.

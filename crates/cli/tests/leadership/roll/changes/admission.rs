@@ -60,7 +60,8 @@ async fn failed_broker_stays_drained_until_its_repair() {
         assert!(!text.contains("testing broker"), "{text}");
 
         let restore = printed_restore(&text);
-        c.expect(restore, 1, "has taken the partition back").await;
+        c.expect(restore, 1, "has taken the broker's trial back")
+            .await;
         for partition in partitions(&admin).await {
             assert!(partition.is_led_by_preferred() && partition.isr.len() == 3);
             assert_ne!(partition.leader, Some(BrokerId(1)));
@@ -244,7 +245,8 @@ async fn failed_broker_that_still_leads_gets_the_urgent_drain() {
                 "urgent: drain the broker",
             )
             .await;
-        c.expect(text.lines().last().unwrap(), 0, "").await;
+        let drain = text.lines().rfind(|line| line.contains("klamm drain 1 "));
+        c.expect(drain.expect(&text), 0, "").await;
     };
     under_load(config(&servers), 3, commands).await;
     assert_eq!(

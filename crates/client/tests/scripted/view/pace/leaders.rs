@@ -48,13 +48,17 @@ async fn lagging_replica_is_skipped() {
         );
         assert_eq!(finished.count(&Outcome::Changed), PARTITIONS - 1);
         assert_eq!(f.elected_at(1), None);
-        // The run first tests both new leaders, after one search for steady traffic.
-        let start = start + 10 * SECOND + 2 * MAX_ADMISSION;
+        // The run first tests both new leaders.
+        let start = start + 2 * MAX_ADMISSION;
         assert!(
             f.elected_at(3) < Some(start + 5 * SECOND),
             "the others must not wait"
         );
-        assert!((30..45).contains(&start.elapsed().as_secs()));
+        assert!(
+            (30..45).contains(&start.elapsed().as_secs()),
+            "{:?}",
+            start.elapsed()
+        );
     }
 }
 
