@@ -27,7 +27,8 @@
 //! Every call has a deadline: the timeout in its options, or `default_api_timeout`. Until then,
 //! transient failures are retried with exponential backoff and jitter, reconnecting as needed. A
 //! non-idempotent request is not retried once it may have reached a server; the error then reports
-//! an unknown outcome. Elections are safe to retry.
+//! an unknown outcome. [`Admin::elect_leaders`] retries both kinds of election. A repeated unclean
+//! election can choose a worse replica, so the toolkit's `Recovery` sends its request only once.
 //!
 //! # Cargo features
 //!

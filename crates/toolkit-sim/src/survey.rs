@@ -2,6 +2,10 @@
 //!
 //! Each run restarts three brokers with the default settling time, and has no fault. One job writes
 //! all partitions, and takes up to 5 s to find a new leader. All times are drawn uniformly.
+//!
+//! `cargo run -p klamm-toolkit-sim -- --producers 0..40` prints the stopped rolls for each kind of
+//! job. A trial takes a minute without records for rejected writes, so a job that ends or pauses
+//! for minutes can stop a roll. Continuing that roll finishes it.
 
 use std::fmt;
 use std::ops::Range;

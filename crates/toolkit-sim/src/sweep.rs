@@ -23,7 +23,8 @@
 //!
 //! The bases `unread-COMMAND` admit a broker that rejects producers, and `unread-COMMAND-healthy` a
 //! working one. Their only disruption is a read that fails, from each read before a step onwards:
-//! `Offsets-Partition-3s-7` fails ListOffsets for one partition, for 3 s from read 7.
+//! `Offsets-Partition-3s-7` fails ListOffsets for one partition, for 3 s from read 7. No run
+//! may call a steady partition idle, or succeed with a leader that rejects its producers.
 //!
 //! The cases `links/SET/VARIANT` cut each of the 64 sets of links among three brokers, with four
 //! kinds of traffic, two min ISRs, and before and after the ISRs shrink. The operator checks the

@@ -2,7 +2,7 @@
 //! klamm's controller does no worse than Apache Kafka's, and that the toolkit's answers are right.
 //!
 //! Controllers and brokers run as separate processes.
-//! docs/development/testing.md lists the scenarios, and [`args`] the options.
+//! interop/README.md lists the scenarios, and [`args`] the options.
 
 #![allow(clippy::print_stdout, reason = "it reports what it did and found")]
 

@@ -1,5 +1,5 @@
 //! `klamm guard` beside Apache Kafka's brokers, under real faults of their processes and disks.
-//! docs/development/guard-trials.md has the limits.
+//! docs/development/benchmarks.md has the outages.
 //!
 //! One controller and three brokers of Apache Kafka 4.4.0 run with default settings, in private
 //! namespaces. Their JVMs have only the C1 compiler, and skip bytecode verification. The guards are
@@ -10,6 +10,34 @@
 //! Default clients send one record a second to each of six partitions, with three replicas and min
 //! ISR 2. A fault begins just before a send, and lasts at most 70 s. The brokers must then rejoin
 //! every ISR, and the acknowledged records are compared with the leaders' logs.
+//!
+//! # Pass criteria
+//!
+//! No case may lose an `acks=all` record, or duplicate an idempotent write. A freeze is SIGSTOP or a
+//! JVM safepoint, and a hang is a frozen file system or a hung device. The limits for a send apply
+//! to the Java and librdkafka producers.
+//!
+//! - `failover`: as the median of five runs, the longest send takes at most 7 s after a freeze or a
+//!   hang. After `kill -9`, it takes at most a third of the time without a guard. No election is
+//!   unclean, and no `acks=1` record that was sent during the fault is lost.
+//! - `combined_outage`: on three combined nodes, a standby controller's fault delays a send, or a
+//!   new topic, by at most 7 s. The active controller's hang has no limit.
+//! - `loaded`: the guard also acts while a producer writes 2 MB/s to 1,000 partitions.
+//! - `coverage`: every fault that is reported as covered fails over. That holds on ext4 and XFS, on
+//!   combined nodes, in container namespaces, as root, with the guard's binary on the hung disk, and
+//!   after a new log directory or CA.
+//! - `no_action`: no guard acts during saturated CPU and disk, a full request queue, a slow disk,
+//!   short pauses, a rolling restart, a long log recovery or a lost controller majority.
+//! - `no_harm`: when several brokers fail, or one restarts early, the guards cause no unclean
+//!   election and add at most 5 s to an outage.
+//! - `paused`: a paused broker runs again within a second of its guard's death, and can be stopped.
+//! - `deployment`: the guard works on Kafka 3.9, a secured cluster, a cordoned directory and klamm's
+//!   controller.
+//! - `idle_cost`: with 10,000 partitions, an idle guard uses less than 1% of a core and 50 MB.
+//! - `many_clients`: with 200 producers, the reconnections overflow a frozen broker's accept queue.
+//!   librdkafka's producers may take 7 s. Java's spin while they retry, and share the cores with the
+//!   brokers, so they may take half of their time without a guard. Every client also has a
+//!   connection to a healthy broker.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 #![allow(clippy::print_stdout, reason = "the tests report their figures")]

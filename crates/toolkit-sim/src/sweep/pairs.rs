@@ -1,4 +1,7 @@
 //! The cases in which two operators run a command each, without shared files.
+//!
+//! They cover every ordered pair of a drain, a restore, both kinds of balance, an election and a
+//! roll: on a healthy cluster, and beside a broker with a short retention.
 
 use klamm_protocol::BrokerId;
 

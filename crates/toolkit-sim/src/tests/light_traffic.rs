@@ -1,4 +1,8 @@
 //! Light traffic must fail no healthy broker, and hide no broker that rejects its producers.
+//!
+//! `cargo test --release -p klamm-toolkit-sim --lib -- --ignored light_traffic` runs 200 elections
+//! for 1,000 partitions at each of eight rates, from a record every 5 s to one every 10 minutes on
+//! each partition.
 
 use std::time::Duration;
 

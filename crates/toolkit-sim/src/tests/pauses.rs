@@ -1,5 +1,9 @@
 //! One pause of a steady producer, or one interruption of the search for it, must not change the
 //! result of a trial.
+//!
+//! The producer pauses for 5 s while an election, a restore, a roll or a reassignment admits a broker
+//! that rejects it. `cargo test -p klamm-toolkit-sim --lib -- --ignored pauses` starts the pause at
+//! each second from the first write that klamm sees until the trial's last election.
 
 use std::time::Duration;
 
