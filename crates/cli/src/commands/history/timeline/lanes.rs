@@ -1,4 +1,8 @@
 //! Selects the partitions of the timeline, and the time at which it begins.
+//!
+//! Partitions with unclean elections come first, then those with the worst kind of outage, those of
+//! application topics, and those that changed leaders most often. If `--limit` omits changes, the
+//! timeline begins at the first listed one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
