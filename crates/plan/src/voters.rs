@@ -49,7 +49,7 @@ pub enum VoterFaultKind {
     NoResponse,
     /// No voter responds on that listener, so a firewall in front of klamm is the likely cause.
     Firewalled,
-    /// The certificate has expired, but so has that of the leader, from which voters fetch.
+    /// A self-signed certificate has expired, but so has that of the leader, from which voters fetch.
     ToleratedExpiry,
 }
 
@@ -172,17 +172,19 @@ impl VoterProbes<'_> {
         let listener = &self.listeners[&id][name];
 
         if let Some(cause) = listener.faults.get(&ListenerFault::Expired) {
-            return Some(if self.tolerates_expiry_on(name) {
-                let problem = format!(
-                    "may be broken, although voters fetch from the leader despite the same fault: {cause}"
-                );
-                (VoterFaultKind::ToleratedExpiry, problem)
-            } else {
-                (
-                    VoterFaultKind::BrokenListener,
-                    format!("is broken: {cause}"),
-                )
-            });
+            return Some(
+                if listener.is_self_signed && self.tolerates_expiry_on(name) {
+                    let problem = format!(
+                        "may be broken, although voters fetch from the leader despite the same fault: {cause}"
+                    );
+                    (VoterFaultKind::ToleratedExpiry, problem)
+                } else {
+                    (
+                        VoterFaultKind::BrokenListener,
+                        format!("is broken: {cause}"),
+                    )
+                },
+            );
         }
 
         let cause = listener.faults.get(&ListenerFault::Unreachable)?;
@@ -199,15 +201,17 @@ impl VoterProbes<'_> {
         Some((kind, format!("does not respond: {cause}")))
     }
 
-    /// Whether voters fetch from a leader whose certificate has expired. Java does not check the
-    /// dates of a certificate that is itself in the trust store.
+    /// Whether voters fetch from a leader whose self-signed certificate has expired. Java does not
+    /// check the dates of a certificate that is itself in the trust store. With one from a CA, the
+    /// fetches only use connections from before the expiry.
     fn tolerates_expiry_on(self, name: &str) -> bool {
         let listener = self
             .listeners
             .get(&self.leader)
             .and_then(|listeners| listeners.get(name));
-        let has_expired =
-            listener.is_some_and(|listener| listener.faults.contains_key(&ListenerFault::Expired));
+        let has_expired = listener.is_some_and(|listener| {
+            listener.is_self_signed && listener.faults.contains_key(&ListenerFault::Expired)
+        });
 
         has_expired && self.quorum.caught_up.len() > 1
     }

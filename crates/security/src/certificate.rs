@@ -26,4 +26,6 @@ pub struct CertificateReport {
     pub is_current: bool,
     /// Whether the certificate is valid for the host.
     pub matches_host: bool,
+    /// Whether the certificate is its own issuer.
+    pub is_self_signed: bool,
 }

@@ -37,6 +37,9 @@ pub struct Listener {
     /// Whether a controller's address refuses connections, or leads to another kind of server.
     #[serde(skip)]
     pub has_no_controller: bool,
+    /// Whether its certificate is its own issuer.
+    #[serde(skip)]
+    pub is_self_signed: bool,
 }
 
 /// A reason why a client may fail to use a [`Listener`].

@@ -20,7 +20,7 @@ fn faults(nodes: &[&str]) -> Vec<(i32, VoterFaultKind)> {
             let fault = match word {
                 "new" | "lagging" => continue,
                 "refuses" | "silent" => ListenerFault::Unreachable,
-                "expired" => ListenerFault::Expired,
+                "expired" | "expired-self-signed" => ListenerFault::Expired,
                 "untrusted" => ListenerFault::Untrusted,
                 address => {
                     let mut listener = Listener::default();
@@ -32,6 +32,7 @@ fn faults(nodes: &[&str]) -> Vec<(i32, VoterFaultKind)> {
             let listener = listeners.values_mut().next_back().unwrap();
             listener.faults.insert(fault, word.to_owned());
             listener.has_no_controller = word == "refuses";
+            listener.is_self_signed = word == "expired-self-signed";
         }
         all.insert(id, listeners);
 
@@ -60,8 +61,15 @@ fn voter_with_a_wrong_address_or_a_broken_listener_does_not_count() {
         (&["a:1 refuses", "b:1"], &[(1, BrokenListener)]),
         (&["[::1]:1 refuses", "[::1]:2"], &[(1, BrokenListener)]),
         (&["a:1", "b:1 expired"], &[(2, BrokenListener)]),
-        (&["a:1 expired", "b:1 lagging"], &[(1, BrokenListener)]),
-        (&["a:1 expired", "b:1 new"], &[(1, BrokenListener)]),
+        (&["a:1 expired", "b:1"], &[(1, BrokenListener)]),
+        (
+            &["a:1 expired-self-signed", "b:1 lagging"],
+            &[(1, BrokenListener)],
+        ),
+        (
+            &["a:1 expired-self-signed", "b:1 new"],
+            &[(1, BrokenListener)],
+        ),
         (&["a:1", "b:1", "A:1"], &[(3, WrongAddress)]),
         (&["a:1", "a:1 new"], &[(2, WrongAddress)]),
         (&["a:1 a:2", "a:1 a:2 new"], &[(2, WrongAddress)]),
@@ -107,10 +115,17 @@ fn timeouts_and_firewalls_prove_no_fault() {
 }
 
 #[test]
-fn expiry_proves_no_fault_if_voters_fetch_from_an_expired_leader() {
-    assert_eq!(faults(&["a:1 expired", "b:1"]), [(1, ToleratedExpiry)]);
+fn expiry_proves_no_fault_if_voters_fetch_from_an_expired_self_signed_leader() {
     assert_eq!(
-        faults(&["a:1 expired", "b:1 expired", "c:1 refuses"]),
+        faults(&["a:1 expired-self-signed", "b:1"]),
+        [(1, ToleratedExpiry)]
+    );
+    assert_eq!(
+        faults(&[
+            "a:1 expired-self-signed",
+            "b:1 expired-self-signed",
+            "c:1 expired"
+        ]),
         [
             (1, ToleratedExpiry),
             (2, ToleratedExpiry),

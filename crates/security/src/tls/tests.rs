@@ -548,6 +548,7 @@ fn inspection_reports_every_fault_and_sends_no_certificate() {
             is_trusted,
             is_current,
             matches_host,
+            is_self_signed: false,
         };
         assert_eq!(TlsClient::inspect(Some(&client), host, &near), Ok(expected));
         assert!(!server.join().unwrap());

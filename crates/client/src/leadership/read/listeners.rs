@@ -406,6 +406,7 @@ fn record(listener: &mut Listener, result: Result<Option<CertificateReport>, Str
         faults.insert(ListenerFault::Untrusted, detail);
     }
 
+    listener.is_self_signed = report.is_self_signed;
     listener.issuer = Some(report.issuer);
 }
 

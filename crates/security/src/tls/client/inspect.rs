@@ -55,6 +55,7 @@ impl TlsClient {
             issuer: anchor(chain[chain.len() - 1]),
             is_trusted: true,
             is_current: true,
+            is_self_signed: is_issuer(leaf, leaf),
             matches_host: host.parse::<std::net::IpAddr>().is_ok()
                 || dns_names_allow(leaf, &host.trim_end_matches('.').to_ascii_lowercase()),
         };
