@@ -149,6 +149,7 @@ fn packets(summary: &Summary, look: Look) -> String {
     let Packets {
         all,
         tcp,
+        other,
         fragments,
         cut,
         unknown_link,
@@ -191,6 +192,12 @@ fn packets(summary: &Summary, look: Look) -> String {
              supported"
         );
         out.push_str(&format!("{}\n", look.bad(&text)));
+    }
+    if other > 0 {
+        out.push_str(&format!(
+            "{} not TCP, or in an unsupported tunnel\n",
+            words::count(other, "packet")
+        ));
     }
     if filtered > 0 {
         out.push_str(&format!(
