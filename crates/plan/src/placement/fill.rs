@@ -10,7 +10,8 @@ use klamm_protocol::{BrokerId, SmallString};
 use super::leaderships::share_leaderships;
 use super::search::{Model, Search, Terms};
 use super::{
-    Assignment, PlacementObstacle, Rebalance, apply, changes, rackless_brokers, require_source,
+    Assignment, DiskSpace, PlacementObstacle, Rebalance, apply, changes, rackless_brokers,
+    require_source,
 };
 use crate::{Partition, PartitionId, View};
 
@@ -26,6 +27,8 @@ pub struct Filling {
     pub assignments: Vec<Assignment>,
     /// The brokers that were denied a replica because of their disks, and may lack their share.
     pub short_of_space: BTreeSet<BrokerId>,
+    /// Whether such a broker may have more room once the reassignment has finished.
+    pub may_gain_space: bool,
     /// The brokers that store half as much again as the other replicas of their partitions, as after
     /// a log cleaner has died. They take part only in the repair of racks.
     pub bloated_brokers: BTreeSet<BrokerId>,
@@ -92,12 +95,34 @@ pub(crate) fn fill_around(
     apply(&mut cluster, model.assignments());
     share_leaderships(view, &mut cluster, brokers, is_pinned, &is_selected);
 
+    let assignments = changes(&view.cluster, &cluster);
+    let short_of_space = model.short_of_space();
     Ok(Filling {
-        assignments: changes(&view.cluster, &cluster),
-        short_of_space: model.short_of_space(),
+        may_gain_space: may_gain_space(view, &assignments, &short_of_space),
+        assignments,
+        short_of_space,
         bloated_brokers: model.bloated_brokers(),
         has_unequal_disks: model.has_unequal_disks(),
         rebalance: None,
+    })
+}
+
+/// Whether one of `brokers` loses a replica, or gets one that takes space on only some volumes.
+pub(super) fn may_gain_space(
+    view: &View,
+    assignments: &[Assignment],
+    brokers: &BTreeSet<BrokerId>,
+) -> bool {
+    let space = view.disk_space();
+    assignments.iter().any(|assignment| {
+        let (name, index) = &assignment.partition;
+        let now = view.cluster.partition(name, *index);
+        let mut old = now.iter().flat_map(|partition| &partition.replicas);
+        let frees_space = old.any(|id| brokers.contains(id) && !assignment.replicas.contains(id));
+
+        let added = assignment.adding.iter().filter(|id| brokers.contains(id));
+        let mut receivers = added.filter_map(|id| space.get(id));
+        frees_space || receivers.any(DiskSpace::may_have_several_volumes)
     })
 }
 

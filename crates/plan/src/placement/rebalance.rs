@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::{BrokerId, SmallString};
 
 use self::leaders::Roles;
-use super::fill::{require_fillable, require_movable};
+use super::fill::{may_gain_space, require_fillable, require_movable};
 use super::search::{Model, Search, Terms};
-use super::{Assignment, DiskSpace, Filling, PlacementObstacle, apply, changes};
+use super::{Assignment, Filling, PlacementObstacle, apply, changes};
 use crate::{Partition, PartitionId, View};
 
 /// The least gain for each byte that is worth a copy.
@@ -37,9 +37,6 @@ pub struct Rebalance {
     /// What [the limit](crate::ReassignmentGoal::max_bytes) leaves for later runs. The fields about
     /// what stays unrepaired or uneven describe the cluster after those.
     pub remainder: Option<Remainder>,
-    /// Whether a broker that is [short of space](Filling::short_of_space) may have more room once
-    /// the reassignment has finished.
-    pub may_gain_space: bool,
     /// The brokers that appear to be drained, and therefore become no preferred leader.
     pub drained_brokers: BTreeSet<BrokerId>,
     /// The topics in which a reassignment may be unfinished. They only count towards the usage.
@@ -78,8 +75,8 @@ pub struct BrokerUsage {
     pub replicas: usize,
     /// Their size, or `None` if that of one partition is unknown.
     pub bytes: Option<u64>,
-    /// The stored and the free bytes, to which its share is proportional. If any broker does not
-    /// report them, this is `None` for all, and the shares are equal.
+    /// The stored and the free bytes, to which its share is proportional. If they are unknown for
+    /// any broker, this is `None` for all, and the shares are equal.
     pub capacity: Option<u64>,
 }
 
@@ -118,11 +115,12 @@ pub(crate) fn rebalance_around(
         return Err(obstacles);
     }
 
-    let start = context.model();
-    let mut search = Search::new(start.clone());
+    let mut search = Search::new(context.model());
+    let before = search.model.usage();
+    let byte_limits = search.model.byte_limits();
     let mut repaired_partitions = search.repair_racks();
     let mut is_levelled = false;
-    if start.unmeasured_topics.is_empty() {
+    if search.model.unmeasured_topics.is_empty() {
         let mut levelled = search.clone();
         levelled.level(LOWEST_PRICE);
         is_levelled = levelled.model.improves_on(&search.model);
@@ -136,7 +134,7 @@ pub(crate) fn rebalance_around(
 
     let mut limited = None;
     if let Some(budget) = max_bytes.filter(|&budget| budget < whole.copied_bytes()) {
-        let search = limited.insert(Search::new(start.clone()).with_budget(budget));
+        let search = limited.insert(Search::new(context.model()).with_budget(budget));
         repaired_partitions = search.repair_racks();
         if is_levelled {
             search.level(LOWEST_PRICE);
@@ -157,14 +155,13 @@ pub(crate) fn rebalance_around(
     });
 
     let mut report = Rebalance {
-        before: start.usage(),
+        before,
         after: model.usage(),
         repaired_partitions,
-        overfilled_brokers: model.overfilled_since(&start),
+        overfilled_brokers: model.overfilled(&byte_limits),
         remainder,
-        may_gain_space: may_gain_space(view, &assignments, &short_of_space),
         drained_brokers: context.roles.drained.clone(),
-        unmeasured_topics: start.unmeasured_topics.clone(),
+        unmeasured_topics: whole.unmeasured_topics.clone(),
         hidden_topics: context.hidden_topics(),
         unfinished_topics: avoided.topics.clone(),
         retiring_brokers: avoided.brokers.clone(),
@@ -178,26 +175,12 @@ pub(crate) fn rebalance_around(
     }
 
     Ok(Filling {
+        may_gain_space: may_gain_space(view, &assignments, &short_of_space),
         assignments,
         short_of_space,
-        bloated_brokers: start.bloated_brokers(),
-        has_unequal_disks: start.has_unequal_disks(),
+        bloated_brokers: whole.bloated_brokers(),
+        has_unequal_disks: whole.has_unequal_disks(),
         rebalance: Some(report),
-    })
-}
-
-/// Whether one of `brokers` loses a replica, or gets one that takes space on only some volumes.
-fn may_gain_space(view: &View, assignments: &[Assignment], brokers: &BTreeSet<BrokerId>) -> bool {
-    let space = view.disk_space();
-    assignments.iter().any(|assignment| {
-        let (name, index) = &assignment.partition;
-        let now = view.cluster.partition(name, *index);
-        let mut old = now.iter().flat_map(|partition| &partition.replicas);
-        let frees_space = old.any(|id| brokers.contains(id) && !assignment.replicas.contains(id));
-
-        let added = assignment.adding.iter().filter(|id| brokers.contains(id));
-        let mut receivers = added.filter_map(|id| space.get(id));
-        frees_space || receivers.any(DiskSpace::may_have_several_volumes)
     })
 }
 

@@ -87,13 +87,21 @@ impl DiskSpace {
             .saturating_sub(self.pending_bytes)
     }
 
-    /// Returns the bytes that the broker's logs could take. It omits what other files use.
-    pub(super) fn capacity_bytes(&self) -> u64 {
-        self.stored_bytes.saturating_add(self.free_bytes)
+    /// Returns the bytes that the broker's logs could take. It omits what other files use, and is
+    /// unknown if directories may or may not share a volume.
+    pub(super) fn capacity_bytes(&self) -> Option<u64> {
+        let bytes = self.stored_bytes.saturating_add(self.free_bytes);
+        (bytes > 0 && self.free_bytes == self.most_free_bytes).then_some(bytes)
+    }
+
+    /// Like [`Self::nearly_full_percent`], if the copies spread evenly over the directories.
+    pub(super) fn likely_full_percent(&self, incoming_bytes: u64) -> Option<u128> {
+        let disks = self.volumes.iter().map(Volume::most_disks).sum::<u64>();
+        self.nearly_full_percent(incoming_bytes / disks.max(1))
     }
 
     /// Whether the copies can spread over several volumes, so that another run may find more room.
-    pub(super) fn may_have_several_volumes(&self) -> bool {
+    pub fn may_have_several_volumes(&self) -> bool {
         self.most_free_bytes > self.least_free_bytes
     }
 
@@ -105,14 +113,9 @@ impl DiskSpace {
     fn of(broker: &BrokerState) -> Option<Self> {
         let volumes = open_volumes(broker);
         let free = volumes.iter().map(|volume| volume.free_bytes);
-        let most_free = volumes.iter().map(|volume| {
-            let disks = if volume.may_be_several() {
-                volume.directories
-            } else {
-                1
-            };
-            volume.free_bytes.saturating_mul(disks)
-        });
+        let most_free = volumes
+            .iter()
+            .map(|volume| volume.free_bytes.saturating_mul(volume.most_disks()));
         let stored = broker.log_dirs.iter().flatten().map(log_bytes);
 
         Some(Self {

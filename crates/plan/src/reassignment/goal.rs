@@ -226,6 +226,9 @@ fn avoided(view: &View, underway: &Underway) -> Avoided {
         avoided.brokers = ReassignmentTraces::retiring_brokers(view);
     }
 
+    for running in view.reassignments.values() {
+        avoided.brokers.extend(&running.removing);
+    }
     for ((name, _), relocation) in underway {
         avoided.topics.insert(name.clone());
         let removed = without(&relocation.original, &relocation.target);

@@ -87,3 +87,28 @@ fn nearly_full_volume_takes_copies_only_while_the_logs_are_negligible() {
     assert_eq!(copied_bytes(&[(1_000_000, 50_000, 0)], 100), [500; 2]);
     assert_eq!(copied_bytes(&[(1_000_000, 49_500, 500)], 100), [0; 2]);
 }
+
+#[test]
+fn equal_disks_that_may_be_one_volume_make_no_shares_unequal() {
+    let mut view = without_racks(2, &[&[1][..], &[2]].repeat(20));
+    // The free space of some disks matches by chance.
+    for (id, free) in [(1, [90_000, 90_000, 90_000]), (2, [90_000, 90_000, 89_000])] {
+        set_dirs(&mut view, id, &free.map(|free| (100_000, free, 1_000)));
+        let dirs = view
+            .brokers
+            .get_mut(&BrokerId(id))
+            .unwrap()
+            .log_dirs
+            .as_mut();
+        let logs = (id - 1..40)
+            .step_by(2)
+            .map(|index| (("t".into(), index), 10));
+        dirs.unwrap()[0].replicas.extend(logs);
+    }
+
+    let mut goal = ReassignmentGoal::default();
+    goal.rebalance = true;
+    let filling = goal.place(&view, &Default::default()).unwrap();
+    assert_eq!(filling.assignments, []);
+    assert!(!filling.has_unequal_disks);
+}

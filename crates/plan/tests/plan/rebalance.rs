@@ -324,7 +324,7 @@ fn copies_stop_below_ninety_percent_of_a_disk() {
     let outcome = rebalance(&layout, &goal());
     assert_eq!(outcome.copied_bytes, 800);
     assert_eq!(outcome.filling.short_of_space, ids(&[3]));
-    assert!(!outcome.report.may_gain_space);
+    assert!(!outcome.filling.may_gain_space);
     assert_eq!(outcome.report.unrepaired_topics, ["t".into()].into());
 }
 
@@ -422,6 +422,23 @@ fn interrupted_retirement_keeps_its_topic_and_its_broker_gets_nothing() {
         assert_eq!(report.unfinished_topics, ["unfinished".into()].into());
         assert!(report.retiring_brokers.contains(&BrokerId(4)));
     }
+}
+
+#[test]
+fn broker_that_a_running_reassignment_leaves_gets_nothing() {
+    let mut layout = Layout::empty("-----");
+    layout.add("done", &ring(&[1, 2, 3], 12, 3), || 100);
+    layout.add("running", &[vec![1, 2, 4]], || 100);
+    let mut view = layout.view();
+    let mut running = klamm_plan::Reassignment::default();
+    running.removing.push(BrokerId(4));
+    view.reassignments.insert(("running".into(), 0), running);
+    let mut goal = goal();
+    goal.excluded_topics = vec!["running".into()];
+
+    let assignments = place(&view, &goal).assignments;
+    assert!(!assignments.is_empty());
+    assert!(assignments.iter().all(|it| it.adding == [BrokerId(5)]));
 }
 
 #[test]

@@ -143,7 +143,7 @@ async fn generate(
         .extend(effect.into_iter().flat_map(rebalance::unverified));
     args.strict.enforce(&view.unverified, out)?;
     let file = File::new(&view.cluster, assignments, overrides).with_goal(goal);
-    rebalance::warn(&filling, out);
+    rebalance::warn(&filling, &view, out);
     let volume = Volume::new(&view, assignments);
     let table = match effect {
         Some(effect) => rebalance::table(effect, &volume, &view, out.talk_look()),
@@ -270,6 +270,7 @@ fn place(
     let placed = goal.place(view, &journal);
     let filling = placed.map_err(|obstacles| impossible(args, view, goal, &obstacles))?;
     rebalance::require_donor(goal, view, &journal, args)?;
+    rebalance::require_sizes(goal, &filling)?;
     for id in &filling.short_of_space {
         out.warn(&format!(
             "broker {id} may get less than its share, because further replicas could fill one of \

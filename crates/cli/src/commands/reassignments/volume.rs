@@ -67,7 +67,12 @@ impl Volume {
         let (mut full, mut tight) = (Vec::new(), Vec::new());
         for (id, bytes, space) in self.disks() {
             if let Some(percent) = space.nearly_full_percent(bytes) {
-                full.push(format!("broker {id} ({}%)", percent.min(100)));
+                let case = if space.may_have_several_volumes() {
+                    " if one directory receives them all"
+                } else {
+                    ""
+                };
+                full.push(format!("broker {id} ({}%{case})", percent.min(100)));
             } else if bytes.saturating_add(space.pending_bytes) > space.least_free_bytes / 2 {
                 tight.push(format!("broker {id}"));
             }

@@ -83,12 +83,16 @@ impl Model<'_> {
         shares.fold(0.0, f64::max) > smallest * (1.0 + TOLERANCE)
     }
 
-    /// Returns the brokers that have grown beyond the ceiling of `earlier`.
-    pub(in crate::placement) fn overfilled_since(&self, earlier: &Self) -> BTreeSet<BrokerId> {
-        let ceiling = earlier.ceiling();
-        self.ids_where(|broker| {
-            self.byte_surplus(broker) > ceiling.max(earlier.byte_surplus(broker))
-        })
+    /// Returns the surplus of each broker, or the ceiling if that is more.
+    pub(in crate::placement) fn byte_limits(&self) -> Vec<f64> {
+        let ceiling = self.ceiling();
+        let surpluses = (0..self.brokers.len()).map(|broker| self.byte_surplus(broker));
+        surpluses.map(|surplus| surplus.max(ceiling)).collect()
+    }
+
+    /// Returns the brokers that have grown beyond their earlier [limits](Self::byte_limits).
+    pub(in crate::placement) fn overfilled(&self, limits: &[f64]) -> BTreeSet<BrokerId> {
+        self.ids_where(|broker| self.byte_surplus(broker) > limits[broker])
     }
 
     /// Returns the brokers that were denied a replica for lack of space, and lack their share.

@@ -78,7 +78,7 @@ pub(super) struct List<'a> {
     pub(super) topic: usize,
     /// The size of the leader's log, which a new replica copies.
     copy_bytes: u64,
-    /// The size of the smallest in-sync replica, to which retention and compaction take a new one.
+    /// The lower median of the in-sync replicas, to which retention and compaction take a new one.
     pub(super) settled_bytes: u64,
     /// The present replicas, each with its own size.
     stored: Vec<(usize, u64)>,

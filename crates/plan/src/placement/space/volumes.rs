@@ -21,10 +21,14 @@ pub(super) struct Volume {
 }
 
 impl Volume {
-    /// Whether the directories could also be on equal disks of their own.
-    pub(super) fn may_be_several(&self) -> bool {
+    /// Returns the number of directories if they could also be on equal disks of their own, or else 1.
+    pub(super) fn most_disks(&self) -> u64 {
         let total = self.total_bytes.unwrap_or_default();
-        self.directories > 1 && self.log_bytes < total / CERTAIN_DIVISOR
+        if self.log_bytes < total / CERTAIN_DIVISOR {
+            self.directories
+        } else {
+            1
+        }
     }
 
     fn has_figures_of(&self, other: &Self) -> bool {

@@ -131,3 +131,28 @@ fn fill_gives_a_large_disk_more_bytes_but_the_same_leaderships() {
     assert!(filling.has_unequal_disks);
     assert_eq!([filling.assignments.len(), led.count()], [48, 15]);
 }
+
+#[test]
+fn one_broker_with_smaller_replicas_makes_no_other_bloated() {
+    let mut layout = Layout::empty("----");
+    layout.add("t", &ring(&[1, 2, 3], 24, 3), || 100);
+    let mut view = layout.view();
+    let dirs = view
+        .brokers
+        .get_mut(&BrokerId(3))
+        .unwrap()
+        .log_dirs
+        .as_mut();
+    dirs.unwrap()[0]
+        .replicas
+        .values_mut()
+        .for_each(|bytes| *bytes /= 2);
+
+    let filling = goal().place(&view, &Default::default()).unwrap();
+    assert_eq!(filling.bloated_brokers, ids(&[]));
+    let after = filling.rebalance.unwrap().after;
+    assert!(
+        after.values().all(|usage| usage.bytes <= Some(1_900)),
+        "{after:?}"
+    );
+}

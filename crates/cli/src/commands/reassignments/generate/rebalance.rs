@@ -1,5 +1,7 @@
 //! Says what `--rebalance` achieves, and what it leaves.
 
+use std::collections::BTreeSet;
+
 use klamm_plan::{
     BrokerUsage, Filling, ReassignmentGoal, ReassignmentJournal, Rebalance, Unverified, View,
 };
@@ -53,6 +55,35 @@ pub(super) fn require_donor(
         .commands(vec![format!("{generate} > rebalance.json")]))
 }
 
+/// Fails if `goal` has a limit, but the file may copy partitions of unknown size.
+pub(super) fn require_sizes(goal: &ReassignmentGoal, filling: &Filling) -> Result<(), Problem> {
+    let Some(rebalance) = filling
+        .rebalance
+        .as_ref()
+        .filter(|_| goal.max_bytes.is_some())
+    else {
+        return Ok(());
+    };
+
+    let moved = filling
+        .assignments
+        .iter()
+        .map(|assignment| &assignment.partition.0);
+    let unmeasured: BTreeSet<_> = moved
+        .filter(|name| rebalance.unmeasured_topics.contains(*name))
+        .collect();
+    if unmeasured.is_empty() {
+        return Ok(());
+    }
+
+    Err(Problem::failure(NO_FILE)
+        .because(format!(
+            "--max-bytes needs the sizes of the partitions, but no broker reported those of {}",
+            abridged(unmeasured, MAX_NAMED)
+        ))
+        .next("grant DESCRIBE on the cluster, or limit the rebalance with --topic instead"))
+}
+
 pub(super) fn unverified(rebalance: &Rebalance) -> Vec<Unverified> {
     let gaps = [
         (
@@ -76,12 +107,13 @@ pub(super) fn unverified(rebalance: &Rebalance) -> Vec<Unverified> {
 }
 
 /// Names the side effects of a rebalance or a fill, and whatever stays uneven.
-pub(super) fn warn(filling: &Filling, out: &Output) {
+pub(super) fn warn(filling: &Filling, view: &View, out: &Output) {
     let has_moves = !filling.assignments.is_empty();
     if !filling.bloated_brokers.is_empty() {
         out.warn(&format!(
             "the replicas on {} are over 50% larger than those of the same partitions elsewhere, \
-             so only a rack repair moves them; check the log cleaner and the retention there",
+             so only a rack repair moves them; check the log cleaner there, and run 'klamm check' \
+             to find a retention that differs",
             named_brokers(&filling.bloated_brokers)
         ));
     }
@@ -92,11 +124,34 @@ pub(super) fn warn(filling: &Filling, out: &Output) {
         );
     }
 
+    if filling.may_gain_space {
+        out.note(
+            "a broker that is short of space may have more room once this file is executed, so \
+             repeat this command then",
+        );
+    }
+
     if let Some(rebalance) = &filling.rebalance {
+        warn_of_full_directories(view, out);
         warn_of_side_effects(rebalance, has_moves, out);
         for note in uneven_notes(rebalance) {
             out.note(&note);
         }
+    }
+}
+
+/// The table has only each broker's total, which hides a full disk among several.
+fn warn_of_full_directories(view: &View, out: &Output) {
+    let mut disks = view.disk_space();
+    disks.retain(|_, space| {
+        space.may_have_several_volumes() && space.nearly_full_percent(0).is_some()
+    });
+    if !disks.is_empty() {
+        out.warn(&format!(
+            "a log directory of {} is at least 90% full, and a rebalance does not even out the \
+             directories of a broker; kafka-reassign-partitions.sh moves logs between them",
+            named_brokers(&disks.into_keys().collect::<BTreeSet<_>>())
+        ));
     }
 }
 
@@ -122,11 +177,13 @@ fn warn_of_side_effects(rebalance: &Rebalance, has_moves: bool, out: &Output) {
         }
         out.note(&text);
     }
-    if rebalance.may_gain_space {
-        out.note(
-            "a broker that is short of space may have more room once this file is executed, so \
-             repeat this command then",
-        );
+    if has_moves
+        && rebalance
+            .before
+            .values()
+            .any(|usage| usage.capacity.is_none())
+    {
+        out.note("the brokers have equal shares, because the size of some disks is unknown");
     }
     if has_moves && !rebalance.drained_brokers.is_empty() {
         out.note(&format!(

@@ -20,7 +20,7 @@ const TOPIC_BYTES_WEIGHT: f64 = 1.0;
 const TOPIC_REPLICAS_WEIGHT: f64 = 2.0;
 /// The [fee](Model::fee), as a part of the mean replica.
 const FEE: f64 = 0.1;
-/// A broker is bloated if its replicas exceed their smallest peers by this part.
+/// A broker is bloated if its replicas exceed their peers by this part.
 const BLOAT: f64 = 0.5;
 
 /// What a search may change.
@@ -153,8 +153,12 @@ impl<'a> Builder<'a, '_> {
         let reported = |broker| replica_bytes(view.brokers.get(broker)?, &id);
         let size = view.partition_bytes(&id);
         let copy_bytes = size.unwrap_or_default();
-        let in_sync = partition.reported_isr.iter().filter_map(reported);
-        let settled_bytes = in_sync.fold(copy_bytes, u64::min);
+
+        // A single replica with a shorter retention must not make the others appear bloated.
+        let mut in_sync: Vec<_> = partition.reported_isr.iter().filter_map(reported).collect();
+        in_sync.sort_unstable();
+        let lower_median = in_sync.get(in_sync.len().saturating_sub(1) / 2);
+        let settled_bytes = lower_median.copied().unwrap_or(copy_bytes);
 
         let mut stored = Vec::with_capacity(partition.replicas.len());
         for id in &partition.replicas {
@@ -162,8 +166,11 @@ impl<'a> Builder<'a, '_> {
                 continue;
             };
 
-            // A replica that is catching up will reach the size of the others.
-            let own_bytes = reported(id).unwrap_or(copy_bytes).max(settled_bytes);
+            let mut own_bytes = reported(id).unwrap_or(copy_bytes);
+            if !partition.reported_isr.contains(id) {
+                // A replica that is catching up will reach the size of the others.
+                own_bytes = own_bytes.max(settled_bytes);
+            }
             stored.push((index, own_bytes));
             self.usage[index].add(own_bytes, settled_bytes);
             self.brokers[index].is_unmeasured |= size.is_none();
@@ -238,7 +245,7 @@ fn brokers(view: &View, terms: &Terms<'_>) -> Vec<Broker> {
     // The brokers without a rack share one.
     let racks: BTreeMap<_, _> = view.cluster.brokers.values().zip(0..).collect();
     let space = view.disk_space();
-    let capacity = |id| Some(space.get(id)?.capacity_bytes()).filter(|&bytes| bytes > 0);
+    let capacity = |id| space.get(id)?.capacity_bytes();
     let has_capacities = terms.brokers.iter().all(|id| capacity(id).is_some());
 
     let mut brokers = Vec::new();
