@@ -9,8 +9,9 @@ use crate::{Cluster, Obstacle, Plan};
 
 impl Plan {
     /// Whether this is a drain that has ended elsewhere, and so must not be restored: some of its
-    /// partitions were [reordered](Obstacle::Reordered), and none of its brokers
-    /// [appears drained](crate::drained_brokers) any longer.
+    /// partitions were [reordered](Obstacle::Reordered), and no broker
+    /// [appears drained](crate::drained_brokers) any longer. The drain of another broker reorders
+    /// them too, but only until its own restore.
     pub fn has_ended_elsewhere(&self, cluster: &Cluster) -> bool {
         let brokers = self.drained();
         if brokers.is_empty() || !self.has_reordered_partition(cluster) {
@@ -18,18 +19,20 @@ impl Plan {
         }
 
         let cluster = self.without_own_restore(cluster);
-        let unrestored = cluster.unrestored_brokers();
-        brokers
-            .iter()
-            .all(|id| cluster.prefers(*id) && !unrestored.contains(id))
+        brokers.iter().all(|&id| cluster.prefers(id)) && cluster.unrestored_brokers().is_empty()
     }
 
     /// Whether this is a drain that a new drain of the same brokers should replace, because it is
     /// over and cannot be [superseded](Self::supersede). It has either
     /// [ended elsewhere](Self::has_ended_elsewhere), or its restore cannot finish.
     pub fn is_outdated_drain(&self, cluster: &Cluster) -> bool {
-        let is_restoring = self.is_restore() && !self.drained().is_empty();
-        self.has_ended_elsewhere(cluster) || (is_restoring && self.has_reordered_partition(cluster))
+        let brokers = self.drained();
+        let is_stuck =
+            self.is_restore() && !brokers.is_empty() && self.has_reordered_partition(cluster);
+        if is_stuck {
+            return cluster.unrestored_brokers().is_subset(&brokers);
+        }
+        self.has_ended_elsewhere(cluster)
     }
 
     /// Whether another plan or tool has reordered a partition that this plan has yet to restore.

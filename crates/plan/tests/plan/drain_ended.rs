@@ -78,6 +78,19 @@ fn later_drain_of_another_broker_does_not_end_a_drain() {
 }
 
 #[test]
+fn later_drain_does_not_end_a_drain_whose_broker_it_needs() {
+    let before = cluster(3, &[&[1, 2][..], &[2, 3], &[3, 1]].repeat(4));
+    let (mut plan, after) = drained(&before, 2);
+    let (_, both) = drained(&after, 3);
+    assert!(both.prefers(BrokerId(2)) && plan.has_reordered_partition(&both));
+    assert!(!plan.is_outdated_drain(&both));
+    assert!(!plan.has_ended_elsewhere(&both));
+
+    let partly_restored = restore(&mut plan, &both);
+    assert!(!plan.is_outdated_drain(&partly_restored));
+}
+
+#[test]
 fn drain_of_one_topic_is_judged_by_that_topic() {
     let before = two_rings();
     let is_selected = |topic: &str, _| topic == "t";
