@@ -480,6 +480,8 @@ async fn unclean_recovery_changes_nothing_without_topic_read_or_cluster_alter_ac
     let elect = "elect --election-type unclean --topic t --partition 0 --dry-run";
     f.expect(elect, 0, "not verified: that t-0 gets its best replica")
         .await;
+    let strict = "elect --election-type unclean --topic t --partition 0 --strict";
+    f.expect(strict, 1, "that t-0 gets its best replica").await;
     f.assert_state([-1; 4], ORDERS).await;
 
     let f = Fixture::offline().await;

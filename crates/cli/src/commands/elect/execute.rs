@@ -73,6 +73,11 @@ impl PlannedElection<'_> {
             };
         }
 
+        let sees_no_topic = self.before.as_ref().is_some_and(|it| it.topics.is_empty());
+        if visible_only && sees_no_topic && matches!(result, Ok(Ok(_))) {
+            problems.push(hidden_topics_problem());
+        }
+
         let drained = std::mem::take(&mut self.drained);
         let mut report = self.into_report(after.as_ref(), is_interrupted);
         report.visible_only = visible_only;
@@ -225,4 +230,13 @@ impl PlannedElection<'_> {
         }
         report
     }
+}
+
+fn hidden_topics_problem() -> Problem {
+    Problem::failure("no leader was elected")
+        .because("this user sees no topic, and the cluster may hide some")
+        .next(
+            "grant DESCRIBE on the topics, or remove --batch-size, --exclude-topic and --strict to \
+             elect all leaders without a comparison",
+        )
 }

@@ -77,6 +77,7 @@ pub struct Election<'a> {
     forced: BTreeSet<BrokerId>,
     /// Whether an unclean election compares the replicas before each wave.
     compares_replicas: bool,
+    is_strict: bool,
     /// The missing evidence that no view has.
     unverified: Vec<Unverified>,
     lagging_leaders: BTreeSet<BrokerId>,
@@ -98,6 +99,7 @@ impl<'a> Election<'a> {
             stops_at_fault: false,
             forced: BTreeSet::new(),
             compares_replicas: false,
+            is_strict: false,
             unverified: Vec::new(),
             lagging_leaders: BTreeSet::new(),
             admissions: Vec::new(),
@@ -237,6 +239,7 @@ impl<'a> Election<'a> {
         self.view = None;
         self.forced.clone_from(&options.overrides.brokers);
         self.compares_replicas = false;
+        self.is_strict = options.strict;
         self.unverified.clear();
         self.lagging_leaders.clear();
         self.admissions.clear();
@@ -575,7 +578,7 @@ impl Work for Election<'_> {
     async fn apply(&mut self, wave: &[&TopicPartition]) -> Result<usize, LeadershipError> {
         let mut partitions = self.electable(wave)?;
         if self.compares_replicas {
-            Box::pin(self.skip_lossy(&mut partitions)).await;
+            Box::pin(self.skip_lossy(&mut partitions)).await?;
         }
 
         // An empty wave checks the authorization.

@@ -1,7 +1,7 @@
 //! The election of a whole cluster by a user who may not describe all of its topics.
 
-use klamm_client::ElectionType;
-use klamm_client::leadership::{Election, Outcome, WaveOptions, WholeCluster};
+use klamm_client::leadership::{Election, Outcome, WaveOptions, WholeCluster, observe};
+use klamm_client::{ElectionType, TopicSelection};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
@@ -68,4 +68,17 @@ async fn election_without_a_list_needs_an_authorizer_and_a_complete_lenient_run(
             "{class:?}, strict: {strict}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn election_without_a_list_is_omitted_if_a_visible_leader_has_changed_meanwhile() {
+    let (cluster, null_lists) = with_authorizer("StandardAuthorizer");
+    let admin = cluster.admin().await;
+    let before = observe(&admin, &TopicSelection::All).await.unwrap();
+    let mut election = Election::new(&admin, ElectionType::Preferred);
+    election.run(&[], Default::default(), drop).await.unwrap();
+
+    cluster.metadata().topics[0].partitions[0].leader_id = 2;
+    assert!(!election.elect_hidden(&before).await.unwrap());
+    assert_eq!(*null_lists.lock().unwrap(), 0);
 }

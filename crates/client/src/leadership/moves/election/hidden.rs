@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Unverified};
+use klamm_plan::{Cluster, Partition, Unverified};
 
-use super::Election;
+use super::{Election, REPORT_TIMEOUT};
 use crate::leadership::moves::find;
-use crate::leadership::{LeadershipError, Outcome};
-use crate::{ConfigResource, DescribeConfigsOptions, TopicPartition};
+use crate::leadership::{LeadershipError, Outcome, Poller, observe};
+use crate::{ConfigResource, DescribeConfigsOptions, ElectionType, TopicPartition, TopicSelection};
 
 /// A hung broker must not hold up the election.
 const AUTHORIZER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,12 +19,13 @@ impl Election<'_> {
     /// may omit, and returns whether no partition of the cluster is left out.
     ///
     /// The request for them has no list of partitions. It would also elect a broker that the run
-    /// has refused or skipped, so it is sent only after a [complete](Self::is_complete) run.
+    /// has refused or skipped, or that has restarted meanwhile. It is therefore sent only after a
+    /// [complete](Self::is_complete) run, and only if it would change no visible partition.
     pub async fn elect_hidden(&mut self, cluster: &Cluster) -> Result<bool, LeadershipError> {
         if !self.may_hide_topics(cluster).await {
             return Ok(true);
         }
-        if !self.is_complete() {
+        if !self.is_complete() || self.would_elect_visible().await? {
             return Ok(false);
         }
 
@@ -45,6 +46,26 @@ impl Election<'_> {
         if let Some(view) = &self.view {
             let count = self.count_elected(|name| find(&view.cluster, name).is_none());
             self.note_uncompared(count);
+        }
+    }
+
+    /// Whether a visible partition needs this election, once the brokers know of the run's own.
+    async fn would_elect_visible(&self) -> Result<bool, LeadershipError> {
+        let needs_election = |partition: &Partition| match self.election_type {
+            ElectionType::Preferred => !partition.is_led_by_preferred(),
+            _ => partition.is_offline(),
+        };
+
+        let mut poller = Poller::new(REPORT_TIMEOUT);
+        loop {
+            let cluster = observe(self.admin, &TopicSelection::All).await?;
+            let mut partitions = cluster.partitions();
+            if !partitions.any(|(.., partition)| needs_election(partition)) {
+                return Ok(false);
+            }
+            if !poller.tick().await {
+                return Ok(true);
+            }
         }
     }
 

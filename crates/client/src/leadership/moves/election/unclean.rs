@@ -12,12 +12,15 @@ use tokio::time::timeout;
 use super::Election;
 use crate::leadership::moves::find;
 use crate::leadership::{
-    Outcome, compare_replicas, observe_merged, observe_with_elr, topic_partition,
+    LeadershipError, Outcome, compare_replicas, observe_merged, observe_with_elr, topic_partition,
 };
 use crate::{Admin, BrokerId, ClientError, TopicPartition, TopicSelection};
 
 /// The partitions are offline, so a hung broker must not hold up their election for longer.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The limit for each broker, so that a hung one does not cancel the comparison of the others.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of [`Election::compare_replicas`].
 #[derive(Clone, Debug, Default)]
@@ -81,14 +84,22 @@ impl Election<'_> {
     }
 
     /// Removes the `partitions` that [`Self::compare_replicas`] rules out, and records why.
-    pub(super) async fn skip_lossy(&mut self, partitions: &mut Vec<TopicPartition>) {
+    /// A strict run fails if that is unknown for one of them.
+    pub(super) async fn skip_lossy(
+        &mut self,
+        partitions: &mut Vec<TopicPartition>,
+    ) -> Result<(), LeadershipError> {
         let comparison = self.compare_replicas(partitions, &self.forced).await;
+        if let Some(item) = comparison.unverified.first().filter(|_| self.is_strict) {
+            return Err(LeadershipError::Unverified(item.clone()));
+        }
         partitions.retain(|name| !comparison.skipped.contains_key(name));
 
         for (name, obstacle) in comparison.skipped {
             self.outcomes.insert(name, Outcome::Skipped(obstacle));
         }
         self.unverified.extend(comparison.unverified);
+        Ok(())
     }
 }
 
@@ -97,6 +108,13 @@ async fn plan_recoveries(
     admin: &Admin,
     partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, String> {
+    // Responses are ordered, so an abandoned read must not share the election's connections.
+    let client = admin.client.with_own_pool().configured(|config| {
+        config.request_timeout = config.request_timeout.min(READ_TIMEOUT);
+        config.default_api_timeout = config.default_api_timeout.min(READ_TIMEOUT);
+    });
+    let separate = Admin { client };
+
     let topics: BTreeSet<_> = partitions.iter().map(|name| name.topic.clone()).collect();
     let cluster = read_topics(admin, &TopicSelection::named(topics)).await;
     let view = View::new(cluster.map_err(|error| error.to_string())?);
@@ -112,10 +130,6 @@ async fn plan_recoveries(
         }
     }
 
-    // Responses are ordered, so an abandoned read must not share the election's connections.
-    let separate = Admin {
-        client: admin.client.with_own_pool(),
-    };
     for (id, plan) in compare_replicas(&separate, &view, &offline).await {
         plans.insert(topic_partition(&id), Ok(plan));
     }
