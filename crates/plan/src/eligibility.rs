@@ -14,7 +14,9 @@ use klamm_protocol::{BrokerId, SmallString};
 
 pub use self::leadership::Leadership;
 use crate::hang::Hang;
-use crate::{BrokerState, BrokerStatus, Cluster, Obstacle, Partition, StalledLink, View};
+use crate::{
+    BrokerState, BrokerStatus, Cluster, Obstacle, Partition, PartitionId, StalledLink, View,
+};
 
 impl View {
     /// Decides whether `broker` may become the leader of a partition of `topic`.
@@ -93,6 +95,37 @@ impl Cluster {
             brokers: &self.evidence,
             links: [&self.stalled_links, &[]],
         }
+    }
+
+    /// Whether all in-sync followers of a partition lag, and its leader may be the cause. A single
+    /// follower is the likelier cause itself, if the leader has others and none of them lags.
+    pub(crate) fn is_lag_of_leader(&self, topic: &SmallString, partition: &Partition) -> bool {
+        let leader = partition.leader;
+        let lags = |&id: &BrokerId| self.evidence().lag(topic, partition, id).is_some();
+        let followers: Vec<_> = partition
+            .in_sync()
+            .filter(|&id| Some(id) != leader)
+            .collect();
+        if !followers.iter().all(lags) {
+            return false;
+        }
+        let [only] = followers[..] else {
+            return true;
+        };
+
+        let is_other = |id: BrokerId| id != only && Some(id) != leader;
+        let is_led = |(topic, index): &PartitionId| {
+            let partition = self.partition(topic, *index);
+            partition.is_some_and(|partition| partition.leader == leader)
+        };
+        let mut others = self.evidence.iter().filter(|&(&id, _)| is_other(id));
+        if others.any(|(_, state)| state.lagging_replicas.keys().any(is_led)) {
+            return true;
+        }
+
+        !self
+            .partitions()
+            .any(|(.., other)| other.leader == leader && other.in_sync().any(is_other))
     }
 }
 

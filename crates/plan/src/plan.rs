@@ -460,12 +460,8 @@ impl Plan {
             return false;
         }
 
-        let evidence = cluster.evidence();
-        let mut followers = partition
-            .in_sync()
-            .filter(|&id| partition.leader != Some(id));
-        evidence.needs_new_leader(partition)
-            || followers.all(|id| evidence.lag(&change.topic, partition, id).is_some())
+        cluster.evidence().needs_new_leader(partition)
+            || cluster.is_lag_of_leader(&change.topic, partition)
     }
 
     fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
@@ -522,8 +518,10 @@ impl Plan {
                 }
             }
 
-            // The outage of a broker that this plan never demoted must not block the restore.
-            let was_demoted = preferred != change.target[0];
+            // The outage of a broker that this plan never demoted must not block the restore. A
+            // drain passes over another broker only if that could not lead at the time either.
+            let was_passed_over = !self.drained().is_empty() && !self.drains(preferred);
+            let was_demoted = preferred != change.target[0] && !was_passed_over;
             return Ok(was_demoted || require_electable(preferred).is_ok());
         }
 

@@ -199,6 +199,39 @@ fn planners_avoid_a_bad_address() {
 }
 
 #[test]
+fn drain_waits_for_a_sole_follower_unless_the_leader_may_cause_its_lag() {
+    let lagging = Some(Obstacle::Lagging(BrokerId(2)));
+    for (second, does_it_lag, expected) in [(3, false, lagging), (3, true, None), (2, false, None)]
+    {
+        let mut view = View::new(cluster(3, &[&[1, 2], &[1, second]]));
+        lag(&mut view, 2, 10);
+        if does_it_lag {
+            let state = view.brokers.get_mut(&BrokerId(second)).unwrap();
+            state.lagging_replicas.insert(("t".into(), 1), 10);
+        }
+
+        let now = view.for_moves().cluster;
+        let plan = drain(&now, &ids(&[1]), &ids(&[]), None).unwrap();
+        assert_eq!(plan.reason_to_wait(&plan.moves()[0], &now), expected);
+    }
+}
+
+#[test]
+fn restore_does_not_wait_for_a_broker_that_was_down_before_the_drain() {
+    let mut before = cluster(3, &[&[3, 1, 2]]);
+    let partition = before.partition_mut("t", 0).unwrap();
+    partition.leader = Some(BrokerId(1));
+    partition.isr.retain(|id| id.0 != 3);
+
+    let mut plan = drain(&before, &ids(&[1]), &ids(&[]), None).unwrap();
+    let after = apply(&mut plan, &before);
+    assert_eq!(after.partition("t", 0).unwrap().leader, Some(BrokerId(2)));
+
+    let restored = restore(&mut plan, &after);
+    assert_eq!(restored.partition("t", 0).unwrap().replicas[0], BrokerId(3));
+}
+
+#[test]
 fn only_a_drain_proceeds_if_all_followers_lag() {
     let mut view = View::new(cluster(3, &[&[1, 2, 3]]));
     lag(&mut view, 3, 10);

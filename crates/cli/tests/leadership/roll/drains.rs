@@ -115,11 +115,11 @@ async fn rejected_drain_prints_the_roll_without_one() {
     let broker = Client::connect(&address.parse().unwrap()).await;
     assert_eq!(broker.call_version(0, &request).await.error_code, 0);
 
-    let text = f.serve("1 --wait 10s", 0, 1, &[]).await;
+    let text = f.serve("1", 0, 1, &[]).await;
     let command = printed(&text, "rebalancer can elect a restarted broker");
     assert!(command.contains(" --no-drain "), "{text}");
 
-    let text = f.serve("1 --no-drain --wait 10s", 0, 0, &[1]).await;
+    let text = f.serve("1 --no-drain", 0, 0, &[1]).await;
     assert!(text.contains("warning: with --no-drain, Kafka's"), "{text}");
     assert_eq!(f.status().await["status"], "finished");
     assert_eq!(f.counts().await[0], 2);

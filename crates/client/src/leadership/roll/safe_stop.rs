@@ -156,6 +156,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             };
         }
 
+        if let Err(wait) = self.roll.require_fit_successors(&step.nodes, &view) {
+            return Ok(Preparation::Blocked(wait));
+        }
+
         if let Err(setback) = self.screen_stop(&step.nodes).await {
             return setback
                 .into_wait(self.roll, |cause| WaitReason::Unverified.at(first, cause))
@@ -310,6 +314,36 @@ impl Roll<'_> {
         Ok(assessment.unverified)
     }
 
+    /// Fails if the controller would elect an unfit broker for a partition that a drain has skipped.
+    fn require_fit_successors(
+        &self,
+        step: &BTreeSet<BrokerId>,
+        view: &View,
+    ) -> Result<(), RollWait> {
+        if self.repeated_node(step).is_some() {
+            return Ok(());
+        }
+
+        let mut assessment = Assessment::default();
+        assessment.add_successors(view, step, &self.stop_overrides());
+        match assessment.problems.first() {
+            Some(problem) => Err(self.explain_unsafe_stop(first(step), problem, view)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the only node of `step`, if its restart is being repeated.
+    fn repeated_node(&self, step: &BTreeSet<BrokerId>) -> Option<&RollNode> {
+        let node = self.plan.node(first(step))?;
+        (node.is_repeat_pending() && step.len() == 1).then_some(node)
+    }
+
+    fn stop_overrides(&self) -> Overrides {
+        let mut overrides = Overrides::default();
+        overrides.brokers = self.forced_from(RollPhase::Verified);
+        overrides
+    }
+
     /// Turns a problem of the stop of `node` into a wait.
     fn explain_unsafe_stop(
         &self,
@@ -355,21 +389,15 @@ impl Roll<'_> {
     }
 
     fn assess_stop(&self, step: &BTreeSet<BrokerId>, view: &View) -> Assessment {
-        if let Some(node) = self.plan.node(first(step))
-            && node.is_repeat_pending()
-            && step.len() == 1
-        {
+        if let Some(node) = self.repeated_node(step) {
             return node.check_repeated_stop(view, &self.with_elr);
         }
 
-        let mut overrides = Overrides::default();
-        overrides.brokers = self.forced_from(RollPhase::Verified);
-
         let mut assessment = view.check_stop(step);
         let of_any_stop = assessment.problems.clone();
-        assessment.add_successors(view, step, &overrides);
+        assessment.add_successors(view, step, &self.stop_overrides());
 
-        // A drain chooses and checks its own successors.
+        // A drain chooses its own successors, so `require_fit_successors` follows it.
         if self.needs_drain(step) {
             assessment
                 .problems
