@@ -55,6 +55,9 @@ pub enum ReplicaOffsetKind {
     /// The last stable offset, at which the first open transaction begins. Without one, it is the
     /// high watermark. Only the leader reports it.
     LastStable,
+    /// The first offset with at least this timestamp, in milliseconds, which any replica reports.
+    /// A partition without such a record has no offset.
+    FirstSince(i64),
 }
 
 /// An offset of one replica.
@@ -215,6 +218,7 @@ impl Admin {
         let (replica_id, timestamp) = match kind {
             ReplicaOffsetKind::LogStart => (DEBUGGING, EARLIEST),
             ReplicaOffsetKind::LogEnd => (DEBUGGING, LATEST),
+            ReplicaOffsetKind::FirstSince(timestamp) => (DEBUGGING, timestamp.max(0)),
             ReplicaOffsetKind::HighWatermark | ReplicaOffsetKind::LastStable => (CONSUMER, LATEST),
         };
         let partition = |partition_index| ListOffsetsPartition {

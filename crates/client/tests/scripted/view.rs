@@ -137,7 +137,12 @@ fn set_end_offsets(cluster: &Cluster, id: usize, mut end: impl FnMut(i32) -> i64
                     .iter()
                     .map(|it| ListOffsetsPartitionResponse {
                         partition_index: it.partition_index,
-                        offset: end(it.partition_index),
+                        // All records are old.
+                        offset: if it.timestamp < 0 {
+                            end(it.partition_index)
+                        } else {
+                            -1
+                        },
                         ..Default::default()
                     });
                 ListOffsetsTopicResponse {

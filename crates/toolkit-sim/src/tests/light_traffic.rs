@@ -46,12 +46,16 @@ fn elect_under_random_traffic(seconds: u32, seed: u64) -> Report {
 
 /// One record every `seconds`, of which one comes just after the command has started.
 fn periodic(seconds: u32) -> Traffic {
-    let burst = SECOND / 10;
+    periodic_bursts(seconds, SECOND / 10, SECOND)
+}
+
+/// A burst every `seconds`, of which one begins `delay` after the command.
+fn periodic_bursts(seconds: u32, burst: Duration, delay: Duration) -> Traffic {
     let period = seconds * SECOND;
     Traffic::Bursty {
         burst,
         pause: period - burst,
-        phase: 60 * period - START - SECOND,
+        phase: 60 * period - START - delay,
     }
 }
 
@@ -94,6 +98,20 @@ fn producer_that_writes_every_ten_seconds_fails_a_rejecting_broker() {
         assert!(report.has_passed(), "{trace}\n{report}");
         assert_eq!(report.count(Admission("failed")), 1, "{trace}");
         assert!(report.time_of(evidence).is_some(), "{trace}");
+    }
+}
+
+#[test]
+fn slow_producer_fails_a_rejecting_broker_whenever_the_command_starts() {
+    for delay in 0..10 {
+        // Only the eleventh record of a log, and any later one, has a recent timestamp.
+        let traffic = periodic_bursts(10, SECOND / 2, delay * SECOND);
+        let mut scenario = election(vec![traffic; 3]);
+        scenario.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+
+        let report = simulate(0, |_| scenario);
+        assert!(report.has_passed(), "after {delay} s: {report}");
+        assert_eq!(report.count(Admission("failed")), 1, "after {delay} s");
     }
 }
 

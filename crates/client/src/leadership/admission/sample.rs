@@ -8,12 +8,16 @@ use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use tokio::task::JoinSet;
 
 use super::activity::Offsets;
-use super::find;
-use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
+use super::steady::MAX_GAP;
+use super::{Policy, find};
+use crate::ReplicaOffsetKind::{self, FirstSince, HighWatermark, LogEnd};
 use crate::leadership::observe;
 use crate::leadership::read::profile::read_setting;
 use crate::leadership::read::view::{Brokers, evidence_timeout, forwarder};
-use crate::{Admin, ClientError, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
+use crate::{
+    Admin, ClientError, PartitionError, ReplicaOffset, ServerAddress, TopicPartition,
+    TopicSelection,
+};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -117,6 +121,22 @@ impl Replica {
             .into_iter()
             .map(|(name, result)| (name, result.map(|found| found.offset)));
         Ok(results.collect())
+    }
+
+    /// Whether a producer of `names` may only be pausing, because a record's timestamp lies within
+    /// the last [`MAX_GAP`]. A failed lookup does not rule that out.
+    pub(super) async fn may_have_recent_record(
+        &self,
+        names: &[TopicPartition],
+        policy: &Policy,
+    ) -> bool {
+        let since = policy.now_ms() - MAX_GAP.as_millis() as i64;
+        let Ok(found) = self.offsets(names, FirstSince(since)).await else {
+            return true;
+        };
+
+        let no_record = Err(PartitionError::left_out());
+        found.values().any(|offset| *offset != no_record)
     }
 
     pub(super) async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {

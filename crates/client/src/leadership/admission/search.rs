@@ -127,6 +127,7 @@ impl Search {
         let mut ends = Offsets::new();
         loop {
             match self.state() {
+                State::Idle(_) if self.may_be_pausing(candidate).await => {}
                 State::Idle(silence) if candidate.idle_test.is_none() => {
                     return Err(Untested::Idle(silence).into());
                 }
@@ -226,6 +227,17 @@ impl Search {
 
     fn state(&self) -> State {
         self.watch.activity().state(&self.names(), self.min_silence)
+    }
+
+    /// Whether a silence that is shorter than [`MAX_GAP`] follows a recent record.
+    async fn may_be_pausing(&self, candidate: &Candidate) -> bool {
+        let Some(policy) = &candidate.policy else {
+            return false;
+        };
+
+        let names = self.names();
+        let state = self.watch.activity().state(&names, MAX_GAP);
+        !matches!(state, State::Idle(_)) && self.broker.may_have_recent_record(&names, policy).await
     }
 
     fn names(&self) -> Vec<TopicPartition> {

@@ -12,9 +12,9 @@ use klamm_plan::View;
 use klamm_protocol::Offset;
 use tokio::task::JoinSet;
 
-use super::TrafficWatch;
 use super::activity::{Growth, Offsets, State};
 use super::sample::Replica;
+use super::{Policy, TrafficWatch};
 use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
 use crate::{Admin, BrokerId, ClientError, TopicPartition};
 
@@ -28,6 +28,7 @@ pub(crate) async fn doubtful_leaders(
     view: &View,
     incoming: BTreeMap<BrokerId, Vec<TopicPartition>>,
     traffic: &mut BTreeMap<BrokerId, TrafficWatch>,
+    policy: Option<&Policy>,
 ) -> BTreeSet<BrokerId> {
     let mut tests = JoinSet::new();
     for (id, incoming) in incoming {
@@ -45,11 +46,12 @@ pub(crate) async fn doubtful_leaders(
         }
 
         let watch = traffic.entry(id).or_default().clone();
+        let policy = policy.cloned();
         tests.spawn(async move {
             let is_spared = if leads_only_new {
                 has_committed_or_gets_nothing(&broker, &led, &incoming).await
             } else {
-                is_written_or_gets_no_writes(&broker, &watch, &led, &incoming).await
+                is_written_or_gets_no_writes(&broker, &watch, &led, &incoming, policy).await
             };
 
             match is_spared {
@@ -83,6 +85,7 @@ async fn is_written_or_gets_no_writes(
     watch: &TrafficWatch,
     led: &[TopicPartition],
     incoming: &[TopicPartition],
+    policy: Option<Policy>,
 ) -> Result<bool, ClientError> {
     if are_empty(&watch.read(broker, incoming).await?) {
         return Ok(true);
@@ -103,7 +106,14 @@ async fn is_written_or_gets_no_writes(
 
     watch.read(broker, incoming).await?;
     let state = watch.activity().state(incoming, MAX_SILENCE);
-    Ok(matches!(state, State::Idle(_)))
+    if !matches!(state, State::Idle(_)) {
+        return Ok(false);
+    }
+
+    Ok(match policy {
+        Some(policy) => !broker.may_have_recent_record(incoming, &policy).await,
+        None => true,
+    })
 }
 
 fn are_empty(log_ends: &Offsets) -> bool {

@@ -146,19 +146,17 @@ impl Fixture {
         self.cluster
             .broker(id)
             .on(move |_, request: ListOffsetsRequest| {
-                let indexes = request.topics[0]
-                    .partitions
-                    .iter()
-                    .map(|it| it.partition_index);
-                let partitions = indexes.map(|partition_index| ListOffsetsPartitionResponse {
-                    partition_index,
+                let requested = request.topics[0].partitions.iter();
+                let partitions = requested.map(|it| ListOffsetsPartitionResponse {
+                    partition_index: it.partition_index,
                     error_code: match request.replica_id {
-                        -1 => error(&f, partition_index).0,
+                        -1 => error(&f, it.partition_index).0,
                         // The partitions count as written while their old leader has no offset.
                         _ if id == 3 => ErrorCode::OFFSET_NOT_AVAILABLE.0,
                         _ => 0,
                     },
-                    offset: 0,
+                    // An empty log has no record for any timestamp.
+                    offset: if it.timestamp < 0 { 0 } else { -1 },
                     ..Default::default()
                 });
                 Reply::After(latency, offsets_response(partitions))

@@ -21,7 +21,7 @@ use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
 
-/// The time after which the partitions of a broker count as idle.
+/// The time after which the partitions of a broker count as idle, unless one has a recent record.
 const MIN_SILENCE: Duration = Duration::from_secs(2);
 
 /// The duration of a screening after which the view is too old for a wave.
@@ -56,7 +56,8 @@ pub(super) async fn admit_proven<W: PacedWork>(
     }
 
     incoming.retain(|id, _| !terms.forced.contains(id));
-    let doubtful = doubtful_leaders(work.admin(), work.view(), incoming, traffic).await;
+    let policy = terms.policy.as_ref();
+    let doubtful = doubtful_leaders(work.admin(), work.view(), incoming, traffic, policy).await;
     terms.admitted.extend(&proven - &doubtful);
 }
 

@@ -19,6 +19,7 @@ fn fixture(high_watermark: HighWatermark, log_end: fn(usize, i32) -> i64) -> Fix
             let partitions = request.topics[0].partitions.iter().map(|it| {
                 let offset = match elections.lock().unwrap().get(&it.partition_index) {
                     Some(at) if request.replica_id == -1 => high_watermark(at.elapsed()),
+                    _ if it.timestamp >= 0 => Ok(-1),
                     _ => Ok(log_end(id, it.partition_index)),
                 };
                 ListOffsetsPartitionResponse {
