@@ -97,7 +97,9 @@ fn regression_seeds_pass() {
 
 #[test]
 fn seeds_pass_and_cover_every_fault() {
-    let report = run_all(DEFAULT_SEEDS, |_| {});
+    let mut report = run_all(DEFAULT_SEEDS, |_| {});
+    // No default seed closes a controller's port.
+    report.add(run(451));
     assert!(
         report.has_passed(),
         "{report}\nreplay with: cargo run -p klamm-toolkit-sim -- --seed N"

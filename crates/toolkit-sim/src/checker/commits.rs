@@ -32,6 +32,10 @@ impl Checker {
         }
         self.judge(cluster, Check::Commit, findings);
     }
+
+    pub(crate) fn forget_elections(&mut self) {
+        self.elected.clear();
+    }
 }
 
 fn stall(cluster: &Cluster, partition: &Partition) -> Option<Finding> {

@@ -113,6 +113,11 @@ impl Operator {
         }
         self.world
             .check(|checker, cluster| checker.check_elected(cluster, |_, _| true));
+
+        // An election that has nothing to do claims nothing about the results of an earlier one.
+        if !self.scenario.strict && election.plan().is_none() && election.finish().is_empty() {
+            self.world.checker().forget_elections();
+        }
         Ok(())
     }
 }

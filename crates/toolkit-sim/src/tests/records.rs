@@ -45,6 +45,7 @@ fn drain_of_a_failed_broker_keeps_the_records() {
         change: Some(BadChange::RejectsWrites),
         verifies: true,
         settle: Duration::from_secs(2),
+        drain: false,
         ..RollSpec::GOOD
     });
     // The restart makes broker 2 the leader of broker 1's partitions, so only the drain has a choice.

@@ -86,7 +86,7 @@ fn sole_follower_with_stale_metadata_fails_no_trial() {
 #[test]
 fn trial_prefers_several_followers() {
     for (factors, expected) in [([3, 2], "t0-0"), ([2, 3], "t1-0")] {
-        let report = scenario(GOOD, &[1], &factors).pass(0);
+        let report = scenario(GOOD, &[1], &factors).pass(0).since("Restarted");
         let first = report
             .trace
             .iter()
@@ -148,11 +148,18 @@ fn refusing_broker_that_led_nothing_is_not_elected() {
 
 #[test]
 fn trial_fails_with_firewalled_followers() {
-    let mut roll = scenario(ISOLATING, &[1], &[3]);
+    // Without another reachable broker, only the loss of its leaderships shows a restart.
+    let spec = RollSpec {
+        drain: false,
+        ..ISOLATING
+    };
+    let mut roll = scenario(spec, &[1], &[3]);
     for follower in [2, 3] {
         roll.inject(Fault::ClientCut, follower, Duration::ZERO, 3_600);
     }
-    assert!(roll.pass(0).time_of("has committed no record").is_some());
+    let report = roll.pass(0);
+    let verdict = report.time_of("has committed no record");
+    assert!(verdict.is_some(), "{:#?}", report.trace);
 }
 
 #[test]
@@ -211,14 +218,16 @@ fn settling_counts_towards_the_address_cache() {
 
 #[test]
 fn rerun_drains_the_leader_of_an_interrupted_trial_at_once() {
-    for factor in [3, 2] {
-        interrupt_trial(scenario(ISOLATING, &[1], &[factor]));
+    for (factor, drain) in [(3, true), (2, true), (3, false), (2, false)] {
+        let spec = RollSpec { drain, ..ISOLATING };
+        interrupt_trial(scenario(spec, &[1], &[factor]));
     }
 }
 
 fn interrupt_trial(mut roll: Scenario) {
     let is_in_trial = |report: &Report| {
-        let times = ["reason: Trial", "is killed", "Draining"].map(|it| report.time_of(it));
+        let mut times = ["reason: Trial", "is killed", "Draining"].map(|it| report.time_of(it));
+        times[2] = report.times_of("Draining").last();
         times.iter().all(Option::is_some) && times.is_sorted()
     };
     let mut reports = (1..20).map(|step| {
@@ -300,6 +309,8 @@ fn isolated_brokers_are_drained_after_a_rebalance() {
             restart,
             parallel: 2,
             settle: DEFAULT_SETTLE,
+            // A drain would keep the rebalancer from electing the brokers.
+            drain: false,
             ..ISOLATING
         };
         let mut roll = scenario(spec, &[1, 4], &[3]);

@@ -22,19 +22,19 @@ fn last_search_read(healthy: &Scenario) -> Duration {
     let election_of = |report: &Report| {
         let mut steps = report.steps.iter();
         let election = steps.find(|step| step.kind == StepKind::Election && step.node == broker);
-        let election = election.expect("the broker is elected");
-        (election.at, election.reads.clone())
+        election.expect("the broker is elected").at
     };
 
     // The later reads are those of the view before the election.
     let delays_election = |&start: &Duration| {
         let report = simulate(0, |_| with_failed_read(healthy.clone(), start, 3));
-        let (elected_at, _) = election_of(&report);
-        elected_at > start + RECOVERY
+        election_of(&report) > start + RECOVERY
     };
-    let (_, reads) = election_of(&simulate(0, |_| healthy.clone()));
-    let last = reads.into_iter().rfind(delays_election);
-    last.expect("a failed read delays the search")
+    let report = simulate(0, |_| healthy.clone());
+    let elected_at = election_of(&report);
+    let reads = report.steps.iter().flat_map(|step| &step.reads).copied();
+    let last = reads.filter(|&at| at < elected_at).rfind(delays_election);
+    last.unwrap_or_else(|| panic!("no failed read delays the search of {:?}", healthy.command))
 }
 
 /// Fails ListOffsets for the first partition on the scenario's broker.
