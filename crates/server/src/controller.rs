@@ -109,8 +109,8 @@ impl Controller {
         Self {
             clock,
             runtime: Runtime::new(node.runtime_config(), snapshots),
-            quotas: Arc::new(MutationQuotas::new(node.settings.mutation_quota_window())),
-            metrics: MetricsRecorder::new(clock.elapsed(), node.settings.heartbeat_deadline()),
+            quotas: Arc::new(MutationQuotas::new(node.settings.mutation_quota_window)),
+            metrics: MetricsRecorder::new(clock.elapsed(), node.settings.heartbeat_deadline),
             node,
             quorum,
             transport,

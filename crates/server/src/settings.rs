@@ -2,14 +2,12 @@
 //!
 //! [`ControllerSettings`] configures a controller, [`BrokerSettings`] a broker and
 //! [`ServerSettings`] a node with any roles. [`NodeSettings`] is the common part, which is enough
-//! to format storage. [`Secured`] adds the TLS and SASL settings. Each parser reports all of a
-//! file's errors at once, except for TLS and SASL: these are checked last, and only their first
-//! error is reported.
+//! to format storage. Each parser reports all of a file's errors at once, except for TLS and SASL:
+//! these are checked last, and only their first error is reported.
 
 mod authorization;
 mod auto_creation;
 mod broker;
-mod compat;
 mod connections;
 mod coordinators;
 mod dynamic;
@@ -34,7 +32,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_config::{ConfigError, KeyTable, Properties, Reading, Values, Warning, is_secret};
+use klamm_config::{ConfigError, Properties, Reading, Values, Warning, is_secret};
 use klamm_controller::ControllerConfig;
 use klamm_metadata::AuthorizerConfig;
 use klamm_metadata::config_keys::{Support, broker_key, node_keys};
@@ -43,29 +41,25 @@ use klamm_net::ServerAddress;
 pub use authorization::TokenSettings;
 pub(crate) use auto_creation::AutoCreationSettings;
 pub use broker::BrokerSettings;
+pub(crate) use connections::ConnectionLimits;
 pub use connections::ConnectionSettings;
-pub(crate) use connections::{ConnectionLimits, max_request_memory};
 pub(crate) use coordinators::{CoordinatorSettings, HostConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-pub(crate) use dynamic::{DynamicConfigError, DynamicConfigs, StoreValidator, prefixed};
+pub use dynamic::DynamicConfigError;
+pub(crate) use dynamic::{DynamicConfigs, StoreValidator, prefixed};
+pub(crate) use failure_detection::FailureDetection;
 pub(crate) use features::{KRAFT_VERSIONS, latest_metadata_version, supported_features};
 #[doc(hidden)]
 pub use guarded::GuardedBroker;
-pub use listeners::Listener;
+pub use listeners::{Listener, SecurityProtocol};
 pub use metadata_log::MetadataLogSettings;
 pub use node::{NodeSettings, Role};
 pub use quorum::{QuorumSettings, Voter};
 pub use replicas::{ReplicaFetchSettings, ReplicaSettings};
 pub(crate) use review::{Review, is_plugin_key};
 pub(crate) use security::NodeSecurity;
-pub use security::Secured;
 pub use server::ServerSettings;
 
-/// The `server.properties` keys that a controller reads.
-pub fn server_keys() -> &'static KeyTable {
-    &keys::KEYS
-}
-
-/// A controller's configuration, with defaults applied.
+/// A controller's configuration, with defaults applied. `Debug` output contains no secrets.
 #[derive(Clone, Debug)]
 pub struct ControllerSettings {
     /// The node's identity, listeners and directories.
@@ -78,13 +72,8 @@ pub struct ControllerSettings {
     pub controller: ControllerConfig,
     /// `broker.session.timeout.ms`: a broker is fenced after this long without a heartbeat.
     pub broker_session_timeout: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may stay disconnected. After this
-    /// time, the controller can fence the broker even if its session has not expired. With `None`,
-    /// brokers are fenced only on session expiry.
-    ///
-    /// If the key is unset, this field is 300 ms, but a disconnect alone does not fence a broker.
-    /// The controller then also probes the broker's listener, and fences only if the probes fail.
-    pub connection_loss_grace: Option<Duration>,
+    /// The settings for fencing a broker before its session expires.
+    pub(crate) failure_detection: FailureDetection,
     /// Interval between preferred leader elections; `None` unless `auto.leader.rebalance.enable`.
     pub leader_rebalance_interval: Option<Duration>,
     /// `unclean.leader.election.interval.ms`: interval between unclean election attempts for
@@ -98,10 +87,25 @@ pub struct ControllerSettings {
     pub authorizer: Option<AuthorizerConfig>,
     /// Delegation token settings.
     pub tokens: TokenSettings,
+    /// `controller.quorum.auto.join.enable`.
+    pub(crate) auto_join: bool,
+    /// How much unused `controller_mutation_rate` a client can save up for a burst.
+    pub(crate) mutation_quota_window: Duration,
+    /// How long a broker heartbeat may wait in Apache Kafka's controller before it times out.
+    pub(crate) heartbeat_deadline: Duration,
+    /// The node's certificates and credentials.
+    pub(crate) security: NodeSecurity,
 }
 
 impl ControllerSettings {
-    /// Parses the configuration of a controller-only node.
+    /// Parses the configuration of a controller-only node, and loads its key stores and JAAS file.
+    pub fn read_secured(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+        let (mut settings, mut warnings) = Self::parse(properties)?;
+        settings.security = NodeSecurity::load(properties, &settings.node, None, &mut warnings)?;
+        Ok((settings, warnings))
+    }
+
+    /// Parses everything but the TLS and SASL settings.
     fn parse(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = keys::KEYS.begin(properties);
         let checked = Checked::parse(&mut reading);
@@ -118,13 +122,18 @@ impl ControllerSettings {
             authorizer,
             http_listener,
         } = checked;
+        let count = |key| u64::from(int(values, key).unsigned_abs());
+        let quota_seconds =
+            count("controller.quota.window.num") * count("controller.quota.window.size.seconds");
+        let heartbeat_ms = millis(values, "broker.heartbeat.interval.ms").as_millis() as u64;
+
         Self {
             node,
             connections,
             metadata_log: MetadataLogSettings::new(values),
             controller,
             broker_session_timeout: millis(values, "broker.session.timeout.ms"),
-            connection_loss_grace: failure_detection::grace(values),
+            failure_detection: FailureDetection::new(values),
             leader_rebalance_interval: flag(values, "auto.leader.rebalance.enable").then(|| {
                 let seconds = long(values, "leader.imbalance.check.interval.seconds");
                 Duration::from_secs(seconds.unsigned_abs())
@@ -134,29 +143,16 @@ impl ControllerSettings {
             delete_topics: flag(values, "delete.topic.enable"),
             authorizer,
             tokens: TokenSettings::new(values),
+            auto_join: flag(values, "controller.quorum.auto.join.enable"),
+            mutation_quota_window: Duration::from_secs(quota_seconds),
+            heartbeat_deadline: Duration::from_millis(heartbeat_ms / 2),
+            security: NodeSecurity::default(),
         }
-    }
-
-    /// How much unused `controller_mutation_rate` a client can save up for a burst.
-    pub(crate) fn mutation_quota_window(&self) -> Duration {
-        let windows = self.int_property("controller.quota.window.num");
-        Duration::from_secs(windows * self.int_property("controller.quota.window.size.seconds"))
-    }
-
-    /// How long a broker heartbeat may wait in Apache Kafka's controller before it times out.
-    pub(crate) fn heartbeat_deadline(&self) -> Duration {
-        Duration::from_millis(self.int_property("broker.heartbeat.interval.ms") / 2)
-    }
-
-    fn int_property(&self, name: &str) -> u64 {
-        let set = self.controller.properties.get(name);
-        let value = set.and_then(|it| it.parse::<u32>().ok());
-        let value = value.or_else(|| broker_key(name)?.default?.parse().ok());
-        u64::from(value.expect("the config key is an int with a default"))
     }
 }
 
-/// The controller settings that need more validation than per-key type and range checks.
+/// The settings of every role that need more validation than per-key type and range checks.
+#[derive(Clone)]
 struct Checked {
     node: NodeSettings,
     connections: ConnectionSettings,

@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     pub(crate) fn settings(&self, id: i32) -> ServerSettings {
-        let (settings, warnings) = ServerSettings::read(&self.properties(id)).unwrap();
+        let (settings, warnings) = ServerSettings::read_secured(&self.properties(id)).unwrap();
         for warning in warnings {
             let is_about_role = warning.what.starts_with("has no effect on a ");
             assert!(
@@ -203,7 +203,7 @@ impl Cluster {
 
     /// Starts a node that the caller owns.
     pub(crate) async fn try_spawn(&self, id: i32) -> Result<ServerNode, StartError> {
-        ServerNode::start(self.settings(id)).await
+        ServerNode::start_secured(self.settings(id)).await
     }
 
     /// Waits until all running nodes are ready.

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use klamm_config::{ConfigError, Properties, Warning};
-use klamm_server::settings::{
-    BrokerSettings, ControllerSettings, NodeSettings, Secured, ServerSettings,
-};
+use klamm_server::settings::{BrokerSettings, ControllerSettings, NodeSettings, ServerSettings};
 use klamm_server::{BrokerFatal, LifecycleError, ServerFatal, ServerNode};
 use tracing_subscriber::filter::LevelFilter;
 
@@ -86,14 +84,15 @@ impl Kind {
         }
     }
 
-    fn read(
-        self,
-        file: &Properties,
-    ) -> Result<(Secured<ServerSettings>, Vec<Warning>), ConfigError> {
+    fn read(self, file: &Properties) -> Result<(ServerSettings, Vec<Warning>), ConfigError> {
         match self {
-            Self::Broker => BrokerSettings::read_secured(file).map(|(it, more)| (it.into(), more)),
+            Self::Broker => {
+                let (broker, warnings) = BrokerSettings::read_secured(file)?;
+                Ok((ServerSettings::Broker(broker.into()), warnings))
+            }
             Self::Controller => {
-                ControllerSettings::read_secured(file).map(|(it, more)| (it.into(), more))
+                let (controller, warnings) = ControllerSettings::read_secured(file)?;
+                Ok((ServerSettings::Controller(controller.into()), warnings))
             }
             Self::Server => ServerSettings::read_secured(file),
         }
@@ -116,10 +115,10 @@ pub(crate) fn serve(args: &NodeArgs, kind: Kind) -> Result<Exit, Problem> {
     Ok(Exit::Done)
 }
 
-async fn supervise(secured: Secured<ServerSettings>, kind: Kind) -> Result<(), Problem> {
-    let id = secured.settings().node().id.0;
+async fn supervise(settings: ServerSettings, kind: Kind) -> Result<(), Problem> {
+    let id = settings.node().id.0;
     let mut interrupt = Interrupt::new();
-    let Ok(node) = interrupt.race(ServerNode::start_secured(secured)).await else {
+    let Ok(node) = interrupt.race(ServerNode::start_secured(settings)).await else {
         return Ok(());
     };
     let mut node = node.map_err(|error| {

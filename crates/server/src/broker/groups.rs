@@ -23,9 +23,9 @@ pub(crate) fn start_groups(
     replicas: Replicas,
     published: watch::Receiver<Published>,
 ) -> Groups {
-    let driver = GroupDriver(Arc::new(settings.groups()));
+    let driver = GroupDriver(Arc::new(settings.groups.clone()));
     Host::start(
-        settings.coordinators().group_host,
+        settings.coordinators.group_host,
         replicas,
         published,
         driver,

@@ -10,7 +10,7 @@ use super::lifecycle::{Signals, Stage};
 use super::replicas::Replicas;
 use super::{MetadataDelta, Published};
 use crate::rpc::{BoundListener, ListenerRegistry, listen};
-use crate::settings::{DynamicConfigError, DynamicConfigs, max_request_memory};
+use crate::settings::{DynamicConfigError, DynamicConfigs};
 
 /// Publishes each metadata update to the replicas first, then to the rest of the broker.
 #[derive(Debug)]
@@ -56,12 +56,10 @@ impl Publisher {
         let listeners = std::mem::take(&mut self.listeners);
         let settings = &broker.settings.connections;
         let (listener_registry, closing) = (&self.listener_registry, &self.closing);
-        let memory = max_request_memory(&broker.settings.configs.properties);
         listen(
             listeners,
             &self.service,
             settings,
-            memory,
             listener_registry,
             closing,
         );

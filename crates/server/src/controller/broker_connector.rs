@@ -20,9 +20,9 @@ use klamm_protocol::{BrokerId, ErrorCode, Request, VersionRange};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use crate::settings::SecurityProtocol;
+
 const CLIENT_ID: &str = "klamm-replica-probe";
-/// Kafka's security protocols, by their numbers in a broker registration.
-const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 /// How long a broker's other listeners may take once one has failed. A firewall may drop their
 /// packets, and the failed one may be about to open.
 const OTHER_LISTENERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,8 +76,8 @@ impl BrokerConnector {
         let mut reason = format!("the broker has no {} listener", self.protocol);
         let mut addresses = Vec::new();
         for endpoint in broker.listeners.values() {
-            let protocol = usize::try_from(endpoint.security_protocol).ok();
-            if protocol.and_then(|it| PROTOCOLS.get(it)) != Some(&self.protocol) {
+            let protocol = SecurityProtocol::from_id(endpoint.security_protocol);
+            if protocol.map(SecurityProtocol::name) != Some(self.protocol) {
                 continue;
             }
             let address = ServerAddress::new(&*endpoint.host, endpoint.port);

@@ -24,16 +24,16 @@ impl NodeInfo {
         config.controller = settings.controller.clone();
         config.local_broker = node.roles.contains(&Role::Broker).then_some(node.id);
         config.session_timeout = settings.broker_session_timeout;
-        config.probes = settings.connection_loss_grace.is_some();
-        config.connection_loss_grace = settings.configured_grace();
-        config.silence_timeout = settings.silence_timeout();
+        config.probes = settings.failure_detection.probes;
+        config.connection_loss_grace = settings.failure_detection.connection_loss_grace;
+        config.silence_timeout = settings.failure_detection.silence_timeout;
         if config.silence_timeout.is_none() {
             // Kafka checks eight times per session, so this is never sooner than Kafka.
             config.session_expiry_delay = config.session_timeout / 8;
         }
-        config.stall_timeout = settings.stall_timeout();
-        config.unclean_recovery_timeout = settings.unclean_recovery_timeout();
-        config.unclean_elections_wait = settings.is_recovery_timeout_set();
+        config.stall_timeout = settings.failure_detection.stall_timeout;
+        config.unclean_recovery_timeout = settings.failure_detection.unclean_recovery_timeout;
+        config.unclean_elections_wait = settings.failure_detection.is_recovery_timeout_set;
         config.rebalance_interval = settings.leader_rebalance_interval;
         config.unclean_election_interval = Some(settings.unclean_election_interval);
         config.token_expiry_interval = Some(settings.tokens.expiry_check_interval);

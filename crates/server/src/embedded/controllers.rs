@@ -117,7 +117,7 @@ impl EmbeddedCluster {
     pub async fn stop_controller_node(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let controller = self.controller(id)?;
         let node = controller.node.take().ok_or(EmbeddedError::RunsNot(id))?;
-        let stopped = node.stop_and_unbind().await;
+        let stopped = node.stop().await;
         // If another process has taken the port, the next start reports it.
         controller.reservation = ports::reserve_while_stopped(loopback(controller.port));
         stopped.map_err(EmbeddedError::Controller)

@@ -62,8 +62,8 @@ impl EmbeddedCluster {
         let properties = self.broker_properties(BrokerId(1));
         let properties = properties.map_err(|error| Unavailable(error.to_string()))?;
         let read = BrokerSettings::read_secured(&properties);
-        let (secured, _) = read.map_err(|error| Unavailable(error.to_string()))?;
-        let definition = secured.settings.auto_creation().definition(topic);
+        let (settings, _) = read.map_err(|error| Unavailable(error.to_string()))?;
+        let definition = settings.auto_creation.definition(topic);
         self.create_if_missing(definition.expect("a coordinator's topic has a definition"))
             .await
     }

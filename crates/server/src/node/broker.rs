@@ -26,11 +26,10 @@ use super::dirs::LockedDirs;
 use crate::broker::lifecycle::{LifecycleError, Signals, Stage};
 use crate::broker::replicas::{DiskStall, Replicas};
 use crate::broker::{ControllerChannel, Published};
-use crate::node::setup::unusable_configs;
 use crate::os::joined;
 use crate::quorum::StoreError;
 use crate::rpc::ListenerRegistry;
-use crate::settings::{BrokerSettings, NodeSecurity, Secured};
+use crate::settings::{BrokerSettings, DynamicConfigError};
 use start::{Components, start};
 
 pub(crate) use start::{BrokerContext, Network};
@@ -78,6 +77,9 @@ pub enum BrokerFatal {
     /// The broker cannot register with the controller, or cannot stay in the cluster.
     #[error(transparent)]
     Lifecycle(#[from] LifecycleError),
+    /// The broker's stored dynamic configs cannot be applied.
+    #[error(transparent)]
+    DynamicConfigs(#[from] DynamicConfigError),
 }
 
 /// A running broker, with its own threads.
@@ -143,41 +145,36 @@ impl BrokerNode {
     /// Returns once the listeners are bound and the logs are open. [`BrokerNode::ready`] waits
     /// until the broker serves requests.
     pub async fn start(settings: BrokerSettings) -> Result<Self, StartError> {
-        Self::start_secured(NodeSecurity::default().with(settings)).await
-    }
-
-    /// Like [`BrokerNode::start`], with TLS and SASL.
-    pub async fn start_secured(secured: Secured<BrokerSettings>) -> Result<Self, StartError> {
-        Self::start_on(secured, Network::default(), Workers::All, Fsync::Enabled).await
+        Self::start_on(settings, Network::default(), Workers::All, Fsync::Enabled).await
     }
 
     /// Starts a broker with a custom network layer, worker thread count and durability. An embedded
     /// cluster uses this to override the defaults.
     pub(crate) async fn start_on(
-        secured: Secured<BrokerSettings>,
+        settings: BrokerSettings,
         network: Network,
         workers: Workers,
         fsync: Fsync,
     ) -> Result<Self, StartError> {
         let context = BrokerContext {
-            locked_dirs: LockedDirs::open(&secured.settings.node, fsync)?,
+            locked_dirs: LockedDirs::open(&settings.node, fsync)?,
             network,
             workers,
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),
             shared: None,
         };
-        Self::start_in(secured, context).await
+        Self::start_in(settings, context).await
     }
 
     /// Starts a broker with resources that it may share with a controller.
     pub(crate) async fn start_in(
-        secured: Secured<BrokerSettings>,
+        settings: BrokerSettings,
         context: BrokerContext,
     ) -> Result<Self, StartError> {
         let threads = Threads::start(context.workers).map_err(StartError::Thread)?;
-        let shutdown_timeout = secured.settings.controlled_shutdown;
-        let components = threads.run(start(secured, context)).await?;
+        let shutdown_timeout = settings.controlled_shutdown;
+        let components = threads.run(start(settings, context)).await?;
         Ok(Self {
             shutdown_timeout,
             components,
@@ -253,7 +250,7 @@ impl BrokerNode {
             _ = &mut self.components.observer_exit => Ok(self.join_observer()?),
             Some(error) = self.components.config_error.recv() => {
                 let _ = self.components.closing.send(true);
-                Err(unusable_configs(&self.components.locked_dirs.metadata, error).into())
+                Err(error.into())
             }
         }
     }

@@ -49,7 +49,7 @@ fn check_files(properties: &Properties) -> (CheckReport, Review, Option<Metadata
     for warning in &review.warnings {
         report.change(kind(&warning.key), warning);
     }
-    for risk in review.settings.failure_detection_risks() {
+    for risk in review.settings.failure_detection.risks() {
         let detail = format!("{risk}; see docs/nodes/failure-detection.md");
         report.change(CheckKind::Fencing, detail);
     }

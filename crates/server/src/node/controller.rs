@@ -26,10 +26,7 @@ use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
 use crate::quorum::{Durability, LastErrors, Quorum, StoreError, Transport, check_identity};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry, listen};
-use crate::settings::{
-    ConnectionLimits, ControllerSettings, DynamicConfigs, Listener, NodeSecurity, Secured,
-    max_request_memory, supported_features,
-};
+use crate::settings::{ControllerSettings, DynamicConfigs, Listener, supported_features};
 
 /// The state that a combined node's broker shares with the controller, for health checks and
 /// metrics.
@@ -61,43 +58,39 @@ impl ControllerNode {
     ///
     /// Returns once the listeners accept connections; the quorum may have no leader yet.
     pub async fn start(settings: ControllerSettings) -> Result<Self, StartError> {
-        Self::start_secured(NodeSecurity::default().with(settings)).await
-    }
-
-    /// Like [`ControllerNode::start`], with TLS and SASL.
-    pub async fn start_secured(secured: Secured<ControllerSettings>) -> Result<Self, StartError> {
-        Self::start_with_connector(secured, Network::default().connector, Fsync::Enabled, None)
+        Self::start_with_connector(settings, Network::default().connector, Fsync::Enabled, None)
             .await
     }
 
     /// Starts a controller that opens its connections to other nodes with `connector`.
     pub(crate) async fn start_with_connector(
-        secured: Secured<ControllerSettings>,
+        settings: ControllerSettings,
         connector: Arc<dyn Connector>,
         fsync: Fsync,
         placement_seed: Option<u64>,
     ) -> Result<Self, StartError> {
-        let node = &secured.settings.node;
+        let node = &settings.node;
         let locked = LockedDir::open(&node.metadata_log_dir, node.id, fsync)?;
-        Self::start_in(secured, Arc::new(locked), None, connector, placement_seed).await
+        Self::start_in(settings, Arc::new(locked), None, connector, placement_seed).await
     }
 
     /// Starts a controller in a locked directory, which it may share with a broker.
     pub(crate) async fn start_in(
-        Secured { settings, security }: Secured<ControllerSettings>,
+        settings: ControllerSettings,
         locked: Arc<LockedDir>,
         broker: Option<LocalBroker>,
         connector: Arc<dyn Connector>,
         placement_seed: Option<u64>,
     ) -> Result<Self, StartError> {
+        let security = settings.security.clone();
         let options = LogOptions {
             refuse_emptied: true,
             ..settings.metadata_log.options
         };
         let (store, mut start) = open_store(&locked, options)?;
         let mut dynamic_configs = DynamicConfigs::new(&settings.node, &security);
-        apply_local_configs(&mut dynamic_configs, &store, &locked)?;
-        let limits = ConnectionLimits::new(&settings.connections, &settings.controller.properties);
+        apply_local_configs(&mut dynamic_configs, &store)?;
+        let limits = settings.connections.limits.clone();
         let limits = dynamic_configs.watch_limits(limits);
         let (outcomes, responses) = mpsc::unbounded_channel();
         let options = ConnectionOptions {
@@ -149,7 +142,7 @@ impl ControllerNode {
         let durability = Durability::Flushed;
         let quorum = Quorum::start(raft, start, store, durability, disk_events, now.into());
         let mut quorum = quorum.map_err(StartError::Thread)?;
-        if settings.auto_join() {
+        if settings.auto_join {
             quorum.raft.enable_auto_join();
         }
 
@@ -201,12 +194,10 @@ impl ControllerNode {
         let listener_registry = listener_registry.unwrap_or_default();
         tokio::spawn(listener_registry.clone().follow(limits));
         let connections = &node.settings.connections;
-        let memory = max_request_memory(&node.settings.controller.properties);
         let mut listeners = listen(
             bound,
             &service,
             connections,
-            memory,
             &listener_registry,
             &is_closing,
         );
@@ -282,15 +273,9 @@ impl ControllerNode {
     }
 
     /// Stops the controller gracefully: resigns if it is the leader of a multi-voter quorum,
-    /// flushes the metadata log and closes all connections. The ports may still be bound when this
-    /// returns; they are released when tokio next polls the listener tasks.
-    pub fn stop(mut self) -> Result<(), Fatal> {
-        self.shut_down(Shutdown::Graceful)
-    }
-
-    /// Like [`ControllerNode::stop`], but does not block the runtime, and returns only when the
-    /// ports can be bound again.
-    pub async fn stop_and_unbind(self) -> Result<(), Fatal> {
+    /// flushes the metadata log and closes all connections. Returns when the ports can be bound
+    /// again.
+    pub async fn stop(self) -> Result<(), Fatal> {
         self.shut_down_and_unbind(Shutdown::Graceful).await
     }
 
@@ -345,7 +330,7 @@ fn registration(
         let endpoint = klamm_metadata::Endpoint {
             host: endpoint.host.as_str().into(),
             port: endpoint.port,
-            security_protocol: listener.security_protocol_id(),
+            security_protocol: listener.security_protocol.id(),
         };
         (name.as_str().into(), endpoint)
     };
@@ -421,7 +406,7 @@ mod tests {
             dir.display()
         );
         let properties = Properties::parse("server.properties", &text).unwrap();
-        let (settings, _) = ControllerSettings::read(&properties).unwrap();
+        let (settings, _) = ControllerSettings::read_secured(&properties).unwrap();
         let request = format::Request {
             cluster_id: CLUSTER_ID.into(),
             release: None,
@@ -435,7 +420,6 @@ mod tests {
             .carry_out(1)
             .unwrap();
         let locked = Arc::new(LockedDir::open(dir, settings.node.id, Fsync::Enabled).unwrap());
-        let settings = NodeSecurity::default().with(settings);
         let broker = LocalBroker {
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),

@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use crate::broker::replicas::OpenError;
 use crate::quorum::StoreError;
+use crate::settings::DynamicConfigError;
 
 /// A node cannot be started.
 #[derive(Debug, Error)]
@@ -59,14 +60,9 @@ pub enum StartError {
         /// The cluster ID of the other directories.
         expected: String,
     },
-    /// The directory has no `directory.id`. Never returned, because a node adds a missing ID at
-    /// startup.
-    #[error(
-        "{}: meta.properties has no directory.id; start Apache Kafka 3.7 or later on it once, \
-         which adds one",
-        .0.display()
-    )]
-    NoDirectoryId(PathBuf),
+    /// The node's stored dynamic configs cannot be applied.
+    #[error(transparent)]
+    DynamicConfigs(#[from] DynamicConfigError),
     /// The metadata log cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -85,18 +81,6 @@ pub enum StartError {
         address: ServerAddress,
         /// The underlying error.
         source: io::Error,
-    },
-    /// An obsolete error that is never returned. It meant that the metadata quorum had voters other
-    /// than this node, which is now supported.
-    #[error(
-        "the metadata quorum has the voters {voters:?}, but this release of klamm requires \
-         node {node_id} to be the only voter"
-    )]
-    NotAlone {
-        /// The node IDs of the quorum's voters.
-        voters: Vec<i32>,
-        /// The configured `node.id`.
-        node_id: BrokerId,
     },
     /// The HTTP endpoint cannot be bound.
     #[error("klamm.http.listener cannot listen on {address}: {source}; give another address")]

@@ -13,7 +13,7 @@ use super::{BrokerFatal, BrokerNode, ControllerNode, Network, StartError, Worker
 use crate::broker::Signals;
 use crate::controller::Fatal;
 use crate::rpc::ListenerRegistry;
-use crate::settings::{BrokerSettings, ControllerSettings, NodeSecurity, Secured, ServerSettings};
+use crate::settings::{BrokerSettings, ControllerSettings, ServerSettings};
 
 /// A fatal error of a node.
 #[derive(Debug, Error)]
@@ -45,33 +45,27 @@ impl ServerNode {
     ///
     /// Returns once the listeners are bound. [`ServerNode::ready`] waits until the broker serves
     /// requests.
-    pub async fn start(settings: ServerSettings) -> Result<Self, StartError> {
-        Self::start_secured(NodeSecurity::default().with(settings)).await
-    }
-
-    /// Like [`ServerNode::start`], with TLS and SASL.
-    pub async fn start_secured(secured: Secured<ServerSettings>) -> Result<Self, StartError> {
-        let Secured { settings, security } = secured;
+    pub async fn start_secured(settings: ServerSettings) -> Result<Self, StartError> {
         match settings {
             ServerSettings::Controller(settings) => Ok(Self {
-                controller: Some(ControllerNode::start_secured(security.with(*settings)).await?),
+                controller: Some(ControllerNode::start(*settings).await?),
                 broker: None,
             }),
             ServerSettings::Broker(settings) => Ok(Self {
-                broker: Some(BrokerNode::start_secured(security.with(*settings)).await?),
+                broker: Some(BrokerNode::start(*settings).await?),
                 controller: None,
             }),
             ServerSettings::Combined { controller, broker } => {
-                Self::start_combined(security.with(*controller), security.with(*broker)).await
+                Self::start_combined(*controller, *broker).await
             }
         }
     }
 
     async fn start_combined(
-        controller: Secured<ControllerSettings>,
-        broker: Secured<BrokerSettings>,
+        controller: ControllerSettings,
+        broker: BrokerSettings,
     ) -> Result<Self, StartError> {
-        let locked_dirs = LockedDirs::open(&broker.settings.node, Fsync::Enabled)?;
+        let locked_dirs = LockedDirs::open(&broker.node, Fsync::Enabled)?;
         let own = LocalBroker {
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),
@@ -172,7 +166,7 @@ impl ServerNode {
             None => Ok(()),
         };
         if let Some(controller) = self.controller.take() {
-            controller.stop_and_unbind().await?;
+            controller.stop().await?;
         }
         Ok(broker?)
     }

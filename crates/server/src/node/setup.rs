@@ -1,6 +1,5 @@
 //! Listener and quorum setup that controllers and brokers share.
 
-use std::io;
 use std::sync::Arc;
 
 use klamm_log::{LogOptions, OsDir};
@@ -13,11 +12,9 @@ use super::StartError;
 use super::dirs::LockedDir;
 use crate::format::METADATA_DIR;
 use crate::os::host_name;
-use crate::quorum::{Opened, Store, StoreError};
+use crate::quorum::{Opened, Store};
 use crate::rpc::BoundListener;
-use crate::settings::{
-    self, DynamicConfigError, DynamicConfigs, KRAFT_VERSIONS, Listener, NodeSecurity, NodeSettings,
-};
+use crate::settings::{self, DynamicConfigs, KRAFT_VERSIONS, Listener, NodeSecurity, NodeSettings};
 
 /// Binds the listeners. There must be at least one.
 pub(crate) async fn bind(
@@ -33,12 +30,7 @@ pub(crate) async fn bind(
             address: ServerAddress::new(host.unwrap_or_default(), listener.port),
             source,
         };
-        let not_loaded = || {
-            failed(io::Error::other(
-                "a secured listener requires read_secured and start_secured",
-            ))
-        };
-        let security = security.listener(listener).ok_or_else(not_loaded)?;
+        let security = security.listener(listener);
         let one = BoundListener::bind(&listener.name, host, listener.port, backlog).await;
         bound.push(one.map_err(failed)?.with_security(security));
     }
@@ -106,23 +98,14 @@ pub(crate) fn open_store(
 pub(crate) fn apply_local_configs(
     dynamic_configs: &mut DynamicConfigs,
     store: &Store,
-    locked: &LockedDir,
-) -> Result<(), StoreError> {
+) -> Result<(), StartError> {
     if !dynamic_configs.is_secured() {
         return Ok(());
     }
     let end = store.log().end();
     let loaded = store.load(end)?;
-    let applied = dynamic_configs.apply_at_startup(loaded.loader.image().configs());
-    applied.map_err(|error| unusable_configs(locked, error))
-}
-
-/// Wraps `error` in an existing variant, because the public error enums are exhaustive.
-pub(crate) fn unusable_configs(locked: &LockedDir, error: DynamicConfigError) -> StoreError {
-    StoreError::Io {
-        path: locked.path.clone(),
-        source: io::Error::new(io::ErrorKind::InvalidInput, error),
-    }
+    dynamic_configs.apply_at_startup(loaded.loader.image().configs())?;
+    Ok(())
 }
 
 /// Builds the voter set from `controller.quorum.voters`. Each of these voters has one endpoint and

@@ -85,7 +85,6 @@ impl StoreError {
     /// The recovery advice to append to an I/O error's message; empty for other errors.
     pub(crate) fn next_step(&self) -> &'static str {
         match self {
-            Self::Io { source, .. } if source.kind() == io::ErrorKind::InvalidInput => "",
             Self::Io { .. } | Self::Log(LogError::Io { .. }) => {
                 "; free disk space or repair the disk, then restart the node"
             }

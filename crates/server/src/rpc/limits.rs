@@ -1,6 +1,6 @@
 //! Connection limits per listener, per address and per process.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -138,7 +138,7 @@ impl Limits {
         settings: &ConnectionSettings,
         memory: RequestMemory,
     ) -> Arc<Self> {
-        let limits = ConnectionLimits::new(settings, &BTreeMap::new());
+        let limits = settings.limits.clone();
         Arc::new(Self {
             quotas: Mutex::new(Quotas::resolve(limits)),
             permits: [Arc::new(Semaphore::new(RESERVED_CONNECTIONS)), of_process],
@@ -252,9 +252,13 @@ mod tests {
             .map(|(host, max)| ((*host).to_owned(), *max));
         let settings = ConnectionSettings {
             max_idle: None,
-            max,
-            max_per_ip,
-            max_per_ip_overrides: overrides.collect(),
+            limits: ConnectionLimits {
+                max,
+                max_per_ip,
+                max_per_ip_overrides: overrides.collect(),
+                max_rate: None,
+            },
+            max_request_memory: 1,
             max_request_bytes: 1,
             listen_backlog: 1,
         };

@@ -212,12 +212,11 @@ pub(crate) fn listen<S: Service>(
     bound: Vec<BoundListener>,
     service: &S,
     settings: &ConnectionSettings,
-    max_request_memory: usize,
     listener_registry: &ListenerRegistry,
     closing: &watch::Receiver<bool>,
 ) -> Vec<tokio::task::JoinHandle<()>> {
     let settings = Arc::new(settings.clone());
-    let memory = RequestMemory::new(max_request_memory);
+    let memory = RequestMemory::new(settings.max_request_memory);
     let mut tasks = Vec::new();
     for bound in bound {
         let limits = Limits::new(&settings, memory.clone());

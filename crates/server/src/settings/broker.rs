@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use klamm_config::{ConfigError, Properties, Reading, Values, Warning};
 use klamm_controller::ControllerConfig;
+use klamm_group::GroupSettings;
 use klamm_metadata::AuthorizerConfig;
 use klamm_net::ServerAddress;
 
@@ -11,12 +12,12 @@ use super::authorization::authorizer;
 use super::auto_creation::AutoCreationSettings;
 use super::keys::BROKER_KEYS;
 use super::{
-    ConnectionSettings, Listener, MetadataLogSettings, NodeSettings, ReplicaSettings, Role,
-    check_heartbeats, checked_http_listener, controller_config, effects, flag, http_listener,
-    millis, refuse_plugins,
+    ConnectionSettings, CoordinatorSettings, Listener, MetadataLogSettings, NodeSecurity,
+    NodeSettings, ReplicaSettings, Role, check_heartbeats, checked_http_listener,
+    controller_config, effects, flag, groups, millis, refuse_plugins,
 };
 
-/// A broker's configuration, with defaults applied.
+/// A broker's configuration, with defaults applied. `Debug` output contains no secrets.
 #[derive(Clone, Debug)]
 pub struct BrokerSettings {
     /// The node's identity, listeners and directories.
@@ -46,42 +47,48 @@ pub struct BrokerSettings {
     pub controller_timeout: Duration,
     /// `request.timeout.ms`: how long a forwarded request may take.
     pub request_timeout: Duration,
+    /// The authorizer's settings, if `authorizer.class.name` is set.
+    pub(crate) authorizer: Option<AuthorizerConfig>,
+    /// `klamm.http.listener`: the address of the health and metrics endpoint.
+    pub(crate) http_listener: Option<ServerAddress>,
+    pub(crate) auto_creation: AutoCreationSettings,
+    pub(crate) coordinators: CoordinatorSettings,
+    pub(crate) groups: GroupSettings,
+    /// The node's certificates and credentials.
+    pub(crate) security: NodeSecurity,
 }
 
 impl BrokerSettings {
-    /// Parses the configuration of a broker-only node.
+    /// Parses the configuration of a broker-only node, and loads its key stores and JAAS file.
+    pub fn read_secured(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+        let (mut settings, mut warnings) = Self::parse(properties)?;
+        settings.security =
+            NodeSecurity::load(properties, &settings.node, Some(&settings), &mut warnings)?;
+        Ok((settings, warnings))
+    }
+
+    /// Parses everything but the TLS and SASL settings.
     pub(super) fn parse(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = BROKER_KEYS.begin(properties);
         let node = NodeSettings::parse(&mut reading);
         check_node(&node, &mut reading);
-        let inter_broker_listener = inter_broker_listener(&node, &mut reading);
-        let connections = ConnectionSettings::parse(&mut reading);
-        authorizer(&mut reading);
-        refuse_plugins(&mut reading);
-        check_heartbeats(&mut reading);
-        checked_http_listener(&node, &mut reading);
-        super::groups::parse(&mut reading);
-        effects::check_file(&node, &BROKER_KEYS, &mut reading);
+        let checked = Checked::parse(node, &mut reading);
         let values = reading.finish()?;
-        let checked = Checked {
-            node,
-            inter_broker_listener,
-            connections,
-        };
         let settings = Self::new(checked, &values, properties);
         Ok((settings, values.warnings().to_vec()))
     }
 
     pub(super) fn new(checked: Checked, values: &Values, properties: &Properties) -> Self {
-        let Checked {
+        let super::Checked {
             node,
-            inter_broker_listener,
             connections,
-        } = checked;
+            authorizer,
+            http_listener,
+        } = checked.common;
         let configs = controller_config(&node, values, properties);
         let shutdown = millis(values, "klamm.controlled.shutdown.timeout.ms");
         Self {
-            inter_broker_listener,
+            inter_broker_listener: checked.inter_broker_listener,
             connections,
             metadata_log: MetadataLogSettings::new(values),
             replicas: ReplicaSettings::new(&node, values, properties),
@@ -96,40 +103,47 @@ impl BrokerSettings {
             controlled_shutdown: flag(values, "controlled.shutdown.enable").then_some(shutdown),
             controller_timeout: millis(values, "controller.socket.timeout.ms"),
             request_timeout: millis(values, "request.timeout.ms"),
+            authorizer,
+            http_listener,
+            auto_creation: AutoCreationSettings::new(values),
+            coordinators: CoordinatorSettings::new(node.id, values),
+            groups: checked.groups,
+            security: NodeSecurity::default(),
             node,
         }
-    }
-
-    /// The authorizer's settings, if `authorizer.class.name` is set.
-    pub(crate) fn authorizer(&self) -> Option<AuthorizerConfig> {
-        self.reparse(authorizer)
-    }
-
-    pub(crate) fn http_listener(&self) -> Option<ServerAddress> {
-        self.reparse(http_listener)
-    }
-
-    pub(crate) fn auto_creation(&self) -> AutoCreationSettings {
-        self.reparse(|reading| AutoCreationSettings::new(reading.values()))
-    }
-
-    /// Reads a setting that has no field in this struct. `parse` receives the stored
-    /// `server.properties` entries, which are already validated. The struct cannot gain fields
-    /// without a breaking change, because all of its fields are public.
-    pub(super) fn reparse<T>(&self, parse: impl FnOnce(&mut Reading<'_>) -> T) -> T {
-        let mut properties = Properties::empty();
-        for (key, value) in &self.configs.properties {
-            properties.set(key, value);
-        }
-        parse(&mut BROKER_KEYS.begin(&properties))
     }
 }
 
 /// The broker settings that need more validation than per-key type and range checks.
 pub(super) struct Checked {
-    pub(super) node: NodeSettings,
-    pub(super) inter_broker_listener: String,
-    pub(super) connections: ConnectionSettings,
+    pub(super) common: super::Checked,
+    inter_broker_listener: String,
+    groups: GroupSettings,
+}
+
+impl Checked {
+    /// Validates the file of a node that has the broker role. Errors are recorded in `reading`.
+    pub(super) fn parse(node: NodeSettings, reading: &mut Reading<'_>) -> Self {
+        let inter_broker_listener = inter_broker_listener(&node, reading);
+        let connections = ConnectionSettings::parse(reading);
+        let authorizer = authorizer(reading);
+        refuse_plugins(reading);
+        check_heartbeats(reading);
+        let http_listener = checked_http_listener(&node, reading);
+        let groups = groups::parse(node.id, reading);
+        effects::check_file(&node, &BROKER_KEYS, reading);
+
+        Self {
+            common: super::Checked {
+                node,
+                connections,
+                authorizer,
+                http_listener,
+            },
+            inter_broker_listener,
+            groups,
+        }
+    }
 }
 
 /// Rejects node settings that are invalid for a broker-only node.
@@ -160,9 +174,9 @@ pub(super) fn inter_broker_listener(node: &NodeSettings, reading: &mut Reading<'
     if let Some(listener) = node.broker_listeners.iter().find(|it| is_it(it))
         && named.is_some()
         && reading.has(PROTOCOL)
-        && protocol != Some(listener.security_protocol)
+        && protocol != Some(listener.security_protocol.name())
     {
-        let actual = listener.security_protocol;
+        let actual = listener.security_protocol.name();
         reading.wrong(
             PROTOCOL,
             format!("conflicts with {KEY}, whose listener uses {actual}; set only one of them"),

@@ -12,18 +12,17 @@ const MAX: &str = "max.connections";
 const MAX_PER_IP: &str = "max.connections.per.ip";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
 const MAX_RATE: &str = "max.connection.creation.rate";
+const DEFAULT_REQUEST_MEMORY: usize = 256 << 20;
 
 /// A node's connection limits and timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSettings {
     /// `connections.max.idle.ms`: the idle timeout; `None` disables it.
     pub max_idle: Option<Duration>,
-    /// `max.connections`: the connection limit per listener.
-    pub max: usize,
-    /// `max.connections.per.ip`: the connection limit per client address.
-    pub max_per_ip: usize,
-    /// `max.connections.per.ip.overrides`: limits for specific host names or addresses.
-    pub max_per_ip_overrides: BTreeMap<String, usize>,
+    /// The limits in the node's file.
+    pub(crate) limits: ConnectionLimits,
+    /// `queued.max.request.bytes`. Unlike in Apache Kafka, the default is bounded.
+    pub(crate) max_request_memory: usize,
     /// `socket.request.max.bytes`: the maximum size of a request.
     pub max_request_bytes: usize,
     /// `socket.listen.backlog.size`: how many connections may wait to be accepted.
@@ -35,15 +34,27 @@ impl ConnectionSettings {
         let overrides = overrides(reading);
         let values = reading.values();
         let size = |key| int(values, key).unsigned_abs() as usize;
-        let settings = Self {
-            max_idle: bounded_millis(values, "connections.max.idle.ms"),
+        let limits = ConnectionLimits {
             max: size(MAX),
             max_per_ip: size(MAX_PER_IP),
             max_per_ip_overrides: overrides,
+            max_rate: values
+                .is_given(MAX_RATE)
+                .then(|| int(values, MAX_RATE).unsigned_abs()),
+        };
+        let forbids_all = limits.max_per_ip == 0 && limits.max_per_ip_overrides.is_empty();
+        let settings = Self {
+            max_idle: bounded_millis(values, "connections.max.idle.ms"),
+            limits,
+            max_request_memory: match values.long("queued.max.request.bytes") {
+                None => DEFAULT_REQUEST_MEMORY,
+                Some(..=0) => usize::MAX,
+                Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
+            },
             max_request_bytes: size("socket.request.max.bytes"),
             listen_backlog: int(values, "socket.listen.backlog.size").unsigned_abs(),
         };
-        let forbids_all = settings.max_per_ip == 0 && settings.max_per_ip_overrides.is_empty();
+
         if forbids_all && !reading.has(OVERRIDES) {
             let what = "0 allows no connection at all; it needs max.connections.per.ip.overrides";
             reading.wrong(MAX_PER_IP, what);
@@ -55,27 +66,17 @@ impl ConnectionSettings {
 /// The connection limits that dynamic configs can change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
+    /// `max.connections`: the connection limit per listener.
     pub(crate) max: usize,
+    /// `max.connections.per.ip`: the connection limit per client address.
     pub(crate) max_per_ip: usize,
+    /// `max.connections.per.ip.overrides`: limits for specific host names or addresses.
     pub(crate) max_per_ip_overrides: BTreeMap<String, usize>,
     /// `max.connection.creation.rate`: new connections per second and listener.
     pub(crate) max_rate: Option<u32>,
 }
 
 impl ConnectionLimits {
-    /// The limits of a node with these settings and validated properties.
-    pub(crate) fn new(
-        settings: &ConnectionSettings,
-        properties: &BTreeMap<String, String>,
-    ) -> Self {
-        Self {
-            max: settings.max,
-            max_per_ip: settings.max_per_ip,
-            max_per_ip_overrides: settings.max_per_ip_overrides.clone(),
-            max_rate: properties.get(MAX_RATE).and_then(|rate| rate.parse().ok()),
-        }
-    }
-
     /// Checks a dynamic config. Returns `None` if it is not a connection limit.
     pub(super) fn validate(key: &str, value: &str) -> Option<Result<(), String>> {
         match key {
@@ -116,17 +117,6 @@ impl ConnectionLimits {
                 .clone_from(&self.max_per_ip_overrides);
         }
         limits
-    }
-}
-
-/// Returns `queued.max.request.bytes` from a node's validated properties. Unlike in Apache Kafka,
-/// the default is bounded.
-pub(crate) fn max_request_memory(properties: &BTreeMap<String, String>) -> usize {
-    let value = properties.get("queued.max.request.bytes");
-    match value.and_then(|value| value.parse::<i64>().ok()) {
-        None => 256 << 20,
-        Some(..=0) => usize::MAX,
-        Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
     }
 }
 

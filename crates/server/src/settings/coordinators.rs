@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_config::Values;
 use klamm_protocol::BrokerId;
 
-use super::{BrokerSettings, int, millis};
+use super::{int, millis};
 
 /// The group coordinator's internal topic.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -38,14 +38,8 @@ pub(crate) struct CoordinatorSettings {
     pub(crate) add_partitions_timeout: Duration,
 }
 
-impl BrokerSettings {
-    pub(crate) fn coordinators(&self) -> CoordinatorSettings {
-        self.reparse(|reading| CoordinatorSettings::new(self.node.id, reading.values()))
-    }
-}
-
 impl CoordinatorSettings {
-    fn new(broker: BrokerId, values: &Values) -> Self {
+    pub(super) fn new(broker: BrokerId, values: &Values) -> Self {
         let host = |topic, timeout_key, buffer_key| HostConfig {
             broker,
             topic,

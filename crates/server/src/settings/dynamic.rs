@@ -29,7 +29,7 @@ pub(super) const IGNORED: &str = "klamm.ignored.dynamic.security.configs";
      {IGNORED}={keys} in the node's file or with --override. Then correct or delete them with \
      kafka-configs --entity-type brokers --entity-name {id} --alter"
 )]
-pub(crate) struct DynamicConfigError {
+pub struct DynamicConfigError {
     id: BrokerId,
     reasons: String,
     keys: String,

@@ -5,15 +5,13 @@ use std::time::Duration;
 use klamm_client::{Bootstrap, ClientBuilder};
 use klamm_config::{Reading, Values, Warning};
 
-use super::ControllerSettings;
+use super::millis;
 
 const GRACE: &str = "klamm.broker.connection.loss.grace.ms";
 const SILENCE_TIMEOUT: &str = "klamm.broker.silence.timeout.ms";
 const STALL_TIMEOUT: &str = "klamm.broker.stall.timeout.ms";
 const RECOVERY_TIMEOUT: &str = "klamm.unclean.recovery.timeout.ms";
-pub(super) const CLIENT_CONFIG: &str = "klamm.broker.client.config";
-/// The value of [`ControllerSettings::connection_loss_grace`] when its key is not set.
-const UNSET_GRACE: Duration = Duration::from_millis(300);
+const CLIENT_CONFIG: &str = "klamm.broker.client.config";
 /// The lower bound on the default of `klamm.broker.stall.timeout.ms`. It is four times a follower's
 /// default fetch backoff.
 const MIN_DEFAULT_STALL: Duration = Duration::from_secs(4);
@@ -35,77 +33,85 @@ pub(super) fn broker_client(
     Some(client)
 }
 
-pub(super) fn grace(values: &Values) -> Option<Duration> {
-    Some(values.duration(GRACE).unwrap_or(UNSET_GRACE)).filter(|grace| !grace.is_zero())
-}
-
-impl ControllerSettings {
-    /// Returns `connection_loss_grace` only if it was set explicitly, either in `server.properties`
-    /// or by a caller that changed the field from its default.
-    pub(crate) fn configured_grace(&self) -> Option<Duration> {
-        let is_set = self.controller.properties.contains_key(GRACE);
-        self.connection_loss_grace
-            .filter(|grace| is_set || *grace != UNSET_GRACE)
-    }
-
+/// How a controller detects a failed broker, and compares logs before an unclean election.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FailureDetection {
+    /// Whether the controller probes a disconnected broker, and fences it if the probes fail. A
+    /// grace period of 0 disables this, so that brokers are fenced only on session expiry.
+    pub(crate) probes: bool,
+    /// `klamm.broker.connection.loss.grace.ms`: the time after which a disconnect alone fences a
+    /// broker that cannot be probed; `None` by default.
+    pub(crate) connection_loss_grace: Option<Duration>,
     /// `klamm.broker.silence.timeout.ms`: the time without a fetch or heartbeat after which the
     /// controller probes a broker's listener; `None` if disabled, which is the default.
-    pub(crate) fn silence_timeout(&self) -> Option<Duration> {
-        self.timeout(SILENCE_TIMEOUT, None)
-    }
-
+    pub(crate) silence_timeout: Option<Duration>,
     /// `klamm.broker.stall.timeout.ms`: the time without replication progress after which a broker
     /// is fenced as hung; `None` if disabled.
-    pub(crate) fn stall_timeout(&self) -> Option<Duration> {
-        let default = MIN_DEFAULT_STALL.max(self.broker_session_timeout);
-        self.timeout(STALL_TIMEOUT, self.connection_loss_grace.and(Some(default)))
-    }
-
+    pub(crate) stall_timeout: Option<Duration>,
     /// `klamm.unclean.recovery.timeout.ms`: how long an automatic unclean election waits for the
     /// logs of missing replicas; `None` if logs are not compared.
-    pub(crate) fn unclean_recovery_timeout(&self) -> Option<Duration> {
-        let default = self.broker_session_timeout;
-        self.timeout(
-            RECOVERY_TIMEOUT,
-            self.connection_loss_grace.and(Some(default)),
-        )
-    }
-
+    pub(crate) unclean_recovery_timeout: Option<Duration>,
     /// Whether the operator has set `klamm.unclean.recovery.timeout.ms`. Only then does it delay
     /// topics with unclean elections enabled.
-    pub(crate) fn is_recovery_timeout_set(&self) -> bool {
-        self.controller.properties.contains_key(RECOVERY_TIMEOUT)
+    pub(crate) is_recovery_timeout_set: bool,
+    session_timeout: Duration,
+}
+
+impl FailureDetection {
+    pub(super) fn new(values: &Values) -> Self {
+        let session_timeout = millis(values, "broker.session.timeout.ms");
+        let probes = values.duration(GRACE) != Some(Duration::ZERO);
+        let default_stall = probes.then_some(MIN_DEFAULT_STALL.max(session_timeout));
+        let default_recovery = probes.then_some(session_timeout);
+
+        // A value of 0 disables each timeout.
+        let timeout = |key, default: Option<Duration>| {
+            values
+                .duration(key)
+                .or(default)
+                .filter(|timeout| !timeout.is_zero())
+        };
+        Self {
+            probes,
+            connection_loss_grace: timeout(GRACE, None),
+            silence_timeout: timeout(SILENCE_TIMEOUT, None),
+            stall_timeout: timeout(STALL_TIMEOUT, default_stall),
+            unclean_recovery_timeout: timeout(RECOVERY_TIMEOUT, default_recovery),
+            is_recovery_timeout_set: values.duration(RECOVERY_TIMEOUT).is_some(),
+            session_timeout,
+        }
     }
 
     /// Describes each setting with which a fault can cost more than it does by default.
-    pub(crate) fn failure_detection_risks(&self) -> Vec<String> {
+    pub(crate) fn risks(&self) -> Vec<String> {
         const LOSS: &str = "before its session expires, and lose acknowledged acks=1 records";
-        let fences_early = |timeout: &Duration| *timeout < self.broker_session_timeout;
-        let probes = self.connection_loss_grace.is_some();
+        let fences_early = |timeout: &Duration| *timeout < self.session_timeout;
         let risks = [
             (
                 SILENCE_TIMEOUT,
-                (self.silence_timeout()).filter(|it| probes && fences_early(it)),
+                self.silence_timeout
+                    .filter(|it| self.probes && fences_early(it)),
                 format!("can fence a paused or silent broker {LOSS}"),
             ),
             (
                 SILENCE_TIMEOUT,
-                self.silence_timeout().filter(|_| !probes),
+                self.silence_timeout.filter(|_| !self.probes),
                 format!("fences no broker while {GRACE} is 0"),
             ),
             (
                 STALL_TIMEOUT,
-                self.stall_timeout().filter(fences_early),
+                self.stall_timeout.filter(fences_early),
                 format!("can fence a broker with a stalled disk {LOSS}"),
             ),
             (
                 GRACE,
-                self.configured_grace().filter(fences_early),
+                self.connection_loss_grace.filter(fences_early),
                 format!("can fence a disconnected broker that cannot be probed {LOSS}"),
             ),
             (
                 RECOVERY_TIMEOUT,
-                (self.unclean_recovery_timeout()).filter(|_| self.is_recovery_timeout_set()),
+                self.unclean_recovery_timeout
+                    .filter(|_| self.is_recovery_timeout_set),
                 "keeps partitions offline while they wait for missing replicas, also with unclean \
                  elections enabled"
                     .to_owned(),
@@ -115,15 +121,5 @@ impl ControllerSettings {
             Some(format!("{key}={} {risk}", value?.as_millis()))
         };
         risks.into_iter().filter_map(describe).collect()
-    }
-
-    /// Reads a timeout that 0 disables. The value was validated when the settings were parsed.
-    fn timeout(&self, key: &str, default: Option<Duration>) -> Option<Duration> {
-        let value = self.controller.properties.get(key);
-        match value.and_then(|value| value.parse::<i64>().ok()) {
-            None => default,
-            Some(..=0) => None,
-            Some(millis) => Some(Duration::from_millis(millis.unsigned_abs())),
-        }
     }
 }

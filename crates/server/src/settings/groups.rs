@@ -4,26 +4,22 @@ use std::time::Duration;
 
 use klamm_config::Reading;
 use klamm_group::{Assignor, GroupSettings};
+use klamm_protocol::BrokerId;
 
-use super::{BrokerSettings, int, long_millis, millis};
+use super::{int, long_millis, millis};
 
-impl BrokerSettings {
-    pub(crate) fn groups(&self) -> GroupSettings {
-        let mut settings = self.reparse(parse);
-        settings.broker = self.node.id;
-        // `effects::check_file` has validated this topic default.
-        let max_bytes = self.configs.properties.get("message.max.bytes");
-        if let Some(bytes) = max_bytes.and_then(|bytes| bytes.trim().parse().ok()) {
-            settings.max_batch_bytes = bytes;
-        }
-        settings
-    }
-}
-
-pub(super) fn parse(reading: &mut Reading<'_>) -> GroupSettings {
+pub(super) fn parse(broker: BrokerId, reading: &mut Reading<'_>) -> GroupSettings {
     check_timeouts(reading);
     let mut settings = GroupSettings::default();
+    settings.broker = broker;
     settings.assignors = assignors(reading);
+
+    // `effects::check_file` validates this topic default.
+    let max_bytes = reading.properties().get("message.max.bytes");
+    if let Some(bytes) = max_bytes.and_then(|entry| entry.value.trim().parse().ok()) {
+        settings.max_batch_bytes = bytes;
+    }
+
     let values = reading.values();
     let count = |key| int(values, key).unsigned_abs();
     let bounds = |min, max| millis(values, min)..=millis(values, max);
@@ -104,21 +100,24 @@ mod tests {
     use klamm_config::Properties;
 
     use super::*;
+    use crate::settings::BrokerSettings;
 
     fn read(line: &str) -> Result<GroupSettings, klamm_config::ConfigError> {
         let text = format!(
             "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://h:1\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=h:2\n{line}"
         );
-        Ok(BrokerSettings::read(&Properties::parse("file", &text)?)?
-            .0
-            .groups())
+        Ok(
+            BrokerSettings::read_secured(&Properties::parse("file", &text)?)?
+                .0
+                .groups,
+        )
     }
 
     #[test]
     fn empty_server_properties_yield_the_default_group_coordinator_config() {
         let mut expected = GroupSettings::default();
-        expected.broker = klamm_protocol::BrokerId(1);
+        expected.broker = BrokerId(1);
         assert_eq!(read("").unwrap(), expected);
     }
 

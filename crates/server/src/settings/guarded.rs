@@ -70,13 +70,17 @@ impl GuardedBroker {
         let listener = node.broker_listeners.iter().find(|it| it.name == name);
         let listener = listener.expect("the inter-broker listener was validated");
         let controller = &node.controller_listener_names[0];
-        let protocol = protocols.get(controller).copied().unwrap_or("PLAINTEXT");
+        let protocol = protocols
+            .get(controller)
+            .copied()
+            .unwrap_or_default()
+            .name();
         Ok(Self {
             to_controllers: outgoing(properties, controller, protocol, CONTROLLER_MECHANISM)?,
             to_brokers: outgoing(
                 properties,
                 &name,
-                listener.security_protocol,
+                listener.security_protocol.name(),
                 INTER_BROKER_MECHANISM,
             )?,
             inter_broker_listener: listener.clone(),

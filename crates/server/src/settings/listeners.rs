@@ -7,8 +7,47 @@ use klamm_config::Reading;
 use klamm_net::ServerAddress;
 
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-/// The security protocols, in the order of their IDs.
-const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+
+/// A security protocol. Its discriminant is its ID in a node's registration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SecurityProtocol {
+    /// Neither TLS nor SASL.
+    #[default]
+    Plaintext = 0,
+    /// TLS.
+    Ssl = 1,
+    /// SASL without TLS.
+    SaslPlaintext = 2,
+    /// SASL over TLS.
+    SaslSsl = 3,
+}
+
+impl SecurityProtocol {
+    const ALL: [Self; 4] = [
+        Self::Plaintext,
+        Self::Ssl,
+        Self::SaslPlaintext,
+        Self::SaslSsl,
+    ];
+
+    /// The name in Kafka's configs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    pub(crate) fn id(self) -> i16 {
+        self as i16
+    }
+
+    pub(crate) fn from_id(id: i16) -> Option<Self> {
+        Self::ALL.into_iter().find(|protocol| protocol.id() == id)
+    }
+}
 
 /// A listener of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,13 +62,13 @@ pub struct Listener {
     pub advertised_host: Option<String>,
     /// The advertised port; 0 uses the bound port.
     pub advertised_port: u16,
-    /// The Kafka security protocol name.
-    pub security_protocol: &'static str,
+    /// The listener's security protocol.
+    pub security_protocol: SecurityProtocol,
 }
 
 impl Listener {
     pub(crate) fn is_plaintext(&self) -> bool {
-        self.security_protocol == "PLAINTEXT"
+        self.security_protocol == SecurityProtocol::Plaintext
     }
 
     /// Whether this listener and a socket at `address` certainly cannot both be bound.
@@ -39,14 +78,6 @@ impl Listener {
         let is_same_family = own.contains(':') == other.contains(':');
         let has_wildcard = is_same_family && (is_wildcard(own) || is_wildcard(other));
         self.port != 0 && self.port == address.port() && (own == other || has_wildcard)
-    }
-
-    /// The security protocol's ID in a node's registration, or -1 for an unknown name.
-    pub(crate) fn security_protocol_id(&self) -> i16 {
-        let id = PROTOCOLS
-            .iter()
-            .position(|name| *name == self.security_protocol);
-        id.map_or(-1, |id| id as i16)
     }
 }
 
@@ -109,23 +140,24 @@ pub(super) fn listeners(
 
 /// Parses `listener.security.protocol.map`. If it is unset, controller listeners that are not named
 /// after a protocol use PLAINTEXT.
-fn protocols(reading: &mut Reading<'_>) -> BTreeMap<String, &'static str> {
+fn protocols(reading: &mut Reading<'_>) -> BTreeMap<String, SecurityProtocol> {
     let mut protocols = mapped_protocols(reading);
     if !reading.has(PROTOCOL_MAP) {
         for name in reading.values().list("controller.listener.names") {
-            protocols.entry(name.to_uppercase()).or_insert("PLAINTEXT");
+            protocols.entry(name.to_uppercase()).or_default();
         }
     }
     protocols
 }
 
 /// The entries of `listener.security.protocol.map` or of its default.
-pub(super) fn mapped_protocols(reading: &mut Reading<'_>) -> BTreeMap<String, &'static str> {
+pub(super) fn mapped_protocols(reading: &mut Reading<'_>) -> BTreeMap<String, SecurityProtocol> {
     let mut protocols = BTreeMap::new();
     for item in reading.values().list(PROTOCOL_MAP).to_vec() {
         let known = item.split_once(':').and_then(|(name, protocol)| {
-            let is_it = |known: &&str| known.eq_ignore_ascii_case(protocol.trim());
-            let protocol = PROTOCOLS.into_iter().find(is_it)?;
+            let is_it =
+                |known: &SecurityProtocol| known.name().eq_ignore_ascii_case(protocol.trim());
+            let protocol = SecurityProtocol::ALL.into_iter().find(is_it)?;
             Some((name.trim().to_uppercase(), protocol))
         });
         match known {
@@ -136,7 +168,7 @@ pub(super) fn mapped_protocols(reading: &mut Reading<'_>) -> BTreeMap<String, &'
                 PROTOCOL_MAP,
                 format!(
                     "{item:?} must be NAME:PROTOCOL, with one of {}",
-                    PROTOCOLS.join(", ")
+                    SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ")
                 ),
             ),
         }

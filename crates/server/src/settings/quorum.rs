@@ -6,7 +6,7 @@ use klamm_config::Reading;
 use klamm_net::ServerAddress;
 use klamm_protocol::BrokerId;
 
-use super::{ControllerSettings, int, millis};
+use super::{int, millis};
 
 /// Membership, timeouts and fetch limits of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,17 +67,6 @@ impl QuorumSettings {
             reading.wrong("controller.quorum.bootstrap.servers", what);
         }
         settings
-    }
-}
-
-impl ControllerSettings {
-    /// `controller.quorum.auto.join.enable`.
-    pub(crate) fn auto_join(&self) -> bool {
-        let value = self
-            .controller
-            .properties
-            .get("controller.quorum.auto.join.enable");
-        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 }
 

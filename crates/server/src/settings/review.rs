@@ -99,7 +99,7 @@ fn listener_problems(properties: &Properties, node: &NodeSettings) -> Vec<Proble
     let mut reader = SecurityReader::new(properties);
     let mut found = Vec::new();
     for (index, listener) in node.controller_listeners.iter().enumerate() {
-        let (name, protocol) = (&listener.name, listener.security_protocol);
+        let (name, protocol) = (&listener.name, listener.security_protocol.name());
         let without_tls = (protocol == "SASL_SSL").then_some("SASL_PLAINTEXT");
         for protocol in [protocol].into_iter().chain(without_tls) {
             found.extend(problems(reader.listener(name, protocol)));

@@ -12,77 +12,10 @@ use klamm_security::{ClientSecurity, TlsClient};
 use super::dynamic::{IGNORED, StaticSecurity};
 use super::failure_detection::broker_client;
 use super::listeners::{PROTOCOL_MAP, mapped_protocols};
-use super::{
-    BrokerSettings, ControllerSettings, Listener, NodeSettings, ServerSettings, TokenSettings, keys,
-};
+use super::{BrokerSettings, Listener, NodeSettings, TokenSettings, keys};
 
 pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
-
-/// A node's settings, with the certificates and credentials of its listeners. `Debug` output
-/// contains no secrets.
-#[derive(Clone, Debug)]
-pub struct Secured<S> {
-    pub(crate) settings: S,
-    pub(crate) security: NodeSecurity,
-}
-
-impl<S> Secured<S> {
-    /// The settings other than TLS and SASL.
-    pub fn settings(&self) -> &S {
-        &self.settings
-    }
-}
-
-impl From<Secured<ControllerSettings>> for Secured<ServerSettings> {
-    fn from(Secured { settings, security }: Secured<ControllerSettings>) -> Self {
-        security.with(ServerSettings::Controller(settings.into()))
-    }
-}
-
-impl From<Secured<BrokerSettings>> for Secured<ServerSettings> {
-    fn from(Secured { settings, security }: Secured<BrokerSettings>) -> Self {
-        security.with(ServerSettings::Broker(settings.into()))
-    }
-}
-
-impl ControllerSettings {
-    /// Parses the configuration of a controller-only node, and loads its key stores and JAAS file.
-    pub fn read_secured(
-        properties: &Properties,
-    ) -> Result<(Secured<Self>, Vec<Warning>), ConfigError> {
-        let (settings, mut warnings) = Self::parse(properties)?;
-        let security = NodeSecurity::load(properties, &settings.node, None, &mut warnings)?;
-        Ok((Secured { settings, security }, warnings))
-    }
-}
-
-impl BrokerSettings {
-    /// Parses the configuration of a broker-only node, and loads its key stores and JAAS file.
-    pub fn read_secured(
-        properties: &Properties,
-    ) -> Result<(Secured<Self>, Vec<Warning>), ConfigError> {
-        let (settings, mut warnings) = Self::parse(properties)?;
-        let security =
-            NodeSecurity::load(properties, &settings.node, Some(&settings), &mut warnings)?;
-        Ok((Secured { settings, security }, warnings))
-    }
-}
-
-impl ServerSettings {
-    /// Parses the configuration of a node with any roles, and loads its key stores and JAAS file.
-    pub fn read_secured(
-        properties: &Properties,
-    ) -> Result<(Secured<Self>, Vec<Warning>), ConfigError> {
-        let (settings, mut warnings) = Self::parse(properties)?;
-        let broker = match &settings {
-            Self::Controller(_) => None,
-            Self::Broker(broker) | Self::Combined { broker, .. } => Some(&**broker),
-        };
-        let security = NodeSecurity::load(properties, settings.node(), broker, &mut warnings)?;
-        Ok((Secured { settings, security }, warnings))
-    }
-}
 
 /// A node's loaded security settings. The default value enables neither TLS nor SASL.
 #[derive(Clone, Debug, Default)]
@@ -102,20 +35,13 @@ pub(crate) struct NodeSecurity {
 }
 
 impl NodeSecurity {
-    pub(crate) fn with<S>(&self, settings: S) -> Secured<S> {
-        Secured {
-            settings,
-            security: self.clone(),
+    /// Returns the TLS and SASL settings of one of the node's listeners.
+    pub(crate) fn listener(&self, listener: &Listener) -> Arc<ListenerSecurity> {
+        if listener.is_plaintext() {
+            return Arc::default();
         }
-    }
-
-    /// Returns a listener's TLS and SASL settings. Returns `None` if the listener is not PLAINTEXT
-    /// and its settings were not loaded.
-    pub(crate) fn listener(&self, listener: &Listener) -> Option<Arc<ListenerSecurity>> {
-        match listener.is_plaintext() {
-            true => Some(Arc::default()),
-            false => self.listeners.get(&listener.name).cloned(),
-        }
+        let loaded = self.listeners.get(&listener.name);
+        Arc::clone(loaded.expect("a node starts only from settings whose listeners were loaded"))
     }
 
     pub(crate) fn enables_scram(&self, listeners: &[Listener]) -> bool {
@@ -142,10 +68,11 @@ impl NodeSecurity {
         for listener in node.listeners() {
             let name = listener.name.to_lowercase();
             file.bound.push(name.clone());
-            file.protocols.insert(name, listener.security_protocol);
+            file.protocols
+                .insert(name, listener.security_protocol.name());
         }
         for listener in node.listeners().filter(|listener| !listener.is_plaintext()) {
-            let loaded = reader.listener(&listener.name, listener.security_protocol)?;
+            let loaded = reader.listener(&listener.name, listener.security_protocol.name())?;
             if let Some(tls) = &loaded.tls {
                 file.stores
                     .push((listener.name.to_lowercase(), tls.stores().clone()));
@@ -166,7 +93,7 @@ impl NodeSecurity {
             }
         }
         let mut outgoing = |name: &str, key| -> Result<_, ConfigError> {
-            let protocol = protocols.get(name).copied().unwrap_or("PLAINTEXT");
+            let protocol = protocols.get(name).copied().unwrap_or_default().name();
             let client = reader.outgoing(name, protocol, key)?;
             file.protocols.insert(name.to_lowercase(), protocol);
             if let Some(stores) = client.tls().and_then(TlsClient::stores) {

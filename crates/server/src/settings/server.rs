@@ -4,13 +4,8 @@ use std::collections::BTreeSet;
 
 use klamm_config::{ConfigError, Properties, Warning};
 
-use super::authorization::authorizer;
-use super::broker::{self, inter_broker_listener};
 use super::keys::BROKER_KEYS;
-use super::{
-    BrokerSettings, Checked, ConnectionSettings, ControllerSettings, NodeSettings, Role,
-    check_heartbeats, checked_http_listener, effects, keys, refuse_plugins,
-};
+use super::{BrokerSettings, ControllerSettings, NodeSecurity, NodeSettings, Role, broker, keys};
 
 /// The configuration of a node with any roles, with defaults applied.
 #[derive(Clone, Debug)]
@@ -29,7 +24,28 @@ pub enum ServerSettings {
 }
 
 impl ServerSettings {
-    /// Parses the configuration of a node with any roles.
+    /// Parses the configuration of a node with any roles, and loads its key stores and JAAS file.
+    /// Returns the settings, and warnings for the caller to log.
+    pub fn read_secured(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+        let (mut settings, mut warnings) = Self::parse(properties)?;
+        let broker = match &settings {
+            Self::Controller(_) => None,
+            Self::Broker(broker) | Self::Combined { broker, .. } => Some(&**broker),
+        };
+        let security = NodeSecurity::load(properties, settings.node(), broker, &mut warnings)?;
+
+        match &mut settings {
+            Self::Controller(controller) => controller.security = security,
+            Self::Broker(broker) => broker.security = security,
+            Self::Combined { controller, broker } => {
+                controller.security = security.clone();
+                broker.security = security;
+            }
+        }
+        Ok((settings, warnings))
+    }
+
+    /// Parses everything but the TLS and SASL settings.
     pub(super) fn parse(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         // The role-specific parser below reports invalid roles.
         let roles = super::node::roles(&mut keys::KEYS.begin(properties));
@@ -41,7 +57,7 @@ impl ServerSettings {
             let (settings, warnings) = BrokerSettings::parse(properties)?;
             return Ok((Self::Broker(settings.into()), warnings));
         }
-        Self::read_combined(properties)
+        Self::parse_combined(properties)
     }
 
     /// The node's identity, listeners and directories.
@@ -52,33 +68,16 @@ impl ServerSettings {
         }
     }
 
-    fn read_combined(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+    fn parse_combined(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = BROKER_KEYS.begin(properties);
         let node = NodeSettings::parse(&mut reading);
-        let inter_broker_listener = inter_broker_listener(&node, &mut reading);
-        let connections = ConnectionSettings::parse(&mut reading);
-        let authorizer = authorizer(&mut reading);
-        refuse_plugins(&mut reading);
-        check_heartbeats(&mut reading);
-        super::groups::parse(&mut reading);
-        let http_listener = checked_http_listener(&node, &mut reading);
-        effects::check_file(&node, &BROKER_KEYS, &mut reading);
+        let checked = broker::Checked::parse(node, &mut reading);
         let values = reading.finish()?;
-        let checked = broker::Checked {
-            node: node.clone(),
-            inter_broker_listener,
-            connections: connections.clone(),
-        };
+        let common = checked.common.clone();
         let broker = BrokerSettings::new(checked, &values, properties);
-        let checked = Checked {
-            node,
-            connections,
-            authorizer,
-            http_listener,
-        };
         // Both roles must describe the node's configs identically.
         let config = broker.configs.clone();
-        let controller = ControllerSettings::new(checked, config, &values);
+        let controller = ControllerSettings::new(common, config, &values);
         let settings = Self::Combined {
             controller: controller.into(),
             broker: broker.into(),

@@ -21,13 +21,13 @@ fn properties(text: &str) -> Properties {
 }
 
 fn read(more: &str) -> ControllerSettings {
-    let read = ControllerSettings::read(&properties(&format!("{CONTROLLER}{more}")));
+    let read = ControllerSettings::read_secured(&properties(&format!("{CONTROLLER}{more}")));
     read.expect("the controller config should be valid").0
 }
 
 /// Checks the diagnostics for a file that ends with these lines.
 fn says(text: &str, expected: &Expect) {
-    let said = match ControllerSettings::read(&properties(text)) {
+    let said = match ControllerSettings::read_secured(&properties(text)) {
         Ok((_, warnings)) => warnings
             .iter()
             .map(|warning| format!("warning: {warning}\n"))
@@ -47,10 +47,7 @@ fn controller_config_defaults_match_apache_kafka() {
     assert_eq!(settings.node.id, BrokerId(1));
     assert_eq!(settings.node.metadata_log_dir, Path::new("/data"));
     assert_eq!(settings.broker_session_timeout, Duration::from_secs(9));
-    assert_eq!(
-        settings.connection_loss_grace,
-        Some(Duration::from_millis(300))
-    );
+    assert!(settings.failure_detection.probes);
     assert_eq!(
         settings.leader_rebalance_interval,
         Some(Duration::from_secs(300))
@@ -84,7 +81,7 @@ fn controller_config_defaults_match_apache_kafka() {
                     "localhost",
                 ),
                 advertised_port: 9093,
-                security_protocol: "PLAINTEXT",
+                security_protocol: Plaintext,
             },
         ]
     "#]]
@@ -102,7 +99,10 @@ fn klamm_broker_silence_timeout_ms_and_connection_loss_grace_ms_are_unset_by_def
         let settings = read(line);
         let expected = [grace, silence].map(|millis| millis.map(Duration::from_millis));
         assert_eq!(
-            [settings.configured_grace(), settings.silence_timeout()],
+            [
+                settings.failure_detection.connection_loss_grace,
+                settings.failure_detection.silence_timeout
+            ],
             expected,
             "wrong failure detection timeouts for the config {line}"
         );
@@ -122,7 +122,7 @@ fn failure_detection_configs_that_risk_data_loss_or_offline_partitions_cause_a_w
         ("klamm.unclean.recovery.timeout.ms=9000", true),
         ("klamm.unclean.recovery.timeout.ms=0", false),
     ] {
-        let risks = read(line).failure_detection_risks();
+        let risks = read(line).failure_detection.risks();
         assert_eq!(
             risks.len(),
             usize::from(is_risk),
@@ -134,7 +134,7 @@ fn failure_detection_configs_that_risk_data_loss_or_offline_partitions_cause_a_w
         );
     }
     let lines = "klamm.broker.silence.timeout.ms=9000\nklamm.broker.connection.loss.grace.ms=0";
-    let risks = read(lines).failure_detection_risks();
+    let risks = read(lines).failure_detection.risks();
     assert!(
         risks[0].contains("fences no broker"),
         "the warning must say that the configured timeout has no effect: {risks:?}"
@@ -157,8 +157,8 @@ fn hung_broker_and_unclean_recovery_timeouts_default_from_broker_session_timeout
     ] {
         let settings = read(lines);
         let timeouts = [
-            settings.stall_timeout(),
-            settings.unclean_recovery_timeout(),
+            settings.failure_detection.stall_timeout,
+            settings.failure_detection.unclean_recovery_timeout,
         ];
         let expected = [stall, recovery].map(|millis| millis.map(Duration::from_millis));
         assert_eq!(
@@ -176,7 +176,7 @@ fn zero_or_minus_one_disables_optional_timeouts_and_retention_limits() {
          metadata.log.max.snapshot.interval.ms=0\nmetadata.max.retention.bytes=-1\n\
          metadata.max.retention.ms=-1\n",
     );
-    assert_eq!(settings.connection_loss_grace, None);
+    assert!(!settings.failure_detection.probes);
     assert_eq!(settings.connections.max_idle, None);
     assert_eq!(settings.leader_rebalance_interval, None);
     assert_eq!(settings.metadata_log.max_idle_interval, None);
@@ -240,7 +240,7 @@ fn malformed_or_conflicting_listener_configs_are_rejected() {
         "",
     ] {
         let text = format!("{CONTROLLER}listeners={listeners}\n");
-        let error = ControllerSettings::read(&properties(&text));
+        let error = ControllerSettings::read_secured(&properties(&text));
         let error = error.expect_err(listeners).to_string();
         assert!(
             error.contains("listeners"),
@@ -342,7 +342,7 @@ fn duplicate_paths_in_log_dirs_and_metadata_log_dir_are_listed_once() {
     assert_eq!(of("metadata.log.dir=\n"), two("/data", "/data"));
     assert_eq!(of("log.dir=/x\n"), two("/data", "/data"));
     let without = CONTROLLER.replace("log.dirs=/data\n", "log.dir=/x,/y\n");
-    let (settings, _) = ControllerSettings::read(&properties(&without))
+    let (settings, _) = ControllerSettings::read_secured(&properties(&without))
         .expect("the controller config should be valid");
     assert_eq!(settings.node.metadata_log_dir, Path::new("/x"));
 }
@@ -354,7 +354,6 @@ fn unused_and_unknown_controller_configs_cause_warnings() {
          num.partition=3\nlog.retention.hour=1\nklamm.broker.conection.loss.grace.ms=1\n\
          foo=bar\nmetric.reporters=com.example.Reporter\n",
         &expect![[r#"
-            warning: server.properties:9: ssl.key.password has no effect here: ignored
             warning: server.properties:10: num.partition is not a known key: ignored (did you mean num.partitions?)
             warning: server.properties:11: log.retention.hour is not a known key: ignored (did you mean log.retention.hours?)
             warning: server.properties:12: klamm.broker.conection.loss.grace.ms is not a known key: ignored (did you mean klamm.broker.connection.loss.grace.ms?)
@@ -362,6 +361,7 @@ fn unused_and_unknown_controller_configs_cause_warnings() {
             warning: server.properties:14: metric.reporters has no effect here: ignored
             warning: server.properties:7: num.io.threads has no effect on a controller, except to validate and describe configs
             warning: server.properties:8: log.retention.hours has no effect on a controller, except to validate and describe configs
+            warning: server.properties:9: ssl.key.password has no effect here: ignored
         "#]],
     );
 }
@@ -380,7 +380,7 @@ fn http_listener_on_the_same_address_and_port_as_a_kafka_listener_is_rejected() 
             "{CONTROLLER}listeners=CONTROLLER://{listener}\nklamm.http.listener={http}\n\
              advertised.listeners=CONTROLLER://localhost:9093\n"
         );
-        let error = ControllerSettings::read(&properties(&text)).err();
+        let error = ControllerSettings::read_secured(&properties(&text)).err();
         let overlaps = error.map(|error| error.to_string().contains("CONTROLLER has this port"));
         assert_eq!(
             overlaps,
@@ -401,7 +401,7 @@ fn http_listener_config_is_optional_and_must_be_host_and_port() {
     );
     assert_eq!(address("[::1]:9101"), Some(ServerAddress::new("::1", 9101)));
     let text = format!("{CONTROLLER}klamm.http.listener=9101\n");
-    let error = ControllerSettings::read(&properties(&text))
+    let error = ControllerSettings::read_secured(&properties(&text))
         .expect_err("an HTTP listener that is not HOST:PORT must be rejected");
     let error = error.to_string();
     assert!(
@@ -417,7 +417,7 @@ fn http_listener_config_is_optional_and_must_be_host_and_port() {
 #[test]
 fn controller_quorum_append_linger_ms_causes_an_unused_config_warning() {
     let text = format!("{CONTROLLER}controller.quorum.append.linger.ms=25\n");
-    let (_, warnings) = ControllerSettings::read(&properties(&text))
+    let (_, warnings) = ControllerSettings::read_secured(&properties(&text))
         .expect("the controller config should be valid");
     let [warning] = &warnings[..] else {
         panic!("expected exactly one warning, got {warnings:?}");
@@ -499,7 +499,7 @@ fn settings_debug_output_contains_no_secrets() {
 fn per_ip_connection_limit_overrides_are_parsed() {
     let settings =
         read("max.connections.per.ip=0\nmax.connections.per.ip.overrides=::1:5, kafka-1:2\n");
-    let overrides = settings.connections.max_per_ip_overrides;
+    let overrides = settings.connections.limits.max_per_ip_overrides;
     assert_eq!(overrides["::1"], 5);
     assert_eq!(overrides["kafka-1"], 2);
 }
@@ -517,7 +517,7 @@ fn describe_configs_omits_only_sensitive_static_configs() {
 
 #[test]
 fn config_key_table_has_no_duplicates() {
-    let table = server_keys();
+    let table = &*keys::KEYS;
     let lists = [table.unused, table.silent].concat();
     let names: Vec<&str> = table.keys.iter().map(|key| key.name).chain(lists).collect();
     let distinct: BTreeSet<&str> = names.iter().copied().collect();

@@ -112,8 +112,8 @@ impl Files {
             scram: vec![user("node"), user("carol")],
             ignore_formatted: true,
         };
-        let (secured, _) = ServerSettings::read_secured(&self.node_properties(more)).unwrap();
-        Plan::new(secured.settings().node(), &request)
+        let (settings, _) = ServerSettings::read_secured(&self.node_properties(more)).unwrap();
+        Plan::new(settings.node(), &request)
             .unwrap()
             .carry_out(1)
             .unwrap();
@@ -121,11 +121,11 @@ impl Files {
 
     async fn start(&self, more: &str) -> ServerNode {
         self.format("");
-        let (secured, warnings) =
+        let (settings, warnings) =
             ServerSettings::read_secured(&self.node_properties(more)).unwrap();
         assert_eq!(warnings, []);
-        assert!(!format!("{secured:?}").contains("hunter2"));
-        let mut node = ServerNode::start_secured(secured).await.unwrap();
+        assert!(!format!("{settings:?}").contains("hunter2"));
+        let mut node = ServerNode::start_secured(settings).await.unwrap();
         node.ready().await.unwrap();
         node
     }
@@ -320,8 +320,8 @@ async fn controller_without_a_quorum_authenticates_scram_users_from_its_local_lo
         silent.local_addr().unwrap()
     ));
     let accepted_users = async || {
-        let (secured, _) = ControllerSettings::read_secured(&properties).unwrap();
-        let node = ControllerNode::start_secured(secured).await.unwrap();
+        let (settings, _) = ControllerSettings::read_secured(&properties).unwrap();
+        let node = ControllerNode::start(settings).await.unwrap();
         let mut accepted = Vec::new();
         for user in ["node", "carol"] {
             let client = login(user, "hunter2", false) + "security.protocol=SASL_PLAINTEXT";
@@ -332,7 +332,7 @@ async fn controller_without_a_quorum_authenticates_scram_users_from_its_local_lo
                     .map(|_| user),
             );
         }
-        node.stop_and_unbind().await.unwrap();
+        node.stop().await.unwrap();
         accepted
     };
     files.format("");

@@ -65,7 +65,7 @@ async fn crash_leaves_no_clean_shutdown_file() {
 async fn broker_shuts_down_even_if_it_never_reached_a_controller() {
     let cluster = Cluster::dedicated();
     cluster.format(1);
-    let (settings, _) = BrokerSettings::read(&cluster.properties(1)).unwrap();
+    let (settings, _) = BrokerSettings::read_secured(&cluster.properties(1)).unwrap();
     let node = BrokerNode::start(settings).await.unwrap();
     node.stop().await.unwrap();
 }

@@ -68,9 +68,9 @@ async fn controller_refuses_to_start_on_a_locked_directory() {
     expect!["DIR is in use: another process, or another node in this one, holds .lock; stop it first, or give this node a directory of its own (log.dirs)"]
         .assert_eq(&startup_error(&cluster).await);
     cluster.stop(CONTROLLER).await;
-    let (settings, _) = ControllerSettings::read(&cluster.properties(CONTROLLER)).unwrap();
+    let (settings, _) = ControllerSettings::read_secured(&cluster.properties(CONTROLLER)).unwrap();
     let node = ControllerNode::start(settings).await.unwrap();
-    node.stop_and_unbind().await.unwrap();
+    node.stop().await.unwrap();
 }
 
 #[tokio::test]

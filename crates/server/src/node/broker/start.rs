@@ -37,8 +37,8 @@ use crate::quorum::shared::{ActiveController, LocalLog};
 use crate::quorum::{Durability, LastErrors, Quorum, Transport};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry};
 use crate::settings::{
-    BrokerSettings, ConnectionLimits, DynamicConfigError, DynamicConfigs, Listener, Secured,
-    StoreValidator, supported_features,
+    BrokerSettings, DynamicConfigError, DynamicConfigs, Listener, StoreValidator,
+    supported_features,
 };
 
 /// The capacity of the queue of requests from the replicas to the controller.
@@ -62,7 +62,8 @@ pub(super) struct Components {
     pub(super) observer: Option<ObserverThread>,
     /// Receives the error if the configs that the broker has caught up with prevent its startup.
     pub(super) config_error: mpsc::Receiver<DynamicConfigError>,
-    pub(super) locked_dirs: Arc<LockedDirs>,
+    /// Holds the locks while the broker runs.
+    _locked_dirs: Arc<LockedDirs>,
 }
 
 /// The thread of the lifecycle manager, which exits when the node shuts down.
@@ -115,9 +116,10 @@ pub(crate) struct BrokerContext {
 
 /// Starts a broker on the current runtime.
 pub(super) async fn start(
-    Secured { settings, security }: Secured<BrokerSettings>,
+    settings: BrokerSettings,
     context: BrokerContext,
 ) -> Result<Components, StartError> {
+    let security = settings.security.clone();
     let BrokerContext {
         locked_dirs,
         network,
@@ -156,7 +158,7 @@ pub(super) async fn start(
         None => {
             let settings = &startup.settings;
             let mut configs = DynamicConfigs::new(&settings.node, &security);
-            let limits = ConnectionLimits::new(&settings.connections, &settings.configs.properties);
+            let limits = settings.connections.limits.clone();
             tokio::spawn(
                 listener_registry
                     .clone()
@@ -192,7 +194,7 @@ pub(super) async fn start(
     let lifecycle = spawn_lifecycle(lifecycle, closing.clone())?;
     let groups = start_groups(settings, replicas.clone(), published.subscribe());
     let transactions = Transactions::start(
-        settings.coordinators(),
+        settings.coordinators,
         replicas.clone(),
         published.subscribe(),
         groups.clone(),
@@ -210,8 +212,8 @@ pub(super) async fn start(
             id: settings.node.id,
             cluster_id: startup.metadata_dir().meta.cluster_id.clone(),
             settings: settings.clone(),
-            authorizer: settings.authorizer().map(Authorizer::new),
-            auto_creation: AutoCreation::new(settings.auto_creation()),
+            authorizer: settings.authorizer.clone().map(Authorizer::new),
+            auto_creation: AutoCreation::new(settings.auto_creation.clone()),
             stores: StoreValidator::new(&security),
             tokens: security.tokens,
             published: published.subscribe(),
@@ -243,7 +245,7 @@ pub(super) async fn start(
         observer_exit,
         observer: Some(observer),
         config_error,
-        locked_dirs: startup.locked_dirs,
+        _locked_dirs: startup.locked_dirs,
     })
 }
 
@@ -257,7 +259,7 @@ async fn serve_http(
     if settings.node.is_controller() {
         return Ok(None);
     }
-    let bound = HttpEndpoint::bind(settings.http_listener(), &settings.connections).await?;
+    let bound = HttpEndpoint::bind(settings.http_listener.clone(), &settings.connections).await?;
     Ok(bound.map(|bound| {
         let address = bound.address();
         let endpoint = HttpEndpoint::new(None, listener_registry.clone(), Some(signals.clone()));
@@ -375,7 +377,7 @@ impl Startup {
     ) -> Result<MetadataSource, StartError> {
         let settings = &self.settings;
         let (store, mut start) = open_store(self.metadata_dir(), settings.metadata_log.options)?;
-        apply_local_configs(dynamic_configs, &store, self.metadata_dir())?;
+        apply_local_configs(dynamic_configs, &store)?;
         let dir = self.metadata_dir();
         let raft = raft_settings(&settings.node, &dir.meta.cluster_id, dir.directory);
         start.static_voters = static_voters(&settings.node, &raft.listener);
@@ -419,7 +421,7 @@ impl Startup {
                 name: name.as_str().into(),
                 host: endpoint.host.as_str().into(),
                 port: endpoint.port,
-                security_protocol: listener.security_protocol_id(),
+                security_protocol: listener.security_protocol.id(),
                 ..RegisteredListener::default()
             };
         let features =

@@ -27,7 +27,7 @@ fn formatted(dir: &std::path::Path) -> BrokerSettings {
     };
     let (node, _) = NodeSettings::read(&file).unwrap();
     Plan::new(&node, &request).unwrap().carry_out(1).unwrap();
-    BrokerSettings::read(&file).unwrap().0
+    BrokerSettings::read_secured(&file).unwrap().0
 }
 
 /// Threads that wait for a slow disk may outlive a broker that is dropped.

@@ -53,8 +53,9 @@ pub(super) async fn check(review: &Review, metadata: Option<&Metadata>, report: 
     check_brokers(metadata, &connector, report).await;
     let settings = &review.settings;
     let timeout = settings
-        .stall_timeout()
-        .or(settings.unclean_recovery_timeout());
+        .failure_detection
+        .stall_timeout
+        .or(settings.failure_detection.unclean_recovery_timeout);
     if let Some(security) = review.security.as_ref().filter(|_| timeout.is_some()) {
         let client = security.broker_client.clone();
         let connector = BrokerConnector::new(&metadata.cluster_id, client, &connector);

@@ -73,9 +73,13 @@ fn connect_with(
         service: EchoLength,
         settings: Arc::new(ConnectionSettings {
             max_idle,
-            max: 1,
-            max_per_ip: 1,
-            max_per_ip_overrides: [].into(),
+            limits: crate::settings::ConnectionLimits {
+                max: 1,
+                max_per_ip: 1,
+                max_per_ip_overrides: [].into(),
+                max_rate: None,
+            },
+            max_request_memory: LIMIT,
             max_request_bytes: 2 * LIMIT,
             listen_backlog: 1,
         }),

@@ -6,7 +6,7 @@ const BROKER: &str = "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://loc
      log.dirs=/a,/b\n";
 
 fn read(text: &str) -> Result<(BrokerSettings, Vec<Warning>), ConfigError> {
-    BrokerSettings::read(
+    BrokerSettings::read_secured(
         &Properties::parse("server.properties", text)
             .expect("the test's server.properties should parse"),
     )
@@ -135,7 +135,7 @@ fn topic_auto_creation_sends_num_partitions_and_replication_factor_only_if_confi
     ] {
         let (settings, _) =
             read(&format!("{BROKER}{text}")).expect("the broker config should be valid");
-        let topic = settings.auto_creation().definition("orders").unwrap();
+        let topic = settings.auto_creation.definition("orders").unwrap();
         assert_eq!((topic.num_partitions, topic.replication_factor), expected);
     }
 }
@@ -157,23 +157,17 @@ fn invalid_topic_defaults_in_the_broker_config_are_rejected() {
 }
 
 #[test]
-fn broker_config_is_rejected_if_an_ssl_connection_would_fall_back_to_plaintext() {
-    for (settings, problem) in [
-        (
-            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
-            "CONTROLLER is SSL",
-        ),
-        (
-            "inter.broker.listener.name=PLAINTEXT\nsecurity.inter.broker.protocol=SSL",
-            "conflicts with inter.broker.listener.name",
-        ),
-    ] {
-        let error = read(&format!("{BROKER}{settings}\n"))
-            .unwrap_err()
-            .to_string();
-        assert!(
-            error.contains(problem),
-            "the error must name the security protocol problem: {error}"
-        );
-    }
+fn broker_connection_never_falls_back_from_ssl_to_plaintext() {
+    let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL";
+    let (settings, _) = read(&format!("{BROKER}{map}\n")).unwrap();
+    assert_eq!(settings.security.to_controllers.protocol(), "SSL");
+
+    let conflict = "inter.broker.listener.name=PLAINTEXT\nsecurity.inter.broker.protocol=SSL";
+    let error = read(&format!("{BROKER}{conflict}\n"))
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("conflicts with inter.broker.listener.name"),
+        "the error must name the security protocol problem: {error}"
+    );
 }

@@ -2,7 +2,7 @@ use klamm_config::Properties;
 use klamm_metadata::config_keys::{ConfigType, broker_keys, node_keys};
 
 use super::*;
-use crate::settings::{ConnectionSettings, ServerSettings, max_request_memory};
+use crate::settings::ServerSettings;
 
 const BROKER: &str = "process.roles=broker\nlisteners=PLAINTEXT://h:1";
 const CONTROLLER: &str = "process.roles=controller\nlisteners=CONTROLLER://h:2";
@@ -30,31 +30,19 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
         "node.id=1\ncontroller.listener.names=CONTROLLER\n\
          controller.quorum.bootstrap.servers=h:2\n{role}\n{lines}\n"
     );
-    let (settings, warnings) = ServerSettings::read(&Properties::parse("file", &text)?)?;
+    let (settings, warnings) = ServerSettings::parse(&Properties::parse("file", &text)?)?;
     let (mut controller, mut broker) = match settings {
         ServerSettings::Controller(controller) => (Some(controller), None),
         ServerSettings::Broker(broker) => (None, Some(broker)),
         ServerSettings::Combined { controller, broker } => (Some(controller), Some(broker)),
     };
-    let auto_creation = broker.as_ref().map(|broker| broker.auto_creation());
     let logs = broker
         .as_ref()
         .map(|it| crate::settings::logs::LogSettings::new(&it.replicas.properties));
-    let coordinators = broker.as_ref().map(|broker| broker.coordinators());
-    let groups = broker.as_ref().map(|broker| broker.groups());
-    let auto_join = controller.as_ref().map(|it| it.auto_join());
-    let quota_window = controller.as_ref().map(|it| it.mutation_quota_window());
-    let mut connections = String::new();
-    let describe = |settings: &ConnectionSettings, properties: &_| {
-        let limits = ConnectionLimits::new(settings, properties);
-        format!("{limits:?} {}", max_request_memory(properties))
-    };
     if let Some(controller) = &mut controller {
-        connections = describe(&controller.connections, &controller.controller.properties);
         controller.controller.properties.clear();
     }
     if let Some(broker) = &mut broker {
-        connections = describe(&broker.connections, &broker.configs.properties);
         // Brokers use the rest only to validate and describe configs.
         broker.configs = klamm_controller::ControllerConfig::new(broker.node.id);
         broker.replicas.properties.clear();
@@ -64,10 +52,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     }
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
     Ok((
-        format!(
-            "{controller:?} {broker:?} {secret:?} {connections} {logs:?} {auto_creation:?} \
-             {coordinators:?} {groups:?} {auto_join:?} {quota_window:?}"
-        ),
+        format!("{controller:?} {broker:?} {secret:?} {logs:?}"),
         warnings,
     ))
 }

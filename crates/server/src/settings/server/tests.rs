@@ -14,7 +14,7 @@ log.dirs=/a,/b
 ";
 
 fn read(text: &str) -> Result<(ServerSettings, Vec<Warning>), ConfigError> {
-    ServerSettings::read(
+    ServerSettings::read_secured(
         &Properties::parse("server.properties", text)
             .expect("the test's server.properties should parse"),
     )
@@ -120,15 +120,6 @@ fn combined_node_requires_separate_broker_and_controller_listeners() {
         &format!("{COMBINED}inter.broker.listener.name=CONTROLLER\n"),
         &expect![[r#"
             server.properties:7: inter.broker.listener.name=CONTROLLER: the inter-broker listener CONTROLLER is for controllers (controller.listener.names)
-        "#]],
-    );
-    says(
-        &format!(
-            "{COMBINED}listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL\n"
-        ),
-        &expect![[r#"
-            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: CONTROLLER is SSL; load these settings with read_secured
-            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: PLAINTEXT is SASL_PLAINTEXT; load these settings with read_secured
         "#]],
     );
 }

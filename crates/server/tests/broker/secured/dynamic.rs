@@ -23,8 +23,8 @@ const CONTROLLER: &str = "process.roles=controller
 
 impl Files {
     async fn try_start(&self, more: &str) -> Result<ServerNode, String> {
-        let (secured, _) = ServerSettings::read_secured(&self.node_properties(more)).unwrap();
-        let started = ServerNode::start_secured(secured).await;
+        let (settings, _) = ServerSettings::read_secured(&self.node_properties(more)).unwrap();
+        let started = ServerNode::start_secured(settings).await;
         let mut node = started.map_err(|error| error.to_string())?;
         if let Err(error) = node.ready().await {
             node.stop().await.unwrap();

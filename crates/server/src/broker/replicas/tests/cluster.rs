@@ -223,7 +223,7 @@ impl Cluster {
             self.properties
         );
         let properties = Properties::parse("server.properties", &text).unwrap();
-        let settings = BrokerSettings::read(&properties).unwrap().0;
+        let settings = BrokerSettings::read_secured(&properties).unwrap().0;
         let (controller_requests, asked) = mpsc::channel(16);
         let opening = ReplicasConfig {
             broker: BrokerId(id),
