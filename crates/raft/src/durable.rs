@@ -183,12 +183,6 @@ impl DurableRaft {
         self.raft.tick(now);
     }
 
-    /// Makes this node add itself to the voter set once it has caught up. See
-    /// [`Raft::enable_auto_join`].
-    pub fn enable_auto_join(&mut self) {
-        self.raft.enable_auto_join();
-    }
-
     /// Resigns if this node is the leader of `epoch`. See [`Raft::resign`].
     pub fn resign(&mut self, epoch: LeaderEpoch, now: Now) {
         self.raft.resign(epoch, now);

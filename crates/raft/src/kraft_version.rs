@@ -16,11 +16,6 @@ impl KRaftVersion {
     pub fn has_dynamic_voters(self) -> bool {
         self >= Self::DYNAMIC
     }
-
-    /// The format version of the `quorum-state` file at this `kraft.version`.
-    pub fn quorum_state_version(self) -> i16 {
-        i16::from(self.has_dynamic_voters())
-    }
 }
 
 impl fmt::Display for KRaftVersion {

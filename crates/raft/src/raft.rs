@@ -129,6 +129,7 @@ impl Raft {
         // A snapshot contains only committed records.
         let snapshot = log.latest_snapshot().map(|id| id.offset);
         let mut raft = Self {
+            is_joining: settings.auto_join,
             random: Random::new(settings.seed),
             settings,
             voters,
@@ -145,7 +146,6 @@ impl Raft {
             failed_leaders: 0,
             failed_epoch: None,
             flush_wait: None,
-            is_joining: false,
             avoided: None,
             outputs: VecDeque::new(),
             diagnostics: VecDeque::new(),

@@ -41,6 +41,11 @@ pub struct Settings {
     pub fetch_snapshot_max_bytes: u32,
     /// How long the leader may delay this node's Fetch when there is no data.
     pub fetch_max_wait: Duration,
+    /// `controller.quorum.auto.join.enable`: whether this node adds itself to a dynamic quorum once
+    /// it has caught up. It first removes a voter that has its node id but another directory id,
+    /// once that voter has stopped fetching for the fetch timeout. The node joins only once, so
+    /// that an operator can remove it again.
+    pub auto_join: bool,
     /// The seed for timeout jitter. It must differ between nodes.
     pub seed: u64,
 }
@@ -64,6 +69,7 @@ impl Settings {
             fetch_max_bytes: 1 << 20,
             fetch_snapshot_max_bytes: 1 << 20,
             fetch_max_wait: Duration::from_millis(500),
+            auto_join: false,
             seed: 0,
         }
     }

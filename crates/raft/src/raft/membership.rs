@@ -17,14 +17,6 @@ use crate::time::Now;
 use crate::{Endpoint, METADATA_TOPIC, ReplicaKey, Request};
 
 impl Raft {
-    /// Makes this node add itself to a dynamic quorum once it has caught up
-    /// (`controller.quorum.auto.join.enable`). It first removes a voter that has its node id but
-    /// another directory id, once that voter has stopped fetching for the fetch timeout. The node
-    /// joins only once, so that an operator can remove it again.
-    pub fn enable_auto_join(&mut self) {
-        self.is_joining = true;
-    }
-
     pub(super) fn finish_joining(&mut self) {
         if self.is_joining
             && self.is_voter()

@@ -126,6 +126,7 @@ impl ControllerNode {
         let http =
             HttpEndpoint::bind(settings.http_listener.clone(), &settings.connections).await?;
         let endpoints = endpoints(listeners, &bound);
+        raft.auto_join = settings.auto_join;
         raft.endpoints = endpoints.iter().cloned().collect();
         let clock = Clock::start();
         let (disk_events, disk) = mpsc::unbounded_channel();
@@ -141,10 +142,7 @@ impl ControllerNode {
         let (sharing, shared) = broker.as_ref().map(|_| shares()).unzip();
         let durability = Durability::Flushed;
         let quorum = Quorum::start(raft, start, store, durability, disk_events, now.into());
-        let mut quorum = quorum.map_err(StartError::Thread)?;
-        if settings.auto_join {
-            quorum.raft.enable_auto_join();
-        }
+        let quorum = quorum.map_err(StartError::Thread)?;
 
         let node = Arc::new(NodeInfo {
             authorizer: settings.authorizer.clone().map(Authorizer::new),

@@ -70,13 +70,11 @@ impl Node {
         self.generation += 1;
         self.next_tick = None;
         let settings = Settings {
+            auto_join: self.lost_disk.is_some(),
             seed: self.settings.seed.wrapping_add(self.generation),
             ..self.settings.clone()
         };
-        let mut raft = Raft::new(settings, self.disk.start(), now);
-        if self.lost_disk.is_some() {
-            raft.enable_auto_join();
-        }
+        let raft = Raft::new(settings, self.disk.start(), now);
         self.raft = Some(Box::new(DurableRaft::new(raft)));
     }
 

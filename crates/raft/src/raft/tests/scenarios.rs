@@ -225,14 +225,19 @@ fn remove_raft_voter_for_the_leader_completes_even_if_the_leader_resigns_before_
     wait_for_voters(&mut network, [voter(3 - leader)]);
 }
 
+fn joining(settings: Settings) -> Settings {
+    Settings {
+        auto_join: true,
+        ..settings
+    }
+}
+
 /// KAFKA-19078, and KAFKA-19850 for the removal.
 #[test]
 fn auto_join_does_not_add_a_removed_voter_again() {
     let mut network = Network::dynamic(1);
     for id in [2, 3] {
-        network
-            .start(id, settings(id), Start::default())
-            .enable_auto_join();
+        network.start(id, joining(settings(id)), Start::default());
     }
     wait_for_voters(&mut network, [1, 2, 3].map(voter));
     network.run(100);
@@ -251,9 +256,7 @@ fn auto_join_replaces_a_voter_with_the_same_node_id_only_after_that_voter_stops(
             ..settings(5)
         };
         let key = duplicate.replica();
-        network
-            .start(5, duplicate, Start::default())
-            .enable_auto_join();
+        network.start(5, joining(duplicate), Start::default());
         network.run(10_000);
         // A new leader has no record of earlier fetches.
         let (leader, now) = (network.leader().unwrap(), network.now);
@@ -279,9 +282,7 @@ fn voter_with_a_replaced_disk_cannot_vote_until_its_directory_id_is_updated() {
     let mut emptied = settings(1);
     emptied.directory = directory(11);
     let key = emptied.replica();
-    network
-        .start(1, emptied, Start::default())
-        .enable_auto_join();
+    network.start(1, joining(emptied), Start::default());
     network.run(10_000);
     assert_eq!(network.leader(), None);
     assert!(
