@@ -55,6 +55,4 @@ pub use state::{
     CleanShutdown, CleanerCheckpoint, DirLock, LockError, MetaProperties, OffsetCheckpoint,
     PartitionMetadata, PartitionOffset, QuorumState, Vote,
 };
-#[allow(deprecated, reason = "the item is released")]
-pub use storage::NoFsync;
 pub use storage::{Dir, File, Fsync, OpenMode, OsDir};

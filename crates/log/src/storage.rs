@@ -6,12 +6,9 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-mod compat;
 mod descriptors;
 mod os;
 
-#[allow(deprecated, reason = "the item is released")]
-pub use compat::NoFsync;
 pub(crate) use descriptors::with_descriptor;
 pub use os::{Fsync, OsDir};
 

@@ -11,7 +11,7 @@ use klamm_protocol::data::metadata::{
 };
 use klamm_protocol::{BrokerId, Uuid, VersionRange};
 
-use crate::{ApplyError, BrokerEpoch, Feature, MetadataVersion, Record, directory};
+use crate::{ApplyError, BrokerEpoch, MetadataVersion, Record, directory};
 
 /// A node's advertised listener endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,16 +73,6 @@ impl Broker {
     pub fn takes_replicas(&self) -> bool {
         let cordoned = self.cordoned_log_dirs.as_deref().unwrap_or_default();
         self.log_dirs.is_empty() || self.log_dirs.iter().any(|id| !cordoned.contains(id))
-    }
-
-    /// Whether the broker has group and transaction coordinators. Only early klamm releases lack
-    /// them.
-    ///
-    /// Those releases list the ELR feature in their registration, but not `group.version`. Apache
-    /// Kafka never does that: it lists both features since 4.0, and neither before.
-    pub fn has_coordinators(&self) -> bool {
-        let names = |feature: Feature| self.features.contains_key(feature.name);
-        names(Feature::GROUP_VERSION) || !names(Feature::ELIGIBLE_LEADER_REPLICAS_VERSION)
     }
 
     fn from_record(record: &RegisterBrokerRecord) -> Self {

@@ -113,11 +113,6 @@ pub fn encode<M: Message>(message: &M, version: i16) -> Result<Bytes, EncodeErro
     Segments::write_joined(|writer| write_checked(message, version, writer))
 }
 
-/// Encodes a message into segments: long byte arrays and records are shared, not copied.
-pub fn encode_segments<M: Message>(message: &M, version: i16) -> Result<Segments, EncodeError> {
-    Segments::write(|writer| write_checked(message, version, writer))
-}
-
 /// Writes a message, or records an error if the version is unsupported.
 pub fn write_checked<'w, 'm, M: Message>(
     message: &'m M,

@@ -270,14 +270,10 @@ impl Replica {
 
     /// Reports that the caller has written the fetched batches to the log. No other mutating method
     /// may be called between [`Replica::fetched`] and this one.
-    pub fn replicated(&mut self, replication: Replication) -> Result<(), FetchedError> {
-        self.apply_replicated(&replication, &mut Vec::new())
-    }
-
-    /// Like [`Replica::replicated`], but also collects the aborted transactions of these batches in
-    /// `aborted`. If a transaction marker cannot be decoded, the other batches are still applied
-    /// and an error is returned.
-    pub fn apply_replicated(
+    ///
+    /// Collects the aborted transactions of these batches in `aborted`. If a transaction marker
+    /// cannot be decoded, the other batches are still applied and an error is returned.
+    pub fn replicated(
         &mut self,
         replication: &Replication,
         aborted: &mut Vec<AbortedTxn>,

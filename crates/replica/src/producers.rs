@@ -90,11 +90,7 @@ impl Producers {
     }
 
     /// Applies a batch during recovery or replication. The leader has already validated it.
-    pub fn replay(&mut self, batch: &RecordBatch) -> Result<(), RecordsError> {
-        self.apply(batch).map(drop)
-    }
-
-    /// Like [`Producers::replay`], and returns the transaction that the batch aborts, if any.
+    /// Returns the transaction that the batch aborts, if any.
     pub fn apply(&mut self, batch: &RecordBatch) -> Result<Option<AbortedTxn>, RecordsError> {
         let header = batch.header();
         if !header.attributes.is_control() {

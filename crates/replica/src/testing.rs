@@ -63,7 +63,7 @@ impl MemoryLog {
     fn producers(&self) -> Producers {
         let mut producers = Producers::new(Offset(0));
         for batch in &self.batches {
-            let replayed = producers.replay(batch);
+            let replayed = producers.apply(batch);
             replayed.expect("the log has no transaction markers");
         }
         producers
@@ -172,7 +172,7 @@ impl MemoryLog {
                 other => return Err(FetchedError::Format(other.magic())),
             }
         }
-        replica.replicated(replication)
+        replica.replicated(&replication, &mut Vec::new())
     }
 
     fn push(&mut self, batch: RecordBatch) {

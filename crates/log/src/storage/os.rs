@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use super::{Dir, File, OpenMode, compat, with_descriptor};
+use super::{Dir, File, OpenMode, with_descriptor};
 
 /// Whether [`Dir::sync`] and [`File::sync`] wait for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,12 +19,6 @@ pub enum Fsync {
     Enabled,
     /// Data survives only a crash of the process. This is for tests.
     Disabled,
-}
-
-impl Fsync {
-    fn applies_to(self, path: &Path) -> bool {
-        self == Self::Enabled && !compat::is_fsync_disabled(path)
-    }
 }
 
 /// A directory in the real file system.
@@ -65,13 +59,13 @@ impl OsDir {
     }
 
     fn file(&self, file: fs::File) -> Arc<dyn File> {
-        let needs_fsync = self.fsync.applies_to(&self.path);
+        let needs_fsync = self.fsync == Fsync::Enabled;
         Arc::new(OsFile { file, needs_fsync })
     }
 }
 
 fn sync_dir(path: &Path, fsync: Fsync) -> io::Result<()> {
-    if !fsync.applies_to(path) {
+    if fsync == Fsync::Disabled {
         return Ok(());
     }
     let path = if path.as_os_str().is_empty() {
@@ -230,18 +224,6 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let root = temporary.path().join("data");
         assert_eq!(calls_fsync(&root, Fsync::Disabled), [false; 2]);
-        assert_eq!(calls_fsync(&root, Fsync::Enabled), [true; 2]);
-    }
-
-    #[test]
-    #[allow(deprecated, reason = "the item is released")]
-    fn no_fsync_guard_disables_fsync_only_under_its_directory_and_until_dropped() {
-        let temporary = tempfile::tempdir().unwrap();
-        let [root, sibling] = ["data", "data-2"].map(|name| temporary.path().join(name));
-        let disabled = compat::NoFsync::below(&root);
-        assert_eq!(calls_fsync(&root, Fsync::Enabled), [false; 2]);
-        assert_eq!(calls_fsync(&sibling, Fsync::Enabled), [true; 2]);
-        drop(disabled);
         assert_eq!(calls_fsync(&root, Fsync::Enabled), [true; 2]);
     }
 }

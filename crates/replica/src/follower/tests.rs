@@ -69,7 +69,7 @@ fn follower_appends_fetched_batches_only_up_to_the_current_leader_epoch() {
     let Ok(Fetched::Append(replication)) = fetched else {
         panic!("expected the fetched records to be appended, got {fetched:?}");
     };
-    replica.replicated(replication).unwrap();
+    replica.replicated(&replication, &mut Vec::new()).unwrap();
     let (high, start) = (
         Output::HighWatermark(Offset(11)),
         Output::DeleteBefore(Offset(1)),

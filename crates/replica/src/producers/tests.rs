@@ -44,7 +44,7 @@ fn marker(base: i64, epoch: i16, coordinator_epoch: i32) -> RecordBatch {
 fn producers(batches: &[RecordBatch]) -> Producers {
     let mut producers = Producers::default();
     for batch in batches {
-        producers.replay(batch).unwrap();
+        producers.apply(batch).unwrap();
     }
     producers
 }
@@ -114,7 +114,7 @@ fn transaction_holds_back_the_last_stable_offset_until_its_marker_is_replicated(
         check(&known, 0, 3),
         Err(ProduceError::InvalidTransactionState(ID))
     );
-    known.replay(&marker(3, 0, 5)).unwrap();
+    known.apply(&marker(3, 0, 5)).unwrap();
     known.high_watermark(Offset(3));
     assert_eq!(known.first_unstable(), Some(Offset(1)));
     known.high_watermark(Offset(4));

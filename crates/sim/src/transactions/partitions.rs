@@ -39,9 +39,7 @@ impl DataPartition {
     pub(super) fn load(batches: Vec<RecordBatch>, leader_epoch: i32) -> Self {
         let mut producers = Producers::new(Offset(0));
         for batch in &batches {
-            producers
-                .replay(batch)
-                .expect("a leader appended the batch");
+            producers.apply(batch).expect("a leader appended the batch");
         }
         let end = producers.end();
         let log = LogState::new(Offset(0), end, end, LeaderEpochs::default());

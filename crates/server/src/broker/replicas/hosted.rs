@@ -381,12 +381,12 @@ impl State {
             let batches = replication.batches().iter();
             for batch in batches.take_while(|batch| batch.header().base_offset < base) {
                 // An unreadable marker is logged below.
-                let _ = producers.replay(batch);
+                let _ = producers.apply(batch);
             }
             producers
         });
         let mut aborted = Vec::new();
-        if let Err(error) = self.replica.apply_replicated(&replication, &mut aborted) {
+        if let Err(error) = self.replica.replicated(&replication, &mut aborted) {
             // The records were appended, but the producer state does not reflect them.
             tracing::warn!(%error, "failed to update producer state from fetched records");
         }
