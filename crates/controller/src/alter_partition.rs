@@ -13,7 +13,7 @@ use klamm_protocol::messages::alter_partition::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex};
 
-use crate::{Decision, View, WantedChange, Why};
+use crate::{Decision, Reason, View, WantedChange};
 
 #[cfg(test)]
 mod tests;
@@ -115,8 +115,8 @@ impl AlterPartition<'_> {
         let after = partition.changed_by(&change.record);
         let after = after.map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let why = match partition.is_reassigning() && !after.is_reassigning() {
-            true => Why::Reassignment,
-            false => Why::IsrChanged,
+            true => Reason::Reassignment,
+            false => Reason::IsrChanged,
         };
         decision.change(place, partition, change, why);
         changed.insert(place);

@@ -12,7 +12,7 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, Uuid};
 
-use crate::{Decision, ElectionKind, View, WantedChange, Why};
+use crate::{Decision, ElectionKind, Reason, View, WantedChange};
 
 #[cfg(test)]
 mod tests;
@@ -109,7 +109,7 @@ fn assign<R>(
         |broker| view.default_dir(broker),
     );
     if let Some(change) = change {
-        decision.change(place, partition, change, Why::DirectoryAssigned);
+        decision.change(place, partition, change, Reason::DirectoryAssigned);
     }
     Ok(())
 }

@@ -28,27 +28,10 @@ pub struct CreatePartitions<'a> {
 impl CreatePartitions<'_> {
     /// Adds the requested partitions. Each topic is validated independently, and the records for
     /// all valid topics are applied atomically.
+    ///
+    /// Each valid topic's new partitions are charged to `quota`. `random` receives the topic's name,
+    /// so that a topic's placement can be independent of the others in the request.
     pub fn decide(
-        &self,
-        view: &View<'_>,
-        random: impl FnMut(usize) -> usize,
-    ) -> Decision<CreatePartitionsResponse> {
-        self.decide_with_quota(view, &mut MutationQuota::default(), random)
-    }
-
-    /// Like [`Self::decide`], but charges each valid topic's new partitions to `quota`.
-    pub fn decide_with_quota(
-        &self,
-        view: &View<'_>,
-        quota: &mut MutationQuota,
-        mut random: impl FnMut(usize) -> usize,
-    ) -> Decision<CreatePartitionsResponse> {
-        self.decide_per_topic(view, quota, |_, len| random(len))
-    }
-
-    /// Like [`Self::decide_with_quota`], but `random` also receives the topic's name, so that a
-    /// topic's placement can be independent of the others in the request.
-    pub fn decide_per_topic(
         &self,
         view: &View<'_>,
         quota: &mut MutationQuota,

@@ -39,29 +39,10 @@ pub struct CreateTopics<'a> {
 impl CreateTopics<'_> {
     /// Validates each topic independently. The resulting records are applied atomically. `ids`
     /// generates topic ids, and `random` drives replica placement.
+    ///
+    /// Each valid topic's partitions are charged to `quota`. `random` receives the topic's name, so
+    /// that a topic's placement can be independent of the others in the request.
     pub fn decide(
-        &self,
-        view: &View<'_>,
-        ids: impl FnMut() -> Uuid,
-        random: impl FnMut(usize) -> usize,
-    ) -> Decision<CreateTopicsResponse> {
-        self.decide_with_quota(view, &mut MutationQuota::default(), ids, random)
-    }
-
-    /// Like [`Self::decide`], but charges each valid topic's partitions to `quota`.
-    pub fn decide_with_quota(
-        &self,
-        view: &View<'_>,
-        quota: &mut MutationQuota,
-        ids: impl FnMut() -> Uuid,
-        mut random: impl FnMut(usize) -> usize,
-    ) -> Decision<CreateTopicsResponse> {
-        self.decide_per_topic(view, quota, ids, |_, len| random(len))
-    }
-
-    /// Like [`Self::decide_with_quota`], but `random` also receives the topic's name, so that a
-    /// topic's placement can be independent of the others in the request.
-    pub fn decide_per_topic(
         &self,
         view: &View<'_>,
         quota: &mut MutationQuota,

@@ -34,12 +34,12 @@ pub struct LeaderChange {
     /// The rule by which the leader was selected.
     pub how: How,
     /// The event that triggered this change.
-    pub why: Why,
+    pub why: Reason,
 }
 
 /// The reason for a leader change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Why {
+pub enum Reason {
     /// A client requested a preferred leader election.
     PreferredRequested,
     /// A client requested an unclean election.
@@ -74,11 +74,13 @@ pub enum Why {
     IsrChanged,
     /// A reassignment was started, completed or cancelled.
     Reassignment,
+    /// A broker was fenced because it sent heartbeats but did not replicate.
+    BrokerHung,
 }
 
-impl Why {
+impl Reason {
     /// All leader change reasons.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::PreferredRequested,
         Self::UncleanRequested,
         Self::SessionTimedOut,
@@ -96,6 +98,7 @@ impl Why {
         Self::UncleanAllowed,
         Self::IsrChanged,
         Self::Reassignment,
+        Self::BrokerHung,
     ];
 
     /// A short name for logs and metrics.
@@ -118,33 +121,6 @@ impl Why {
             Self::UncleanAllowed => "unclean-allowed",
             Self::IsrChanged => "isr-changed",
             Self::Reassignment => "reassignment",
-        }
-    }
-}
-
-/// The reason for a leader change, including those that [`Why`] cannot express.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Reason {
-    /// A request, a timeout or a periodic task.
-    Event(Why),
-    /// A broker was fenced because it sent heartbeats but did not replicate.
-    BrokerHung,
-}
-
-impl Reason {
-    /// All leader change reasons.
-    pub fn all() -> impl Iterator<Item = Self> {
-        Why::ALL
-            .map(Self::Event)
-            .into_iter()
-            .chain([Self::BrokerHung])
-    }
-
-    /// A short name for logs and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Event(why) => why.name(),
             Self::BrokerHung => "broker-hung",
         }
     }
@@ -178,7 +154,7 @@ impl<R> Decision<R> {
     }
 
     /// Adds a partition change to the decision.
-    pub(crate) fn change(&mut self, place: Place, old: &Partition, change: Change, why: Why) {
+    pub(crate) fn change(&mut self, place: Place, old: &Partition, change: Change, why: Reason) {
         debug_assert!(
             preserves_invariants(old, &change.record),
             "{change:?} violates an invariant of {old:?}"

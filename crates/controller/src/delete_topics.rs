@@ -49,12 +49,8 @@ impl<'a> Named<'a> {
 impl DeleteTopics<'_> {
     /// Deletes the requested topics in one atomic write. Each topic is validated independently.
     /// Error results do not reveal the names of topics that the client may not describe.
-    pub fn decide(&self, view: &View<'_>) -> Decision<DeleteTopicsResponse> {
-        self.decide_with_quota(view, &mut MutationQuota::default())
-    }
-
-    /// Like [`Self::decide`], but charges each deleted topic's partitions to `quota`.
-    pub fn decide_with_quota(
+    /// Each deleted topic's partitions are charged to `quota`.
+    pub fn decide(
         &self,
         view: &View<'_>,
         quota: &mut MutationQuota,

@@ -10,7 +10,7 @@ use klamm_protocol::messages::elect_leaders::{
 use klamm_protocol::{ErrorCode, PartitionIndex};
 
 use crate::create_topics::MAX_NAME_LEN;
-use crate::{ChangeRules, Decision, ElectionKind, Now, View, WantedChange, Why};
+use crate::{ChangeRules, Decision, ElectionKind, Now, Reason, View, WantedChange};
 
 #[cfg(test)]
 mod tests;
@@ -176,14 +176,14 @@ struct TopicElection<'a> {
     topic: &'a Topic,
     wanted: Wanted,
     rules: ChangeRules,
-    why: Why,
+    why: Reason,
 }
 
 impl<'a> TopicElection<'a> {
     fn new(view: &'a View<'a>, topic: &'a Topic, wanted: Wanted) -> Self {
         let (kind, why) = match wanted {
-            Wanted::Preferred => (ElectionKind::Preferred, Why::PreferredRequested),
-            Wanted::Unclean => (ElectionKind::Unclean, Why::UncleanRequested),
+            Wanted::Preferred => (ElectionKind::Preferred, Reason::PreferredRequested),
+            Wanted::Unclean => (ElectionKind::Unclean, Reason::UncleanRequested),
         };
         Self {
             rules: view.rules(topic, kind),

@@ -10,7 +10,7 @@ use klamm_metadata::{Broker, Partition, Place, Replicas};
 use klamm_protocol::data::metadata::{BrokerRegistrationChangeRecord, UnregisterBrokerRecord};
 use klamm_protocol::{BrokerId, ErrorCode};
 
-use crate::{Decision, ElectionKind, View, WantedChange, Why};
+use crate::{Decision, ElectionKind, Reason, View, WantedChange};
 
 #[cfg(test)]
 mod tests;
@@ -32,9 +32,9 @@ enum Event {
 /// Fences a broker, moving its leaderships and removing it from ISRs. Does nothing if it is already
 /// fenced.
 ///
-/// With [`Why::ConnectionLost`] the broker may still be alive, so only clean elections run.
-/// [`elect_leaderless`] runs the deferred unclean elections once the broker's session expires.
-pub fn fence(view: &View<'_>, broker: &Broker, why: Why) -> Decision<()> {
+/// With [`Reason::ConnectionLost`] or [`Reason::BrokerHung`] the broker may still be alive, so only
+/// clean elections run. The deferred unclean elections run once the broker's session expires.
+pub fn fence(view: &View<'_>, broker: &Broker, why: Reason) -> Decision<()> {
     let mut decision = Decision::answer(());
     if !broker.fenced {
         decision.leave(view, broker.id, why);
@@ -49,19 +49,20 @@ pub(crate) fn unfence<R>(view: &View<'_>, broker: &Broker, decision: &mut Decisi
     if view.retries_elections() {
         let places = view.image().topics().leaderless();
         let view = view.with_unfencing(broker.id);
-        decision.move_leaders(&view, Event::Unfenced(broker.id), Why::Unfenced, places);
+        decision.move_leaders(&view, Event::Unfenced(broker.id), Reason::Unfenced, places);
     }
 }
 
-/// Elects leaders for leaderless partitions, subject to each topic's unclean election setting.
-pub fn elect_leaderless(view: &View<'_>, why: Why) -> Decision<()> {
+/// Retries the elections of all leaderless partitions.
+#[cfg(test)]
+pub(crate) fn elect_leaderless(view: &View<'_>, why: Reason) -> Decision<()> {
     retry_elections(view, why, view.image().topics().leaderless())
 }
 
-/// Like [`elect_leaderless`], for some of the leaderless partitions.
+/// Elects leaders for these leaderless partitions, subject to each topic's unclean election setting.
 pub(crate) fn retry_elections<'a>(
     view: &View<'_>,
-    why: Why,
+    why: Reason,
     places: impl Iterator<Item = (Place, &'a Partition)>,
 ) -> Decision<()> {
     let mut decision = Decision::answer(());
@@ -76,9 +77,9 @@ pub fn unregister(view: &View<'_>, id: BrokerId) -> Result<Decision<()>, ErrorCo
     let broker = view.image().cluster().broker(id);
     let broker = broker.ok_or(ErrorCode::BROKER_ID_NOT_REGISTERED)?;
     let mut decision = Decision::answer(());
-    decision.leave(view, id, Why::Unregistered);
+    decision.leave(view, id, Reason::Unregistered);
     let eligible = view.image().topics().with_in_elr(id);
-    decision.move_leaders(view, Event::Removed(id), Why::Unregistered, eligible);
+    decision.move_leaders(view, Event::Removed(id), Reason::Unregistered, eligible);
     decision.records.push(
         UnregisterBrokerRecord {
             broker_id: id.0,
@@ -92,7 +93,7 @@ pub fn unregister(view: &View<'_>, id: BrokerId) -> Result<Decision<()>, ErrorCo
 
 impl<R> Decision<R> {
     /// Removes the broker from every ISR and moves its leaderships.
-    pub(crate) fn leave(&mut self, view: &View<'_>, id: BrokerId, why: Why) {
+    pub(crate) fn leave(&mut self, view: &View<'_>, id: BrokerId, why: Reason) {
         let places = view.image().topics().with_in_isr(id);
         self.move_leaders(view, Event::Removed(id), why, places);
     }
@@ -101,7 +102,7 @@ impl<R> Decision<R> {
     pub(crate) fn shut_down(&mut self, view: &View<'_>, id: BrokerId, retained: &BTreeSet<Place>) {
         let places = view.image().topics().with_in_isr(id);
         let places = places.filter(|(place, _)| !retained.contains(place));
-        self.move_leaders(view, Event::Removed(id), Why::ControlledShutdown, places);
+        self.move_leaders(view, Event::Removed(id), Reason::ControlledShutdown, places);
     }
 
     /// Removes the broker from every ISR and ELR, because it may have lost committed records.
@@ -111,7 +112,7 @@ impl<R> Decision<R> {
         self.move_leaders(
             view,
             Event::UncleanShutdown(id),
-            Why::UncleanShutdown,
+            Reason::UncleanShutdown,
             places,
         );
     }
@@ -125,21 +126,21 @@ impl<R> Decision<R> {
     ) {
         let places = view.image().topics().of_broker(id);
         let places = places.filter(|(_, p)| p.directory(id).is_some_and(&is_failed));
-        self.move_leaders(view, Event::Removed(id), Why::DirectoryFailed, places);
+        self.move_leaders(view, Event::Removed(id), Reason::DirectoryFailed, places);
     }
 
     fn move_leaders<'a>(
         &mut self,
         view: &View<'_>,
         event: Event,
-        why: Why,
+        why: Reason,
         places: impl Iterator<Item = (Place, &'a Partition)>,
     ) {
         for (place, partition) in places {
             let topic = view.image().topics().by_id(place.topic);
             let topic = topic.expect("indexed partitions belong to known topics");
             let election = match why {
-                Why::ConnectionLost => ElectionKind::CleanOnly,
+                Reason::ConnectionLost | Reason::BrokerHung => ElectionKind::CleanOnly,
                 _ => view.automatic(topic, partition),
             };
             let wanted = WantedChange::new(place, partition, view.rules(topic, election));

@@ -19,7 +19,7 @@ use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerH
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
 
 use crate::failover::unfence;
-use crate::{Decision, Sessions, View, Why, fence};
+use crate::{Decision, Reason, Sessions, View, fence};
 
 #[cfg(test)]
 mod tests;
@@ -85,8 +85,8 @@ pub(crate) fn heartbeat_retaining(
     said.handing_over = next == Next::ControlledShutdown;
     match next {
         Next::Unfenced if broker.fenced => unfence(view, broker, &mut decision),
-        Next::Fenced => decision.absorb(fence(view, broker, Why::FenceRequested)),
-        Next::Stopped => decision.absorb(fence(view, broker, Why::Stopped)),
+        Next::Fenced => decision.absorb(fence(view, broker, Reason::FenceRequested)),
+        Next::Stopped => decision.absorb(fence(view, broker, Reason::Stopped)),
         Next::ControlledShutdown => {
             // A previous controller may have written only part of the shutdown's records. Move the
             // remaining leaderships, but only by clean elections.

@@ -75,7 +75,7 @@ pub use controller_registration::register_controller;
 pub use create_acls::CreateAcls;
 pub use create_partitions::CreatePartitions;
 pub use create_topics::{CreateTopics, is_topic_name};
-pub use decision::{Decision, LeaderChange, Reason, Why};
+pub use decision::{Decision, LeaderChange, Reason};
 pub use delegation_tokens::{
     CreateDelegationToken, DelegationTokenConfig, DescribeDelegationToken, TokenRequester,
     expire_delegation_token, remove_expired_tokens, renew_delegation_token,
@@ -88,7 +88,7 @@ pub use describe_configs::DescribeConfigs;
 pub use describe_user_scram_credentials::describe_user_scram_credentials;
 pub use elect_leaders::ElectLeaders;
 pub use elections::{Candidates, Election, ElectionKind, How};
-pub use failover::{elect_leaderless, fence, unregister};
+pub use failover::{fence, unregister};
 pub use heartbeat::{HeartbeatReply, heartbeat};
 pub use incremental_alter_configs::IncrementalAlterConfigs;
 pub use lost::Lost;

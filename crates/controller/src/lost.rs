@@ -51,9 +51,8 @@ impl Lost {
     }
 
     /// Stops tracking the brokers that were unfenced or unregistered, or whose sessions have
-    /// expired. Returns true if any broker was removed. The caller should then call
-    /// [`elect_leaderless`](crate::elect_leaderless) to run the unclean elections that were
-    /// deferred for those brokers.
+    /// expired. Returns true if any broker was removed. The caller should then run the unclean
+    /// elections that were deferred for those brokers.
     pub fn end_sessions(&mut self, cluster: &Cluster, now: Now) -> bool {
         let count = self.brokers.len();
         self.brokers

@@ -19,7 +19,7 @@ use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex};
 use crate::assignment::chosen;
 use crate::create_topics::MAX_NAME_LEN;
 use crate::refusal::Refusal;
-use crate::{Decision, ElectionKind, View, WantedChange, Why};
+use crate::{Decision, ElectionKind, Reason, View, WantedChange};
 
 #[cfg(test)]
 mod tests;
@@ -103,7 +103,7 @@ fn alter<R>(
         |broker| view.default_dir(broker),
     );
     if let Some(change) = change {
-        decision.change(place, partition, change, Why::Reassignment);
+        decision.change(place, partition, change, Reason::Reassignment);
     }
     Ok(())
 }

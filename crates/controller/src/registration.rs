@@ -11,7 +11,7 @@ use klamm_protocol::messages::broker_registration::{
 use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use thiserror::Error;
 
-use crate::{Decision, Now, Sessions, View, Why};
+use crate::{Decision, Now, Reason, Sessions, View};
 
 #[cfg(test)]
 mod tests;
@@ -141,7 +141,7 @@ impl Registration<'_> {
             let elr_enabled = view.image().features().elr_enabled();
             match elr_enabled && !self.stopped_cleanly(known) {
                 true => decision.leave_uncleanly(view, id),
-                false => decision.leave(view, id, Why::NewIncarnation),
+                false => decision.leave(view, id, Reason::NewIncarnation),
             }
         }
         let epoch = same_run.map_or(BrokerEpoch(self.next_offset.0), |known| known.epoch);

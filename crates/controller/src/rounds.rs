@@ -2,7 +2,7 @@
 
 use klamm_metadata::{Partition, Place};
 
-use crate::{Decision, ElectionKind, View, WantedChange, Why};
+use crate::{Decision, ElectionKind, Reason, View, WantedChange};
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,7 @@ pub fn rebalance(view: &View<'_>, max_elections: usize) -> Decision<bool> {
         view,
         places,
         ElectionKind::Preferred,
-        Why::Rebalance,
+        Reason::Rebalance,
         max_elections,
     )
 }
@@ -37,7 +37,7 @@ pub fn elect_uncleanly(view: &View<'_>, max_elections: usize) -> Decision<bool> 
         view,
         allowed,
         ElectionKind::Unclean,
-        Why::UncleanAllowed,
+        Reason::UncleanAllowed,
         max_elections,
     )
 }
@@ -46,7 +46,7 @@ pub(crate) fn elect<'a>(
     view: &View<'_>,
     places: impl Iterator<Item = (Place, &'a Partition)>,
     kind: ElectionKind,
-    why: Why,
+    why: Reason,
     max_elections: usize,
 ) -> Decision<bool> {
     let mut decision = Decision::answer(false);

@@ -8,8 +8,8 @@ use klamm_controller::runtime::testing::{Fault, registration};
 use klamm_controller::runtime::{Active, Config, ConnectionId, Pending, WriteError};
 use klamm_controller::{
     AlterPartition, CreatePartitions, CreateTopics, Decision, DeleteTopics, ElectLeaders,
-    IncrementalAlterConfigs, View, alter_partition_reassignments, assign_replicas_to_dirs,
-    list_partition_reassignments,
+    IncrementalAlterConfigs, MutationQuota, View, alter_partition_reassignments,
+    assign_replicas_to_dirs, list_partition_reassignments,
 };
 use klamm_metadata::{Image, MetadataVersion, Record};
 use klamm_protocol::data::metadata::{ConfigRecord, FeatureLevelRecord};
@@ -121,14 +121,22 @@ pub(crate) fn handle<T>(
             };
             let mut ids = rng.fork();
             let id = || Uuid::from_bytes((ids.u128(..) | 1 << 100).to_be_bytes());
-            write(handler.decide(&view, id, |n| rng.usize(..n)), active)
+            write(
+                handler.decide(&view, &mut MutationQuota::default(), id, |_, n| {
+                    rng.usize(..n)
+                }),
+                active,
+            )
         }
         Request::CreatePartitions(request) => {
             let handler = CreatePartitions {
                 request,
                 may_alter: allow,
             };
-            write(handler.decide(&view, |n| rng.usize(..n)), active)
+            write(
+                handler.decide(&view, &mut MutationQuota::default(), |_, n| rng.usize(..n)),
+                active,
+            )
         }
         Request::DeleteTopics(request) => {
             let handler = DeleteTopics {
@@ -136,7 +144,7 @@ pub(crate) fn handle<T>(
                 may_describe: allow,
                 may_delete: allow,
             };
-            write(handler.decide(&view), active)
+            write(handler.decide(&view, &mut MutationQuota::default()), active)
         }
         Request::Elect(request) => {
             let handler = ElectLeaders {

@@ -287,7 +287,7 @@ fn alter_partition_returns_new_leader_elected_if_completing_a_reassignment_moves
     );
     let decision = decide(&fixture, &request(&fixture, &[1, 2, 3, 4]));
     assert_eq!(only(&decision).error_code, ErrorCode::NEW_LEADER_ELECTED.0);
-    assert_eq!(decision.leader_changes[0].why, Why::Reassignment);
+    assert_eq!(decision.leader_changes[0].why, Reason::Reassignment);
     fixture.apply_decision(&decision);
     let partition = fixture.partition("t", 0);
     assert_eq!(partition.replicas().to_wire()[..], [4, 2, 3]);

@@ -78,7 +78,7 @@ fn replica_assigned_to_an_offline_log_directory_leaves_the_isr() {
     let requested = request(&[(OFFLINE, topic_id("t"), 0)]);
     let decision = assign_replicas_to_dirs(&fixture.view(), &requested);
     assert_eq!(decision.records.len(), 1);
-    assert_eq!(decision.leader_changes[0].why, Why::DirectoryAssigned);
+    assert_eq!(decision.leader_changes[0].why, Reason::DirectoryAssigned);
     fixture.apply_decision(&decision);
     let partition = fixture.partition("t", 0);
     assert_eq!(partition.leader(), BrokerId(2));

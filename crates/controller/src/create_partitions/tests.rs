@@ -30,7 +30,7 @@ fn decide(
         request: &request,
         may_alter: &|name| name != "secret",
     };
-    requested.decide(&fixture.view(), |_| 0)
+    requested.decide(&fixture.view(), &mut MutationQuota::default(), |_, _| 0)
 }
 
 fn codes(decision: &Decision<CreatePartitionsResponse>) -> Vec<(String, i16)> {

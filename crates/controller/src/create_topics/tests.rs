@@ -54,7 +54,12 @@ fn decide_for(
         may_create,
         may_describe_configs: &|name| name != "hidden",
     };
-    requested.decide(&fixture.view(), ids, |_| 0)
+    requested.decide(
+        &fixture.view(),
+        &mut MutationQuota::default(),
+        ids,
+        |_, _| 0,
+    )
 }
 
 fn decide(fixture: &Fixture, topics: Vec<CreatableTopic>) -> Decision<CreateTopicsResponse> {

@@ -33,7 +33,7 @@ fn decide_request(
         may_describe: &|name| !name.starts_with("hidden"),
         may_delete: &|name| !name.starts_with("hidden") && !name.starts_with("kept"),
     };
-    requested.decide(&fixture.view())
+    requested.decide(&fixture.view(), &mut MutationQuota::default())
 }
 
 /// The name, id and error code of the only result.

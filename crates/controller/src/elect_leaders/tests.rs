@@ -96,7 +96,7 @@ fn preferred_replica_is_elected_if_it_is_in_the_isr() {
     assert_eq!((change.from, change.to), (BrokerId(2), BrokerId(1)));
     assert_eq!(
         (change.how, change.why),
-        (How::InSync, Why::PreferredRequested)
+        (How::InSync, Reason::PreferredRequested)
     );
     fixture.apply_decision(&decision);
     assert_eq!(fixture.partition("t", 1).leader(), BrokerId(1));
@@ -178,7 +178,7 @@ fn unclean_election_applies_only_to_leaderless_partitions() {
         decision
             .leader_changes
             .iter()
-            .all(|change| change.why == Why::UncleanRequested)
+            .all(|change| change.why == Reason::UncleanRequested)
     );
     fixture.apply_decision(&decision);
     assert_eq!(fixture.partition("t", 1).leader(), BrokerId(2));

@@ -14,7 +14,7 @@ fn broker(fixture: &Fixture, id: i32) -> Broker {
         .clone()
 }
 
-fn fenced(fixture: &mut Fixture, id: i32, why: Why) -> Decision<()> {
+fn fenced(fixture: &mut Fixture, id: i32, why: Reason) -> Decision<()> {
     let decision = fence(&fixture.view(), &broker(fixture, id), why);
     fixture.apply_decision(&decision);
     assert!(broker(fixture, id).fenced);
@@ -52,15 +52,19 @@ fn isr(isr: &[i32]) -> PartitionChangeRecord {
 fn fencing_moves_leadership_to_other_replicas() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2, 3], &[2, 1, 3], &[2, 3]]);
-    let decision = fenced(&mut fixture, 1, Why::SessionTimedOut);
+    let decision = fenced(&mut fixture, 1, Reason::SessionTimedOut);
     assert_eq!(state(&fixture, 0), (2, vec![2, 3], vec![], vec![]));
     assert_eq!(state(&fixture, 1), (2, vec![2, 3], vec![], vec![]));
     assert_eq!(state(&fixture, 2), (2, vec![2, 3], vec![], vec![]));
     // Two partitions and the registration; the leader epoch rises only where the leader changes.
     assert_eq!(decision.records.len(), 3);
     assert_eq!(decision.leader_changes.len(), 1);
-    assert_eq!(decision.leader_changes[0].why, Why::SessionTimedOut);
-    let again = fence(&fixture.view(), &broker(&fixture, 1), Why::SessionTimedOut);
+    assert_eq!(decision.leader_changes[0].why, Reason::SessionTimedOut);
+    let again = fence(
+        &fixture.view(),
+        &broker(&fixture, 1),
+        Reason::SessionTimedOut,
+    );
     assert_eq!(again, Decision::answer(()));
 }
 
@@ -74,11 +78,11 @@ fn last_isr_member_is_reelected_when_it_is_unfenced() {
         fixture.feature("eligible.leader.replicas.version", elr);
         fixture.topic("t", &[&[1, 2]]);
         fixture.change("t", 0, isr(&[1]));
-        fenced(&mut fixture, 1, Why::SessionTimedOut);
+        fenced(&mut fixture, 1, Reason::SessionTimedOut);
         assert_eq!(state(&fixture, 0), left);
         let decision = unfenced(&mut fixture, 1);
         assert_eq!(state(&fixture, 0), (1, vec![1], vec![], vec![]));
-        assert_eq!(decision.leader_changes[0].why, Why::Unfenced);
+        assert_eq!(decision.leader_changes[0].why, Reason::Unfenced);
         assert!(!decision.leader_changes[0].how.is_unclean());
     }
 }
@@ -89,7 +93,7 @@ fn unfenced_out_of_sync_broker_is_not_elected() {
     fixture.topic("t", &[&[1, 2]]);
     fixture.change("t", 0, isr(&[1]));
     fixture.fence(2, true);
-    fenced(&mut fixture, 1, Why::SessionTimedOut);
+    fenced(&mut fixture, 1, Reason::SessionTimedOut);
     let decision = unfenced(&mut fixture, 2);
     assert_eq!(decision.leader_changes, []);
     assert_eq!(state(&fixture, 0).0, -1);
@@ -102,7 +106,7 @@ fn fencing_the_last_isr_member_elects_an_out_of_sync_replica_if_unclean_election
     fixture.config(2, "t", "unclean.leader.election.enable", "true");
     // Without ELR, only the last ISR member is known to have every record.
     fixture.change("t", 0, isr(&[1]));
-    let decision = fenced(&mut fixture, 1, Why::SessionTimedOut);
+    let decision = fenced(&mut fixture, 1, Reason::SessionTimedOut);
     assert_eq!(decision.leader_changes[0].how, How::Unclean);
     assert_eq!(state(&fixture, 0), (2, vec![2], vec![], vec![]));
 }
@@ -114,7 +118,7 @@ fn fencing_a_broker_on_connection_loss_causes_no_unclean_election_before_session
     fixture.config(2, "t", "unclean.leader.election.enable", "true");
     fixture.change("t", 0, isr(&[1]));
     // A partition with another ISR member fails over immediately; the other stays leaderless.
-    let decision = fenced(&mut fixture, 1, Why::ConnectionLost);
+    let decision = fenced(&mut fixture, 1, Reason::ConnectionLost);
     assert_eq!(state(&fixture, 0), (-1, vec![], vec![1], vec![1]));
     assert_eq!(state(&fixture, 1), (3, vec![3], vec![], vec![]));
     assert!(
@@ -127,7 +131,7 @@ fn fencing_a_broker_on_connection_loss_causes_no_unclean_election_before_session
     unfenced(&mut back, 1);
     assert_eq!(state(&back, 0), (1, vec![1], vec![], vec![]));
     // Once the session expires, the topic's unclean election setting applies.
-    let decision = elect_leaderless(&fixture.view(), Why::SessionTimedOut);
+    let decision = elect_leaderless(&fixture.view(), Reason::SessionTimedOut);
     assert_eq!(decision.leader_changes[0].how, How::Unclean);
     fixture.apply_decision(&decision);
     assert_eq!(state(&fixture, 0).0, 2);
@@ -159,14 +163,18 @@ fn random_failures_never_elect_an_out_of_sync_or_inactive_replica() {
             let id = rng.i32(1..5);
             let fenced = broker(&fixture, id).fenced;
             let decision = match (fenced, rng.u8(..3)) {
-                (true, 0) => elect_leaderless(&fixture.view(), Why::Unfenced),
+                (true, 0) => elect_leaderless(&fixture.view(), Reason::Unfenced),
                 (true, _) => {
                     let mut decision = Decision::answer(());
                     unfence(&fixture.view(), &broker(&fixture, id), &mut decision);
                     decision
                 }
                 (false, 0) => rejoin(&mut fixture, id),
-                (false, _) => fence(&fixture.view(), &broker(&fixture, id), Why::ConnectionLost),
+                (false, _) => fence(
+                    &fixture.view(),
+                    &broker(&fixture, id),
+                    Reason::ConnectionLost,
+                ),
             };
             fixture.apply_decision(&decision);
             for change in &decision.leader_changes {
@@ -226,7 +234,7 @@ fn rejoin(fixture: &mut Fixture, id: i32) -> Decision<()> {
             let change = wanted
                 .isr(joined)
                 .build(|b| view.is_live(&partition, b), |b| view.default_dir(b));
-            decision.change(place, &partition, change.unwrap(), Why::Unfenced);
+            decision.change(place, &partition, change.unwrap(), Reason::Unfenced);
         }
     }
     decision

@@ -121,7 +121,7 @@ fn controlled_shutdown_waits_until_other_brokers_have_replayed_the_leader_change
         begun
             .leader_changes
             .iter()
-            .all(|change| change.why == Why::ControlledShutdown)
+            .all(|change| change.why == Reason::ControlledShutdown)
     );
     assert_eq!(
         cluster.fixture.image.topics().led_by(BrokerId(1)).count(),
@@ -231,7 +231,7 @@ fn broker_heartbeat_with_want_fence_fences_the_broker_immediately() {
     cluster.fixture.topic("t", &[&[1, 2], &[2, 1]]);
     let fenced = cluster.beat(|request| request.want_fence = true, 1);
     assert_eq!(said(&fenced), (true, true, false));
-    assert_eq!(fenced.leader_changes[0].why, Why::FenceRequested);
+    assert_eq!(fenced.leader_changes[0].why, Reason::FenceRequested);
     let stopped = cluster.beat(
         |request| {
             request.want_fence = true;
@@ -265,7 +265,7 @@ fn log_directory_failure_moves_leadership_off_its_replicas() {
     let decision = cluster.beat(failed, 1);
     assert_eq!(cluster.fixture.partition("t", 0).leader(), BrokerId(1));
     assert_eq!(cluster.fixture.partition("t", 1).leader(), BrokerId(2));
-    assert_eq!(decision.leader_changes[0].why, Why::DirectoryFailed);
+    assert_eq!(decision.leader_changes[0].why, Reason::DirectoryFailed);
     assert_eq!(decision.leader_changes[0].how, How::InSync);
     assert_eq!(cluster.broker(1).log_dirs, [good]);
     assert_eq!(cluster.beat(failed, 1).records, []);

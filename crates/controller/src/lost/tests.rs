@@ -3,8 +3,9 @@ use std::time::Duration;
 use klamm_protocol::{BrokerId, Offset};
 
 use super::*;
+use crate::failover::elect_leaderless;
 use crate::testing::Fixture;
-use crate::{ElectionKind, Why, elect_leaderless, elect_uncleanly, fence, heartbeat};
+use crate::{ElectionKind, Reason, elect_uncleanly, fence, heartbeat};
 use crate::{Sessions, rebalance};
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
@@ -33,7 +34,7 @@ fn lost(elr: i16) -> (Fixture, Lost) {
     );
     let mut lost = Lost::default();
     let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap().clone();
-    let decision = fence(&fixture.view(), &broker, Why::ConnectionLost);
+    let decision = fence(&fixture.view(), &broker, Reason::ConnectionLost);
     fixture.apply_decision(&decision);
     lost.add(broker.id, at(9));
     assert_eq!(fixture.partition("orders", 0).leader(), BrokerId::NONE);
@@ -48,7 +49,7 @@ fn unclean_election_is_deferred_if_the_last_isr_member_is_fenced_before_session_
         let view = fixture.view().awaiting(&lost);
         assert_eq!(elect_uncleanly(&view, 10).records, []);
         assert_eq!(rebalance(&view, 10).records, []);
-        assert_eq!(elect_leaderless(&view, Why::SessionTimedOut).records, []);
+        assert_eq!(elect_leaderless(&view, Reason::SessionTimedOut).records, []);
         // Unfencing another broker retries the elections of leaderless partitions.
         fixture.fence(2, true);
         let view = fixture.view().awaiting(&lost);
@@ -64,7 +65,7 @@ fn unclean_election_is_deferred_if_the_last_isr_member_is_fenced_before_session_
         fixture.apply_decision(&decision);
         assert_eq!(leader(&fixture), BrokerId::NONE);
         // Without the deferral, broker 2 is elected.
-        let decision = elect_leaderless(&fixture.view(), Why::SessionTimedOut);
+        let decision = elect_leaderless(&fixture.view(), Reason::SessionTimedOut);
         fixture.apply_decision(&decision);
         assert_eq!(leader(&fixture), BrokerId(2));
     }
@@ -141,7 +142,7 @@ fn last_known_leader_fenced_on_connection_loss_is_reelected_when_it_is_unfenced(
     fixture.topic("orders", &[&[1]]);
     let mut awaited = Lost::default();
     let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap().clone();
-    let decision = fence(&fixture.view(), &broker, Why::ConnectionLost);
+    let decision = fence(&fixture.view(), &broker, Reason::ConnectionLost);
     fixture.apply_decision(&decision);
     awaited.add(broker.id, at(9));
     fixture.change(

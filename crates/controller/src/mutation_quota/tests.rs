@@ -175,7 +175,7 @@ fn create_topics_consumes_mutation_quota_even_with_validate_only() {
             may_describe_configs: &|_| true,
         };
         assert_strict_since(ApiKey::CREATE_TOPICS, 6, |view, quota| {
-            let decision = create.decide_with_quota(view, quota, || Uuid::ZERO, |_| 0);
+            let decision = create.decide(view, quota, || Uuid::ZERO, |_, _| 0);
             let codes = decision.response.topics.iter().map(|it| it.error_code);
             let created = codes.clone().filter(|code| *code == 0 && !validate_only);
             assert_eq!(decision.records.len(), 16 * created.count());
@@ -201,7 +201,7 @@ fn create_partitions_consumes_mutation_quota_per_new_partition() {
         may_alter: &|_| true,
     };
     assert_strict_since(ApiKey::CREATE_PARTITIONS, 3, |view, quota| {
-        let decision = create.decide_with_quota(view, quota, |_| 0);
+        let decision = create.decide(view, quota, |_, _| 0);
         let codes = decision.response.results.iter().map(|it| it.error_code);
         let created = codes.clone().filter(|code| *code == 0);
         assert_eq!(decision.records.len(), 15 * created.count());
@@ -221,7 +221,7 @@ fn delete_topics_consumes_mutation_quota_per_deleted_partition() {
         may_delete: &|_| true,
     };
     assert_strict_since(ApiKey::DELETE_TOPICS, 5, |view, quota| {
-        let decision = delete.decide_with_quota(view, quota);
+        let decision = delete.decide(view, quota);
         let codes = decision.response.responses.iter().map(|it| it.error_code);
         let deleted = codes.clone().filter(|code| *code == 0);
         assert_eq!(decision.records.len(), deleted.count());

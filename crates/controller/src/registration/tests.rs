@@ -230,7 +230,7 @@ fn with_replicas() -> Fixture {
 }
 
 /// Registers a new incarnation of broker 1, whose previous epoch was 1.
-fn come_back(fixture: &mut Fixture, previous_broker_epoch: i64, version: i16) -> Why {
+fn come_back(fixture: &mut Fixture, previous_broker_epoch: i64, version: i16) -> Reason {
     let next = BrokerRegistrationRequest {
         previous_broker_epoch,
         ..request(1, 9)
@@ -258,7 +258,7 @@ fn unclean_restart_removes_the_broker_from_every_elr() {
             assert_eq!(partition.isr()[..], [BrokerId(2)]);
             assert!(partition.elr().is_empty());
         }
-        assert_eq!(why, Why::UncleanShutdown);
+        assert_eq!(why, Reason::UncleanShutdown);
     }
 }
 
@@ -272,7 +272,7 @@ fn clean_restart_keeps_the_broker_in_the_elr() {
             assert_eq!(partition.isr()[..], [BrokerId(2)]);
             assert_eq!(partition.elr()[..], [BrokerId(1)]);
         }
-        assert_eq!(why, Why::NewIncarnation);
+        assert_eq!(why, Reason::NewIncarnation);
     }
 }
 

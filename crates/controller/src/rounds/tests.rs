@@ -30,7 +30,7 @@ fn leader_rebalance_limits_the_number_of_preferred_elections_per_run() {
         first
             .leader_changes
             .iter()
-            .all(|change| change.why == Why::Rebalance)
+            .all(|change| change.why == Reason::Rebalance)
     );
     fixture.apply_decision(&first);
     let second = rebalance(&fixture.view(), 2);

@@ -30,7 +30,7 @@ use crate::allocate_producer_ids::min_producer_id;
 use crate::heartbeat::heartbeat_retaining;
 use crate::{
     Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Reason, Registration, RegistrationError,
-    View, Why, elect_uncleanly, fence, remove_expired_tokens, unregister,
+    View, elect_uncleanly, fence, remove_expired_tokens, unregister,
 };
 
 /// A tick fences no further broker once it has written this many records, so that Raft runs
@@ -260,16 +260,6 @@ impl<T> Active<'_, T> {
         decision: Decision<R>,
         principal: Option<&str>,
     ) -> Result<Pending<R>, WriteError> {
-        self.write_for(decision, principal, None)
-    }
-
-    /// Like `write`, and reports the leader changes with `reason` instead of their own.
-    pub(super) fn write_for<R>(
-        &mut self,
-        decision: Decision<R>,
-        principal: Option<&str>,
-        reason: Option<Reason>,
-    ) -> Result<Pending<R>, WriteError> {
         #[cfg(feature = "testing")]
         let mut decision = decision;
         #[cfg(feature = "testing")]
@@ -287,8 +277,7 @@ impl<T> Active<'_, T> {
         if !decision.leader_changes.is_empty() {
             let now = self.now();
             self.state.successors.record(&decision.leader_changes, now);
-            let mut changes = LeaderChanges::new(decision.leader_changes, self.image(), principal);
-            changes.reason = reason;
+            let changes = LeaderChanges::new(decision.leader_changes, self.image(), principal);
             self.outbox
                 .defer(self.state.end, Deferred::LeaderChanges(changes));
         }
@@ -429,7 +418,7 @@ impl<T> Active<'_, T> {
         let decision = heartbeat_retaining(&view, sessions, &request, &retained);
         let pending = self.write(decision, principal)?;
         if defers_elections && !is_fenced(self.image()) {
-            self.state.leaderless.request(Why::Unfenced);
+            self.state.leaderless.request(Reason::Unfenced);
         }
         if pending.response.handing_over {
             self.record_shutdown_offset(id);
@@ -481,7 +470,7 @@ impl<T> Active<'_, T> {
         let topics = self.image().topics();
         let may_be_deferred = self.config.fences_early() || topics.partition_count() > MAX_RETRIED;
         if may_be_deferred && topics.leaderless_count() > 0 {
-            self.state.leaderless.request(Why::Unfenced);
+            self.state.leaderless.request(Reason::Unfenced);
         }
         self.resume_elections();
         Ok(())
@@ -528,7 +517,7 @@ impl<T> Active<'_, T> {
                 .next_failed(&self.state.image, handled_until)
             && let Some(broker) = self.image().cluster().broker(id)
         {
-            let why = evidence.map_or(Why::SessionTimedOut, |_| Why::ConnectionLost);
+            let why = evidence.map_or(Reason::SessionTimedOut, |_| Reason::ConnectionLost);
             let _ = self.write(fence(&self.view()?, broker, why), None)?;
             if let Some(evidence) = evidence {
                 self.state.detector.fenced_early(id, now);
@@ -541,7 +530,7 @@ impl<T> Active<'_, T> {
         if early_fenced.end_sessions(self.state.image.cluster(), handled_until) {
             self.state.changes += 1;
             self.resume_elections();
-            self.state.leaderless.request(Why::SessionTimedOut);
+            self.state.leaderless.request(Reason::SessionTimedOut);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@
 use klamm_metadata::Place;
 
 use crate::failover::retry_elections;
-use crate::{Decision, View, Why};
+use crate::{Decision, Reason, View};
 
 /// The most partitions that one step examines.
 pub(super) const MAX_RETRIED: usize = 10_000;
@@ -14,13 +14,13 @@ pub(super) const MAX_RETRIED: usize = 10_000;
 /// Passes over the leaderless partitions. Those that are requested during a pass share the next.
 #[derive(Debug, Default)]
 pub(super) struct LeaderlessScan {
-    requested: Option<Why>,
+    requested: Option<Reason>,
     /// The reason for the unfinished pass, and its last partition.
-    cursor: Option<(Why, Place)>,
+    cursor: Option<(Reason, Place)>,
 }
 
 impl LeaderlessScan {
-    pub(super) fn request(&mut self, why: Why) {
+    pub(super) fn request(&mut self, why: Reason) {
         self.requested.get_or_insert(why);
     }
 

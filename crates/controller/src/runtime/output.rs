@@ -10,7 +10,7 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset, Uuid};
 use klamm_raft::{Effect, Node};
 
 use super::{Evidence, Probe, ReplicaEvent, ReplicaProbe, Snapshot, WriteError};
-use crate::{LeaderChange, Reason, Why};
+use crate::{LeaderChange, Reason};
 
 /// An action for the runtime's caller to perform, or an event to log or count.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub enum Output<T> {
     /// Partition leader changes have committed.
     LeadersChanged(LeaderChanges),
     /// The failure detector appended the records that fence a broker.
-    Fencing(BrokerId, Why),
+    Fencing(BrokerId, Reason),
     /// The controller has stopped fencing brokers before their sessions expire. More than half of
     /// the unfenced brokers are disconnected or silent, which suggests a problem with the
     /// controller's own network.
@@ -73,8 +73,6 @@ pub struct LeaderChanges {
     /// Topic names by id. They are copied because a topic can be deleted before the changes commit.
     topics: BTreeMap<Uuid, String>,
     principal: Option<String>,
-    /// The reason for all of the changes, if [`Why`] cannot express it.
-    pub(super) reason: Option<Reason>,
 }
 
 impl LeaderChanges {
@@ -90,7 +88,6 @@ impl LeaderChanges {
             changes,
             topics,
             principal: principal.map(str::to_owned),
-            reason: None,
         }
     }
 
@@ -99,11 +96,6 @@ impl LeaderChanges {
         self.changes
             .iter()
             .map(|change| (&*self.topics[&change.place.topic], change))
-    }
-
-    /// The reason for one of the changes. It can be more precise than [`LeaderChange::why`].
-    pub fn reason(&self, change: &LeaderChange) -> Reason {
-        self.reason.unwrap_or(Reason::Event(change.why))
     }
 
     /// The principal whose request caused the changes; `None` for the controller's own decisions.

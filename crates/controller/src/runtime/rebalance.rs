@@ -10,7 +10,7 @@ use klamm_metadata::{Partition, Place};
 use klamm_protocol::BrokerId;
 
 use crate::rounds::elect;
-use crate::{Decision, ElectionKind, MAX_ELECTIONS_PER_ROUND, Now, View, Why};
+use crate::{Decision, ElectionKind, MAX_ELECTIONS_PER_ROUND, Now, Reason, View};
 
 /// The pause between two waves. Under continuous traffic, a wave of any size stalls `acks=all`
 /// writes for one or two follower backoffs, so waves are large, and far enough apart for clients to
@@ -63,7 +63,7 @@ impl Rebalancer {
         let due = topics.off_preferred_after(cursor).filter(is_due);
         let wave: Vec<_> = due.take(size).collect();
         self.cursor = wave.get(size - 1).map(|(place, _)| *place);
-        let (kind, why) = (ElectionKind::Preferred, Why::Rebalance);
+        let (kind, why) = (ElectionKind::Preferred, Reason::Rebalance);
         let decision = elect(view, wave.into_iter(), kind, why, size);
         decision.map(|_| self.cursor.is_some())
     }

@@ -18,7 +18,7 @@ use klamm_metadata::{Image, Place};
 use klamm_protocol::{BrokerId, Offset};
 
 use super::{Active, Config, WriteError};
-use crate::{Decision, LeaderChange, Now, Why};
+use crate::{Decision, LeaderChange, Now, Reason};
 
 /// With Kafka's defaults, a follower starts to fetch within one `replica.fetch.backoff.ms` and two
 /// `replica.fetch.wait.max.ms`, or 2 s. The rest is for it to apply the metadata and catch up.
@@ -55,9 +55,11 @@ impl Successors {
             }
         }
         let is_early = |it: &&LeaderChange| {
-            use Why::{ConnectionLost, NewIncarnation, UncleanShutdown};
-            matches!(it.why, ConnectionLost | NewIncarnation | UncleanShutdown)
-                && it.from.known().is_some_and(|from| from != it.to)
+            use Reason::{BrokerHung, ConnectionLost, NewIncarnation, UncleanShutdown};
+            matches!(
+                it.why,
+                ConnectionLost | BrokerHung | NewIncarnation | UncleanShutdown
+            ) && it.from.known().is_some_and(|from| from != it.to)
         };
         let elections = changes.iter().filter(is_early).map(|it| (it.place, it.to));
         let elections = BTreeMap::from_iter(elections);

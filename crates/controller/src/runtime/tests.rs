@@ -18,7 +18,7 @@ use klamm_raft::{
 
 use super::*;
 use crate::testing::{Fixture, NODE, topic_id};
-use crate::{Decision, Why, allocate_producer_ids, fence};
+use crate::{Decision, Reason, allocate_producer_ids, fence};
 
 /// The metadata batches in `bytes`, each with its records.
 pub(super) fn decode(bytes: Bytes) -> Vec<(RecordBatch, Vec<Record>)> {
@@ -247,7 +247,7 @@ impl Node {
     fn fence_broker_1(&mut self) {
         let mut active = self.runtime.active(&mut self.raft, self.now).unwrap();
         let broker = active.image().cluster().broker(BrokerId(1)).unwrap();
-        let decision = fence(&active.view().unwrap(), broker, Why::FenceRequested);
+        let decision = fence(&active.view().unwrap(), broker, Reason::FenceRequested);
         let pending = active.write(decision, Some("User:admin")).unwrap();
         self.runtime.respond_after(pending.at, "write");
         assert!(self.drain().is_empty());

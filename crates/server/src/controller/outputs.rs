@@ -1,7 +1,7 @@
 //! Turns the runtime's outputs into I/O, log lines and metrics.
 
+use klamm_controller::LeaderChange;
 use klamm_controller::runtime::{Output, ReplicaEvent};
-use klamm_controller::{LeaderChange, Reason};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use klamm_raft::{Effect, Node};
@@ -37,9 +37,8 @@ impl Controller {
         // Logging a large election takes milliseconds, so responses and brokers go first.
         for changes in leader_changes {
             for (topic, change) in changes.iter() {
-                let reason = changes.reason(change);
-                self.metrics.leader_changed(change, reason);
-                log_leader_change(topic, change, reason, changes.principal());
+                self.metrics.leader_changed(change);
+                log_leader_change(topic, change, changes.principal());
             }
         }
         Ok(())
@@ -176,7 +175,7 @@ impl Controller {
     }
 }
 
-fn log_leader_change(topic: &str, change: &LeaderChange, reason: Reason, principal: Option<&str>) {
+fn log_leader_change(topic: &str, change: &LeaderChange, principal: Option<&str>) {
     // A tracing level must be a constant.
     macro_rules! log {
         ($level:ident, $message:literal) => {
@@ -188,7 +187,7 @@ fn log_leader_change(topic: &str, change: &LeaderChange, reason: Reason, princip
                 to = change.to.0,
                 leader_epoch = change.epoch.0,
                 how = ?change.how,
-                why = reason.name(),
+                why = change.why.name(),
                 by = principal,
                 $message
             )
@@ -208,7 +207,7 @@ fn log_leader_change(topic: &str, change: &LeaderChange, reason: Reason, princip
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use klamm_controller::{How, Why};
+    use klamm_controller::{How, Reason};
     use klamm_metadata::Place;
     use klamm_protocol::{BrokerId, LeaderEpoch, PartitionIndex, Uuid};
     use tracing::{Event, Level, Metadata, Subscriber, span};
@@ -255,9 +254,9 @@ mod tests {
                 to: BrokerId(2),
                 epoch: LeaderEpoch(1),
                 how,
-                why: Why::SessionTimedOut,
+                why: Reason::SessionTimedOut,
             };
-            log_leader_change("orders", &change, Reason::Event(change.why), None);
+            log_leader_change("orders", &change, None);
         }
         assert_eq!(
             *levels.0.lock().unwrap(),

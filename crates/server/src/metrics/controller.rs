@@ -50,7 +50,7 @@ impl MetricsRecorder {
             heartbeat_deadline,
             late_heartbeats: 0,
             idle: Idle::new(now),
-            leader_changes: Reason::all().map(|it| (it.name(), 0)).collect(),
+            leader_changes: Reason::ALL.map(|reason| (reason.name(), 0)).into(),
             unclean_elections: 0,
             eligible_elections: 0,
             hung_fencings: 0,
@@ -92,8 +92,8 @@ impl MetricsRecorder {
         }
     }
 
-    pub(crate) fn leader_changed(&mut self, change: &LeaderChange, reason: Reason) {
-        *self.leader_changes.entry(reason.name()).or_default() += 1;
+    pub(crate) fn leader_changed(&mut self, change: &LeaderChange) {
+        *self.leader_changes.entry(change.why.name()).or_default() += 1;
         if change.from != change.to {
             self.unclean_elections += u64::from(change.how.is_unclean());
             self.eligible_elections += u64::from(change.how == How::Eligible);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_controller::runtime::testing::Fault;
 use klamm_controller::runtime::{Basis, ConnectionId, Output, Runtime, SnapshotPolicy};
-use klamm_controller::{ControllerConfig, Why, register_controller};
+use klamm_controller::{ControllerConfig, Reason, register_controller};
 use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use klamm_protocol::{BrokerId, Offset};
 
@@ -437,13 +437,13 @@ impl Cluster {
         &mut self,
         id: BrokerId,
         broker: BrokerId,
-        why: Why,
+        why: Reason,
     ) -> Result<(), String> {
         self.report.fenced += 1;
         let session = self.broker_plan().session;
         let registered = self.node(id).runtime().image().cluster().broker(broker);
         let epoch = registered.ok_or("fenced an unregistered broker")?.epoch.0;
-        if why == Why::ConnectionLost {
+        if why == Reason::ConnectionLost {
             let uncertain = &mut self.truth.asked.uncertain;
             uncertain.insert(broker.0, (epoch, self.now + session));
             return Ok(());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_controller::Why;
+use klamm_controller::Reason;
 use klamm_controller::runtime::{LeaderChanges, Readmission, ReplicaEvent};
 use klamm_metadata::{Broker, Place};
 use klamm_protocol::messages::broker_registration::BrokerRegistrationResponse;
@@ -62,7 +62,9 @@ impl Cluster {
     }
 
     pub(super) fn count_successions(&mut self, changes: &LeaderChanges) {
-        use Why::{ConnectionLost, ControlledShutdown, NewIncarnation, UncleanShutdown};
+        use Reason::{
+            BrokerHung, ConnectionLost, ControlledShutdown, NewIncarnation, UncleanShutdown,
+        };
         for (_, change) in changes.iter().filter(|(_, it)| it.from != it.to) {
             let (old, new) = ((change.place, change.from), (change.place, change.to));
             if change.why == ControlledShutdown
@@ -73,7 +75,7 @@ impl Cluster {
             }
             let is_early = matches!(
                 change.why,
-                ConnectionLost | NewIncarnation | UncleanShutdown
+                ConnectionLost | BrokerHung | NewIncarnation | UncleanShutdown
             );
             if is_early && change.from.known().is_some() {
                 self.successions.insert(new, (self.now, false));
@@ -106,7 +108,7 @@ impl Cluster {
 
     /// Checks the size of a wave of automatic preferred elections.
     pub(super) fn check_wave(&mut self, changes: &LeaderChanges) -> Result<(), String> {
-        let wave = changes.iter().filter(|(_, it)| it.why == Why::Rebalance);
+        let wave = changes.iter().filter(|(_, it)| it.why == Reason::Rebalance);
         let (size, limit) = (wave.count(), self.plan.rebalance_wave());
         if size > limit {
             return Err(format!(

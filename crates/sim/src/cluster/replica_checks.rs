@@ -48,7 +48,7 @@ impl Cluster {
     /// Checks that a broker that is fenced as hung did stop fetching from two leaders, while it
     /// sent heartbeats.
     fn check_hung(&mut self, controller: BrokerId, id: BrokerId) -> Result<(), String> {
-        self.check_fencing(controller, id, klamm_controller::Why::ConnectionLost)?;
+        self.check_fencing(controller, id, klamm_controller::Reason::ConnectionLost)?;
         let heartbeats = self.heartbeat_period(controller, id);
         if heartbeats.end < heartbeats.start + self.plan.stall_timeout() {
             return Err(format!("{controller} fences the silent {id} as hung"));

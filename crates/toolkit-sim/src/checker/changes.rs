@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_controller::Why;
+use klamm_controller::Reason;
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker, Evidence, Finding};
@@ -161,7 +161,7 @@ impl Checker {
             // A fault explains a failover, and a drain that it has kept from finishing.
             let may_have_failed_over = !cluster.is_stable(it)
                 || match it.elected_by {
-                    Some(Why::PreferredRequested) => cluster.was_harmed_since(cluster.now),
+                    Some(Reason::PreferredRequested) => cluster.was_harmed_since(cluster.now),
                     _ => cluster.was_harmed_since(self.started_at),
                 };
             Finding::new(format!("the leader of {it} has deleted retained records"))
@@ -286,7 +286,7 @@ fn has_failed_over_to_defect(cluster: &Cluster, partition: &Partition) -> bool {
     let leader = partition.state.leader().known();
     partition
         .elected_by
-        .is_some_and(|why| why != Why::PreferredRequested)
+        .is_some_and(|why| why != Reason::PreferredRequested)
         && leader.is_some_and(|id| cluster.nodes[id].memory.defect.is_some())
 }
 
@@ -304,7 +304,7 @@ fn tested_fault<'a>(cluster: &'a Cluster, partition: &Partition) -> Option<&'a S
         fault.node == id
             && matches!(fault.fault, Fault::FollowerCut | Fault::LinkCut)
             && led.clone().all(|it| {
-                it.elected_by == Some(Why::PreferredRequested)
+                it.elected_by == Some(Reason::PreferredRequested)
                     && it.leader_since >= fault.period.start
             })
     })

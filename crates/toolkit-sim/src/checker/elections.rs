@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_controller::{LeaderChange, Why};
+use klamm_controller::{LeaderChange, Reason};
 use klamm_protocol::BrokerId;
 
 use super::commits::STALL_WINDOW;
@@ -198,7 +198,7 @@ impl ElectionRules {
         let leader = partition.state.leader();
         let is_better =
             |&id: &BrokerId| id != leader && lags(id).is_none() && works(&cluster.nodes[id]);
-        let is_take_back = partition.elected_by == Some(Why::PreferredRequested)
+        let is_take_back = partition.elected_by == Some(Reason::PreferredRequested)
             && partition.committed_at <= partition.leader_since;
         let is_last_resort = (is_take_back || self.drained.contains(&leader))
             && !partition.state.isr().iter().any(is_better);
@@ -225,7 +225,7 @@ fn failing_trial_since(cluster: &Cluster, node: &Node) -> Option<Duration> {
                 && cluster.is_stable(trial)
                 && trial.leader_since > since.max(trial.created_at);
             // A failover or the rival can elect the broker after the toolkit's last read.
-            let is_own = trial.elected_by == Some(Why::PreferredRequested)
+            let is_own = trial.elected_by == Some(Reason::PreferredRequested)
                 && !cluster.has_overlapped_since(trial.leader_since);
             is_failing.then_some(if is_own {
                 Duration::ZERO

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use klamm_controller::{LeaderChange, Why};
+use klamm_controller::{LeaderChange, Reason};
 
 use super::Checker;
 use crate::cluster::{Cluster, Node, Partition};
@@ -31,7 +31,7 @@ impl Checker {
     pub(super) fn note_failovers(&mut self, cluster: &Cluster) {
         for node in cluster.nodes.iter().filter(|it| it.has(Fault::LinkCut)) {
             if working_partitions(cluster, node)
-                .any(|it| it.elected_by != Some(Why::PreferredRequested))
+                .any(|it| it.elected_by != Some(Reason::PreferredRequested))
             {
                 self.proven.insert(node.id, node.incarnation);
             }

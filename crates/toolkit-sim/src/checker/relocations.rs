@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::PartitionId;
-use klamm_controller::Why;
+use klamm_controller::Reason;
 use klamm_protocol::BrokerId;
 
 use super::changes::has_other_fault;
@@ -224,7 +224,7 @@ impl RelocationRules {
                 .is_some_and(|it| it.allowance.is_none() && it.log.end() + limit < leader.log.end())
         };
         let is_untested = self.is_paced
-            && partition.elected_by == Some(Why::Reassignment)
+            && partition.elected_by == Some(Reason::Reassignment)
             && partition.leader_since + TICK == cluster.now
             && !partition.assignment.contains(&leader.broker);
         let (harm, since) = if partition.state.isr().len() < partition.min_isr {
@@ -240,7 +240,7 @@ impl RelocationRules {
             return None;
         };
         let is_untestable = partition.traffic == Traffic::Idle
-            && partition.elected_by == Some(Why::PreferredRequested)
+            && partition.elected_by == Some(Reason::PreferredRequested)
             && cluster.defective_broker() == Some(leader.broker);
         let excuse = match is_untestable {
             true => Some(Limit::IdlePartition),

@@ -1,6 +1,6 @@
 //! Harms the model as a faulty toolkit would, and expects each check to notice.
 
-use klamm_controller::{ElectLeaders, Now, Why, rebalance};
+use klamm_controller::{ElectLeaders, Now, Reason, rebalance};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
@@ -198,7 +198,7 @@ fn tested_fault_does_not_excuse_its_outage() {
         let result = failed(&mut cluster_at(30, 2, faults), |checker, cluster| {
             checker.election_rules.takes_back = true;
             let mut election = rebalance(&cluster.controller.view(), 1);
-            election.leader_changes[0].why = Why::PreferredRequested;
+            election.leader_changes[0].why = Reason::PreferredRequested;
             cluster.commit(election);
             checker.check_taken_back(cluster);
         });

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_controller::{
-    AlterPartition, ControllerConfig, Decision, EarlierRun, Now, Registration, Sessions, View, Why,
+    AlterPartition, ControllerConfig, Decision, EarlierRun, Now, Reason, Registration, Sessions,
+    View,
 };
 use klamm_metadata::{ConfigResourceKind, Place, Record, Replicas};
 use klamm_protocol::data::metadata::{
@@ -86,7 +87,7 @@ impl Cluster {
                 // A roll must return the leadership after its restart, but a repair need not.
                 let is_repair = self.spec.defect.is_some_and(|it| it.0 == change.from);
                 let is_rolled = self.nodes[change.from].is_restarting && !is_repair;
-                partition.has_failed_over = change.why != Why::PreferredRequested && !is_rolled;
+                partition.has_failed_over = change.why != Reason::PreferredRequested && !is_rolled;
             }
         }
         let has_changes = !decision.records.is_empty();
@@ -157,7 +158,7 @@ impl Cluster {
         {
             let (id, decision) = (
                 broker.id,
-                klamm_controller::fence(&view, broker, Why::SessionTimedOut),
+                klamm_controller::fence(&view, broker, Reason::SessionTimedOut),
             );
             self.trace(format_args!("the session of broker {id} expires"));
             self.commit(decision);

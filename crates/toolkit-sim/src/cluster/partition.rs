@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use klamm_controller::Why;
+use klamm_controller::Reason;
 use klamm_metadata::{Partition as State, Replicas};
 use klamm_protocol::BrokerId;
 use klamm_protocol::data::metadata::PartitionRecord;
@@ -41,7 +41,7 @@ pub(crate) struct Partition {
     pub(crate) created_at: Duration,
     pub(crate) leader_since: Duration,
     /// The cause of the last leader change.
-    pub(crate) elected_by: Option<Why>,
+    pub(crate) elected_by: Option<Reason>,
     /// Whether a fault, rather than the toolkit, caused the preferred leader's last replacement.
     pub(crate) has_failed_over: bool,
     /// Whether an elected leader has ever lacked a committed record.

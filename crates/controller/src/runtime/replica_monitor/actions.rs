@@ -18,7 +18,7 @@ use super::{
 use crate::runtime::batches::changes_fit_one_batch;
 use crate::runtime::output::Outbox;
 use crate::runtime::{Active, Output, WriteError};
-use crate::{Now, Reason, View, Why, fence};
+use crate::{Now, Reason, View, fence};
 
 /// The name of the metadata transaction that fences a hung broker. No other record can store the
 /// reason for a fencing.
@@ -166,7 +166,7 @@ impl<T> Active<'_, T> {
             return Ok(());
         };
         // The broker is alive, as it may be after a lost connection: only clean elections run.
-        let mut decision = fence(&view, broker, Why::ConnectionLost);
+        let mut decision = fence(&view, broker, Reason::BrokerHung);
         // A failover could abort a transaction that spans batches, and an Apache Kafka broker that
         // is catching up may apply the aborted records.
         let fits =
@@ -186,7 +186,7 @@ impl<T> Active<'_, T> {
             Some((topic.name().to_owned(), place.index.0))
         });
         let event = ReplicaEvent::HungFenced(id, evidence.collect());
-        let end = self.write_for(decision, None, Some(Reason::BrokerHung))?.at;
+        let end = self.write(decision, None)?.at;
         self.await_broker(id);
         if let Some(Monitoring {
             monitor, view, now, ..

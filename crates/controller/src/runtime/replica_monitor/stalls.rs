@@ -67,7 +67,7 @@ impl Round<'_> {
         probed.is_some_and(|probed| probed.is_unanswered_for(self.timeout / 2, self.now))
     }
 
-    /// Why `suspect`, which is one of the `hung` brokers, cannot be fenced safely.
+    /// Reason `suspect`, which is one of the `hung` brokers, cannot be fenced safely.
     fn obstacle(
         &self,
         suspect: BrokerId,

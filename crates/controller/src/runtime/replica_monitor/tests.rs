@@ -190,7 +190,7 @@ impl Model {
                 }
                 Output::Replicas(event) => self.events.push(event),
                 Output::LeadersChanged(changes) => {
-                    let reasons = changes.iter().map(|(_, it)| changes.reason(it).name());
+                    let reasons = changes.iter().map(|(_, it)| it.why.name());
                     self.reasons.extend(reasons);
                 }
                 Output::TaskFailed(error) => panic!("controller task failed: {error}"),

@@ -28,11 +28,11 @@ fn start(fixture: &Fixture, configure: impl FnOnce(&mut Config)) -> Node {
 
 fn after_crash() -> Node {
     let mut node = cluster(|_| {});
-    fence_broker(&mut node, 1, Why::ConnectionLost);
+    fence_broker(&mut node, 1, Reason::ConnectionLost);
     node
 }
 
-fn fence_broker(node: &mut Node, id: i32, why: Why) {
+fn fence_broker(node: &mut Node, id: i32, why: Reason) {
     let mut active = node.runtime.active(&mut node.raft, node.now).unwrap();
     let broker = active.image().cluster().broker(BrokerId(id)).unwrap();
     let decision = fence(&active.view().unwrap(), broker, why);
@@ -119,7 +119,7 @@ fn broker_exits_only_after_the_others_have_applied_the_last_leader_change() {
 #[test]
 fn last_follower_of_a_stopping_leader_stays_eligible_if_it_fails_too() {
     let stop: fn(&mut Node) = |node| _ = heartbeat(node, 3, true);
-    let crash: fn(&mut Node) = |node| fence_broker(node, 3, Why::ConnectionLost);
+    let crash: fn(&mut Node) = |node| fence_broker(node, 3, Reason::ConnectionLost);
     for (fail, elr) in [(stop, 0), (stop, 1), (crash, 0), (crash, 1)] {
         let node = &mut after_crash();
         let feature = FeatureLevelRecord {
@@ -143,15 +143,15 @@ fn other_partition_changes_keep_a_stopping_leader() {
     let mut fixture = Fixture::new(4);
     fixture.topic("orders", &[&[1, 2, 3, 4]]);
     let node = &mut start(&fixture, |_| {});
-    fence_broker(node, 1, Why::ConnectionLost);
+    fence_broker(node, 1, Reason::ConnectionLost);
     heartbeat(node, 2, true);
-    fence_broker(node, 4, Why::ConnectionLost);
+    fence_broker(node, 4, Reason::ConnectionLost);
     assert_eq!(partitions(node), [(2, vec![2, 3])]);
 
     let active = node.runtime.active(&mut node.raft, node.now).unwrap();
     let view = active.view().unwrap();
     let all = view.image().topics().led_by(BrokerId(2));
-    let election = elect(&view, all, ElectionKind::Preferred, Why::Rebalance, 1);
+    let election = elect(&view, all, ElectionKind::Preferred, Reason::Rebalance, 1);
     assert_eq!(election.records, []);
 }
 
@@ -168,19 +168,19 @@ fn controller_stall_does_not_count_towards_the_period() {
 
 #[test]
 fn only_a_failover_that_precedes_kafkas_retains_leadership() {
-    use Why::*;
-    for why in Why::ALL {
+    use Reason::*;
+    for why in Reason::ALL {
         let node = &mut cluster(|_| {});
         fence_broker(node, 1, why);
         heartbeat(node, 2, true);
-        let is_early = [ConnectionLost, NewIncarnation, UncleanShutdown].contains(&why);
+        let is_early = [ConnectionLost, BrokerHung, NewIncarnation, UncleanShutdown].contains(&why);
         assert_eq!(leader_of_first_partition(node) == 2, is_early, "{why:?}");
     }
 }
 
 #[test]
 fn leadership_that_was_lost_and_regained_after_the_failover_is_not_retained() {
-    for why in Why::ALL {
+    for why in Reason::ALL {
         let node = &mut after_crash();
         let active = node.runtime.active(&mut node.raft, node.now).unwrap();
         let retained = |active: &Active<_>| {
@@ -203,7 +203,7 @@ fn leadership_that_was_lost_and_regained_after_the_failover_is_not_retained() {
         assert_eq!(retained(&active), [place].into(), "{why:?}");
 
         let lost = change(leader, BrokerId::NONE, why);
-        let regained = change(BrokerId::NONE, leader, Why::Unfenced);
+        let regained = change(BrokerId::NONE, leader, Reason::Unfenced);
         active.state.successors.record(&[lost, regained], now);
         assert_eq!(retained(&active), [].into(), "{why:?}");
     }
@@ -224,7 +224,7 @@ fn silence_timeout_or_disabled_early_fencing_retains_nothing() {
     let silence: fn(&mut Config) = |it| it.silence_timeout = Some(Duration::from_secs(2));
     for configure in [silence, |it| it.probes = false] {
         let node = &mut cluster(configure);
-        fence_broker(node, 1, Why::ConnectionLost);
+        fence_broker(node, 1, Reason::ConnectionLost);
         heartbeat(node, 2, true);
         assert_eq!(leader_of_first_partition(node), 3);
     }

@@ -31,7 +31,7 @@ impl Handler for CreateTopicsRequest {
             },
         };
         Ok(context.with_quota(|quota| {
-            create.decide_per_topic(&context.view, quota, random_id, random_indexes(context))
+            create.decide(&context.view, quota, random_id, random_indexes(context))
         }))
     }
 }
@@ -56,7 +56,7 @@ impl Handler for DeleteTopicsRequest {
             may_describe: &|name| allows(Operation::Describe, name),
             may_delete: &|name| allows(Operation::Delete, name),
         };
-        Ok(context.with_quota(|quota| delete.decide_with_quota(&context.view, quota)))
+        Ok(context.with_quota(|quota| delete.decide(&context.view, quota)))
     }
 }
 
@@ -68,8 +68,7 @@ impl Handler for CreatePartitionsRequest {
             may_alter: &|name| access.allows(Operation::Alter, ResourceType::Topic, name),
         };
         let view = &context.view;
-        Ok(context
-            .with_quota(|quota| create.decide_per_topic(view, quota, random_indexes(context))))
+        Ok(context.with_quota(|quota| create.decide(view, quota, random_indexes(context))))
     }
 }
 

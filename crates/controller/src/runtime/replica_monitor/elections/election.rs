@@ -19,7 +19,7 @@ use klamm_protocol::BrokerId;
 use super::{Comparison, WaitPolicy};
 use crate::runtime::LogComparison;
 use crate::runtime::replica_monitor::brokers::{ProbedBroker, ProbedBrokers};
-use crate::{Change, Decision, ElectionKind, How, Now, View, WantedChange, Why};
+use crate::{Change, Decision, ElectionKind, How, Now, Reason, View, WantedChange};
 
 /// How long an election waits for a broker that has registered and is recovering its logs.
 const LOG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -162,8 +162,8 @@ impl<'a> Election<'a> {
         let leader = comparison.choose(self.replicas().filter(is_responsive));
         debug_assert!(self.is_live(leader), "only live replicas have reports");
         let why = match comparison.is_last_known_leader {
-            true => Why::Unfenced,
-            false => Why::UncleanAllowed,
+            true => Reason::Unfenced,
+            false => Reason::UncleanAllowed,
         };
         let change = elect(self.view, self.place, ElectionKind::Unclean, |id| {
             id == leader

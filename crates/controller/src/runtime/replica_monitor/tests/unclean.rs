@@ -5,7 +5,7 @@ use super::Fault::*;
 use super::*;
 use crate::runtime::leaderless::MAX_RETRIED;
 use crate::runtime::replica_monitor::elections::{MAX_LOGS_PER_PROBE, MAX_PENDING};
-use crate::{ElectLeaders, Why, fence};
+use crate::{ElectLeaders, Reason, fence};
 
 const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -245,7 +245,7 @@ fn briefly_fencing_a_broker_on_connection_loss_does_not_change_the_unclean_recov
         let mut model = with_late_replica(last_known, Silent);
         model.inject(paused, &[Down]);
         let (broker, mut active) = (model.broker(paused).clone(), model.active());
-        let fencing = fence(&active.view().unwrap(), &broker, Why::ConnectionLost);
+        let fencing = fence(&active.view().unwrap(), &broker, Reason::ConnectionLost);
         let _ = active.write(fencing, None).unwrap();
         let now = active.now();
         active.state.detector.fenced_early(broker.id, now);
@@ -546,7 +546,7 @@ fn unfencing_a_broker_elects_leaders_for_offline_partitions_in_batches() {
         model.node.runtime.image().topics().leaderless_count()
     });
     assert_eq!(leaderless, [1, 0]);
-    assert_eq!(model.reasons, [Why::Unfenced.name()].into());
+    assert_eq!(model.reasons, [Reason::Unfenced.name()].into());
 }
 
 #[test]
