@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use klamm_config::Properties;
-use klamm_config::{Lookup, PropertiesError, decode_text};
+use klamm_config::{Lookup, PropertiesError, decode_commented};
 
 /// Size limit of a properties file, and of each file that a config provider reads.
 const MAX_FILE_BYTES: usize = 4 << 20;
@@ -91,7 +91,7 @@ impl Lookup for System {
             let message = format!("the file exceeds the limit of {} MiB", MAX_FILE_BYTES >> 20);
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
-        decode_text(&bytes)
+        decode_commented(&bytes)
             .map(String::from)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }

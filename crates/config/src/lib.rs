@@ -21,5 +21,5 @@ pub use properties::{Properties, PropertiesError, PropertiesErrorKind, Property}
 pub use providers::Lookup;
 pub use reading::Reading;
 pub use table::{Key, KeyTable, Kind, Value, is_secret};
-pub use text::{TextError, decode, decode_text};
+pub use text::{TextError, decode_commented, decode_lossy, decode_text, require_decoded};
 pub use values::Values;

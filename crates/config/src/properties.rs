@@ -80,6 +80,9 @@ pub enum PropertiesErrorKind {
     /// A `\u` escape encodes half of a UTF-16 surrogate pair, and the other half is missing.
     #[error("\\u{0:04X} is half of a surrogate pair: write both halves, or the character itself")]
     LoneSurrogate(u16),
+    /// A key or value has bytes that [could not be decoded](crate::decode_commented).
+    #[error("a character is not valid UTF-8: save the file as UTF-8, or write it as \\uXXXX")]
+    Undecodable,
 }
 
 impl Properties {
@@ -92,6 +95,10 @@ impl Properties {
                 line: logical.line,
                 kind,
             };
+            if logical.text.contains(char::REPLACEMENT_CHARACTER) {
+                return Err(fail(PropertiesErrorKind::Undecodable));
+            }
+
             let (key, value) = split(&logical.text);
             let key = unescape(key).map_err(fail)?;
             let value = unescape(value).map_err(fail)?;

@@ -226,7 +226,12 @@ impl Resolver<'_> {
         if Path::new(name).file_name() != Some(name.as_ref()) {
             return Err(format!("{name:?} must be a file name without a directory"));
         }
-        self.read(&self.allowed_path(provider, path)?.join(name))
+
+        let file = self.allowed_path(provider, path)?.join(name);
+        let text = self.read(&file)?;
+        crate::require_decoded(&text)
+            .map_err(|error| format!("failed to read {}: {error}", file.display()))?;
+        Ok(text)
     }
 
     /// Checks a path against the provider's `allowed.paths`, and returns the path to open.

@@ -1,119 +1,155 @@
-//! Character encoding detection for text inputs.
+//! Turns the bytes of an input into text.
+//!
+//! Text is UTF-8, or UTF-16 with a byte order mark. The three functions differ in what they reject.
 
 use std::borrow::Cow;
+use std::char::REPLACEMENT_CHARACTER;
 
-const UTF8_BOM: &[u8] = b"\xEF\xBB\xBF";
-
-/// An input is not text in a supported encoding.
+/// An input is not text in a supported encoding. Lines are counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TextError {
-    /// UTF-16 with an odd length or an unpaired surrogate.
-    #[error("the input is truncated or invalid UTF-16; save it as UTF-8")]
-    InvalidUtf16,
-    /// The decoded text contains U+0000.
+    /// A line has bytes that could not be decoded.
+    #[error("line {line} has a character that is not valid UTF-8; save the file as UTF-8")]
+    Undecodable {
+        /// The first such line.
+        line: usize,
+    },
+    /// A line contains U+0000.
     #[error(
-        "line {line} contains a NUL character, so the input is binary, UTF-32 or in mixed \
-         encodings; save it as UTF-8"
+        "line {line} contains a NUL character, as binary data and UTF-16 without a byte order \
+         mark do; save the file as UTF-8"
     )]
     Nul {
-        /// The line number, starting at 1.
+        /// The first such line.
         line: usize,
     },
 }
 
-/// Decodes UTF-8 or UTF-16 of either byte order, with or without a byte order mark.
-///
-/// Other input is read as ISO-8859-1, the encoding of Java's properties files. A byte order mark is
-/// removed from the start of any line, because concatenating files leaves one there.
+/// Decodes a format without comments, in which every character counts.
 pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    let mut text = match bytes {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        // Every format that klamm reads starts with an ASCII character.
-        [1..=0x7F, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
-        [0, 1..=0x7F, ..] => utf16(bytes, u16::from_be_bytes)?,
-        _ => utf8_or_latin1(bytes),
-    };
-    if let Some((before, _)) = text.split_once('\0') {
-        let line = before.split('\n').count();
+    let text = decode_commented(bytes)?;
+    require_decoded(&text)?;
+    Ok(text)
+}
+
+/// Decodes a format whose comments may be in another encoding. Undecodable bytes become U+FFFD,
+/// which the parser must reject outside comments.
+pub fn decode_commented(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    let mut text = decode_lossy(bytes);
+    if let Some(line) = line_of('\0', &text) {
         return Err(TextError::Nul { line });
     }
-    if text.contains("\n\u{feff}") {
-        text = text.replace("\n\u{feff}", "\n").into();
+
+    // Concatenating files leaves a byte order mark at the start of a line.
+    if text.contains('\u{feff}') {
+        text = text
+            .replace("\n\u{feff}", "\n")
+            .replace("\r\u{feff}", "\r")
+            .into();
     }
     Ok(text)
 }
 
-/// Like [`decode_text`], but falls back to UTF-8 or ISO-8859-1 instead of returning an error.
-///
-/// Prefer [`decode_text`]. If a configuration file is decoded with the wrong encoding, its keys are
-/// not recognized and its settings have no effect.
-pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
-    decode_text(bytes).unwrap_or_else(|_| utf8_or_latin1(bytes))
+/// Decodes a format such as PEM, whose parser validates its blocks and ignores everything else.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    let (text, _encoding, _had_errors) = encoding_rs::UTF_8.decode(bytes);
+    text
 }
 
-fn utf8_or_latin1(bytes: &[u8]) -> Cow<'_, str> {
-    let bytes = bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes);
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) => bytes.iter().copied().map(char::from).collect(),
+/// Fails if decoding has replaced any bytes of `text`.
+pub fn require_decoded(text: &str) -> Result<(), TextError> {
+    match line_of(REPLACEMENT_CHARACTER, text) {
+        Some(line) => Err(TextError::Undecodable { line }),
+        None => Ok(()),
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, TextError> {
-    let (pairs, []) = bytes.as_chunks() else {
-        return Err(TextError::InvalidUtf16);
-    };
-    char::decode_utf16(pairs.iter().copied().map(unit))
-        .collect::<Result<_, _>>()
-        .map_err(|_| TextError::InvalidUtf16)
+/// The number of the first line that contains `character`. A line ends in LF, CR or CRLF.
+fn line_of(character: char, text: &str) -> Option<usize> {
+    let (before, _) = text.split_once(character)?;
+    Some(1 + before.matches(['\n', '\r']).count() - before.matches("\r\n").count())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Properties, PropertiesErrorKind};
+
+    const LINE_ENDS: [&str; 3] = ["\n", "\r\n", "\r"];
 
     fn encode(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(unit).collect()
     }
 
+    fn latin1(text: &str) -> Vec<u8> {
+        text.chars().map(|c| u8::try_from(c).unwrap()).collect()
+    }
+
     #[test]
-    fn utf8_and_utf16_files_are_decoded_with_and_without_a_bom() {
+    fn utf8_and_marked_utf16_are_decoded() {
         for text in ["", "a", "#\u{4e00}\r\na=\u{e9}\u{1F600}\n"] {
-            for bom in ["", "\u{feff}"] {
-                let input = format!("{bom}{text}");
-                for bytes in [
-                    encode(&input, u16::to_le_bytes),
-                    encode(&input, u16::to_be_bytes),
-                    input.into_bytes(),
-                ] {
-                    assert_eq!(
-                        decode_text(&bytes).unwrap(),
-                        text,
-                        "wrong text decoded from {bytes:?}"
-                    );
-                    assert_eq!(decode(&bytes), text);
-                }
+            let marked = format!("\u{feff}{text}");
+            for bytes in [
+                text.as_bytes(),
+                marked.as_bytes(),
+                &encode(&marked, u16::to_le_bytes),
+                &encode(&marked, u16::to_be_bytes),
+            ] {
+                assert_eq!(decode_text(bytes).unwrap(), text, "{bytes:?}");
             }
         }
     }
 
     #[test]
-    fn text_decoder_accepts_latin1_and_strips_a_bom_in_the_middle_of_a_file() {
-        assert_eq!(decode_text(b"a=\xE9").unwrap(), "a=\u{e9}");
-        assert_eq!(decode_text(b"a\n\xEF\xBB\xBFb").unwrap(), "a\nb");
+    fn byte_order_mark_of_a_concatenated_file_is_removed() {
+        for end in LINE_ENDS {
+            let text = format!("a{end}\u{feff}b");
+            assert_eq!(decode_text(text.as_bytes()).unwrap(), format!("a{end}b"));
+        }
     }
 
     #[test]
-    fn text_decoder_rejects_invalid_utf16_and_nul_characters() {
-        for (bytes, error) in [
-            (&b"\xFF\xFEa\0b"[..], TextError::InvalidUtf16),
-            (b"a\0\x3D\xD8", TextError::InvalidUtf16),
-            (b"\xFF\xFE\0\0a\0\0\0", TextError::Nul { line: 1 }),
-            (b"a=1\nb\0=\0", TextError::Nul { line: 2 }),
-        ] {
-            assert_eq!(decode_text(bytes), Err(error));
+    fn other_encodings_are_rejected_with_the_line() {
+        use TextError::{Nul, Undecodable};
+
+        for end in LINE_ENDS {
+            let text = format!("a=1{end}{end}b=\u{e9}{end}");
+            let marked = encode(&format!("\u{feff}{text}"), u16::to_le_bytes);
+            let utf32 = format!("\u{feff}{text}")
+                .chars()
+                .flat_map(|c| u32::from(c).to_le_bytes())
+                .collect();
+            for (bytes, error) in [
+                (latin1(&text), Undecodable { line: 3 }),
+                ([&marked[..], b"c"].concat(), Undecodable { line: 4 }),
+                (encode(&text, u16::to_le_bytes), Nul { line: 1 }),
+                (encode(&text, u16::to_be_bytes), Nul { line: 1 }),
+                (utf32, Nul { line: 1 }),
+                ([text.as_bytes(), &marked].concat(), Nul { line: 4 }),
+            ] {
+                assert_eq!(decode_text(&bytes), Err(error), "{bytes:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn properties_may_have_another_encoding_only_in_comments() {
+        for end in LINE_ENDS {
+            let parse = |lines: &str| {
+                let bytes = latin1(&lines.replace('\n', end));
+                Properties::parse("file", &decode_commented(&bytes).unwrap())
+            };
+
+            let properties = parse("# Z\u{fc}rich \u{e9}\n! \u{f0}\na=\\u00e9\\uFFFD").unwrap();
+            assert_eq!(properties.get("a").unwrap().value, "\u{e9}\u{fffd}");
+
+            for entry in ["a=\u{e9}", "\u{e9}=1", "a=1\\\n#\u{e9}"] {
+                let error = parse(&format!("# \u{e9}\n{entry}\nb=2")).unwrap_err();
+                assert_eq!(
+                    (error.line, error.kind),
+                    (2, PropertiesErrorKind::Undecodable)
+                );
+            }
         }
     }
 }

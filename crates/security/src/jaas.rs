@@ -76,7 +76,7 @@ pub(crate) fn load_server(env: &Environment, listener: &str) -> Result<Vec<Login
 fn read_file<T>(path: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Invalid> {
     // Java accepts a URL, and a second '=' that overrides the JVM's other login files.
     let path = path.trim_start_matches('=').trim_start_matches("file:");
-    files::read_text(path)
+    files::read_commented(path)
         .and_then(|text| parse(&text).map_err(|error| format!("{path}: {error}")))
         .map_err(|message| Invalid::new(FILE_PROPERTY, message))
 }
@@ -106,6 +106,7 @@ pub fn parse_inline(text: &str) -> Result<LoginModule, String> {
 
 /// Parses a JAAS file and returns the first login module of `section`. `property` resolves
 /// `${name}`.
+#[cfg(any(test, feature = "testing"))]
 pub fn parse_file<'a>(
     text: &str,
     section: &str,
@@ -192,8 +193,19 @@ impl Parser<'_> {
         Ok((class, options))
     }
 
-    /// Reads a quoted string or a bare word. As in Java, a word must not start like a number.
+    /// Reads a string. Unlike a comment, it must have been decoded without errors.
     fn string(&mut self, description: &str) -> Result<String, String> {
+        let string = self.quoted_or_word(description)?;
+        if string.contains(char::REPLACEMENT_CHARACTER) {
+            let parsed = &self.text[..self.text.len() - self.rest.len()];
+            let line = parsed.lines().count();
+            return Err(klamm_config::TextError::Undecodable { line }.to_string());
+        }
+        Ok(string)
+    }
+
+    /// Reads a quoted string or a bare word. As in Java, a word must not start like a number.
+    fn quoted_or_word(&mut self, description: &str) -> Result<String, String> {
         if let Some(quote) = ['"', '\''].into_iter().find(|&quote| self.accept(quote)) {
             return self
                 .quoted(quote)

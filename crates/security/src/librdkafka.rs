@@ -182,7 +182,7 @@ impl Translation {
         for (key, java) in [(KEY, JAVA_KEY), (CERTIFICATE, JAVA_CHAIN)] {
             let bytes = files::read(options.require(key)?)
                 .map_err(|error| Invalid::new(key, format!("failed to read the file: {error}")))?;
-            let text = klamm_config::decode(&bytes);
+            let text = klamm_config::decode_lossy(&bytes);
             if !text.contains("-----BEGIN ") {
                 return Err(Invalid::new(key, "the file must be in PEM format"));
             }
@@ -286,7 +286,7 @@ fn read_ca_directory(path: &str) -> io::Result<String> {
             .is_some_and(is_hashed)
             && entry.path().is_file()
         {
-            text += &klamm_config::decode(&files::read(entry.path())?);
+            text += &klamm_config::decode_lossy(&files::read(entry.path())?);
             text.push('\n');
         }
         if text.len() > files::MAX_BYTES {

@@ -16,7 +16,7 @@ pub(crate) fn file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     limited(file, limit)
 }
 
-/// Decodes text in any encoding that [`klamm_config::decode_text`] detects.
+/// Decodes UTF-8, or UTF-16 with a byte order mark.
 pub(crate) fn text(bytes: Vec<u8>) -> io::Result<String> {
     klamm_config::decode_text(&bytes)
         .map(String::from)

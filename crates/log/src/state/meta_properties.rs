@@ -1,6 +1,6 @@
 //! The `meta.properties` file.
 
-use klamm_config::{Properties, decode};
+use klamm_config::{Properties, decode_commented};
 use klamm_protocol::{BrokerId, Uuid};
 
 use super::unreadable;
@@ -33,7 +33,8 @@ impl MetaProperties {
         };
         let name = dir.file(Self::FILE_NAME).display().to_string();
         let wrong = |problem| unreadable(dir, Self::FILE_NAME, problem);
-        let properties = Properties::parse(&name, &decode(&bytes));
+        let text = decode_commented(&bytes).map_err(|error| wrong(error.to_string()))?;
+        let properties = Properties::parse(&name, &text);
         let properties = properties.map_err(|e| wrong(format!("line {}: {}", e.line, e.kind)))?;
         let value = |key: &str| properties.get(key).map(|entry| entry.value.as_str());
         let required = |key: &str| {

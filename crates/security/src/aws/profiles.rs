@@ -36,7 +36,7 @@ pub(super) fn load_selected(env: &Environment) -> Result<Options, SecurityError>
     load(PROFILE.value(env).unwrap_or("default"), env)
 }
 
-/// Reads a file, whose path may start with `~/`. A missing file is empty.
+/// Reads a file without its comments. The path may start with `~/`. A missing file is empty.
 fn read(path: &str, env: &Environment) -> Result<String, SecurityError> {
     let home = env.variable("HOME").or(env.java_property("user.home"));
     let path = match (path.strip_prefix("~/"), home) {
@@ -46,7 +46,13 @@ fn read(path: &str, env: &Environment) -> Result<String, SecurityError> {
     if !Path::new(&path).exists() {
         return Ok(String::new());
     }
-    files::read_text(&path).map_err(SecurityError::Login)
+
+    let commented = files::read_commented(&path).map_err(SecurityError::Login)?;
+    let lines: Vec<_> = commented.lines().map(without_comment).collect();
+    let text = lines.join("\n");
+    klamm_config::require_decoded(&text)
+        .map_err(|error| SecurityError::Login(files::unreadable(&path, error)))?;
+    Ok(text)
 }
 
 /// The settings in the sections whose header `is_wanted`, or `None` if there is no such section.
@@ -58,7 +64,7 @@ fn section(text: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Vec<(&str, &s
         let content = line.trim_start();
         let indent = line.len() - content.len();
         // A deeper line belongs to the setting above it, such as the `region` below `s3 =`.
-        if content.starts_with(['#', ';']) || indent > last_indent {
+        if indent > last_indent {
             continue;
         }
         if let Some((header, _)) = content.strip_prefix('[').and_then(|it| it.split_once(']')) {
@@ -67,7 +73,7 @@ fn section(text: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Vec<(&str, &s
             if is_selected {
                 settings.get_or_insert_with(Vec::new);
             }
-        } else if let Some((key, value)) = without_comment(content).split_once('=') {
+        } else if let Some((key, value)) = content.split_once('=') {
             last_indent = indent;
             if is_selected && let Some(settings) = &mut settings {
                 settings.push((key.trim(), value.trim()));
@@ -78,6 +84,9 @@ fn section(text: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Vec<(&str, &s
 }
 
 fn without_comment(line: &str) -> &str {
+    if line.trim_start().starts_with(['#', ';']) {
+        return "";
+    }
     let starts = [" #", " ;", "\t#", "\t;"].map(|start| line.find(start));
     &line[..starts.into_iter().flatten().min().unwrap_or(line.len())]
 }

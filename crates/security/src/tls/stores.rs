@@ -223,7 +223,7 @@ impl<'a> Store<'a> {
         if let Ok(archive) = Pkcs12::from_der(&self.bytes) {
             return self.pkcs12(&archive);
         }
-        let text = klamm_config::decode(&self.bytes);
+        let text = klamm_config::decode_lossy(&self.bytes);
         if pem_blocks(&text).next().is_none() {
             return Err(self.invalid(
                 "the content is not valid JKS, PKCS#12 or PEM; convert other formats with keytool -importkeystore",
