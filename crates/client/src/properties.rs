@@ -3,14 +3,14 @@
 pub(crate) mod librdkafka;
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self};
 use std::path::{Path, PathBuf};
 
 pub use klamm_config::Properties;
-use klamm_config::{Lookup, PropertiesError, decode_commented};
+use klamm_config::{Lookup, PropertiesError, decode_commented, read_limited};
 
 /// Size limit of a properties file, and of each file that a config provider reads.
-const MAX_FILE_BYTES: usize = 4 << 20;
+const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// A properties file could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -83,14 +83,7 @@ impl Lookup for System {
     }
 
     fn read(&self, path: &Path) -> io::Result<String> {
-        let mut bytes = Vec::new();
-        File::open(path)?
-            .take(MAX_FILE_BYTES as u64 + 1)
-            .read_to_end(&mut bytes)?;
-        if bytes.len() > MAX_FILE_BYTES {
-            let message = format!("the file exceeds the limit of {} MiB", MAX_FILE_BYTES >> 20);
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
-        }
+        let bytes = read_limited(File::open(path)?, MAX_FILE_BYTES)?;
         decode_commented(&bytes)
             .map(String::from)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

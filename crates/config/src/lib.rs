@@ -8,6 +8,7 @@
 
 mod client;
 mod error;
+mod limit;
 mod properties;
 mod providers;
 mod reading;
@@ -17,6 +18,7 @@ mod values;
 
 pub use client::{ClientSettings, SecurityProtocol, client_keys};
 pub use error::{ConfigError, Problem, Warning};
+pub use limit::{limit_exceeded, read_limited};
 pub use properties::{Properties, PropertiesError, PropertiesErrorKind, Property};
 pub use providers::Lookup;
 pub use reading::Reading;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use klamm_config::{decode_commented, require_decoded};
+use klamm_config::{decode_commented, read_limited, require_decoded};
 
 /// The maximum size of a key store, JAAS file, token file, HTTP response or process output.
 pub(crate) const MAX_BYTES: usize = 8 << 20;
@@ -15,15 +15,7 @@ pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 }
 
 pub(crate) fn read_to_end(source: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    source.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > MAX_BYTES {
-        return Err(io::Error::other(format!(
-            "larger than {} MiB",
-            MAX_BYTES >> 20
-        )));
-    }
-    Ok(bytes)
+    read_limited(source, MAX_BYTES as u64)
 }
 
 /// Reads a text file without its trailing whitespace. The error names the path.

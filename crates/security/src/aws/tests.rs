@@ -322,7 +322,7 @@ fn endless_credential_process_output_is_an_error() {
         .err()
         .expect("endless credential_process output should be rejected");
     assert!(
-        error.contains("larger than 8 MiB"),
+        error.contains("exceeds the limit of 8 MiB"),
         "expected a size limit error, got {error}"
     );
 }

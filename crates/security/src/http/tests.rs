@@ -113,7 +113,7 @@ fn http_503_and_truncated_or_oversized_responses_are_retriable_errors() {
             "200 OK\r\nContent-Length: 9\r\n\r\nx".to_owned(),
             "disconnected",
         ),
-        (oversized, "larger than 8 MiB"),
+        (oversized, "exceeds the limit of 8 MiB"),
     ] {
         let (url, _) = serve(move |_| response.clone());
         let error = post(&url, &Options::default(), &[]).expect_err(expected);

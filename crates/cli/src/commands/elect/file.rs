@@ -59,11 +59,11 @@ pub(super) fn read(path: Option<&Path>) -> Result<Vec<TopicPartition>, Problem> 
         Some(path) => (path.display().to_string(), input::file(path, MAX_BYTES)),
         None => (
             "standard input".to_owned(),
-            input::limited(std::io::stdin(), MAX_BYTES),
+            klamm_config::read_limited(std::io::stdin(), MAX_BYTES),
         ),
     };
 
-    let text = bytes.and_then(input::json_text).map_err(|error| {
+    let text = bytes.and_then(input::text).map_err(|error| {
         Problem::misuse(format!("{name} cannot be read"))
             .because(error.to_string())
             .next("check what is given with --path-to-json-file")
@@ -79,7 +79,7 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Vec<TopicPartition>, Probl
     let Object(document): Object<Document> = serde_json::from_str(text).map_err(|error| {
         let (line, column) = (error.line(), error.column().max(1));
         // Move the position from the end of serde_json's message to the front.
-        let message = error.to_string();
+        let message = input::shortened(&error.to_string());
         let cause = message.split(" at line ").next().unwrap_or(&message);
         let cause = cause.replace("expected i32", "expected a partition number");
         Problem::misuse(format!("{name}:{line}:{column}: {cause}")).next(FORM)
@@ -93,6 +93,7 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Vec<TopicPartition>, Probl
             }
         };
         if let Some(cause) = cause {
+            let topic = input::shortened(&topic);
             let what = format!("{name}: topic \"{topic}\", partition {partition} cannot exist");
             return Err(Problem::misuse(what)
                 .because(cause)

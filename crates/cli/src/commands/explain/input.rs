@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use klamm_explain::input::{self, Form, Origin, Parsed, START_BYTES};
 
 use crate::ui::errors::Problem;
-use crate::ui::input::{limited, too_long};
 use crate::ui::output::Output;
 
 use super::args::ExplainArgs;
@@ -180,9 +179,9 @@ impl Source {
     pub(super) fn read_at_most(self, limit: u64) -> io::Result<Vec<u8>> {
         // Reject an oversized file without reading it.
         if self.length.is_some_and(|length| length > limit) {
-            return Err(too_long(limit));
+            return Err(klamm_config::limit_exceeded(limit));
         }
-        limited(self, limit)
+        klamm_config::read_limited(self, limit)
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Component, Path};
 use klamm_explain::html::Site;
 
 use crate::ui::errors::Problem;
-use crate::ui::input::{limited, text};
+use crate::ui::input::text;
 
 /// The name of the manifest, which lists the generated files so that a later run can remove
 /// obsolete ones. Its presence also marks the directory as safe to overwrite.
@@ -61,7 +61,7 @@ fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     let path = folder.join(MANIFEST);
     if path.is_file() {
         let file = fs::File::open(&path).map_err(trouble)?;
-        let listed = limited(file, MAX_MANIFEST_BYTES)
+        let listed = klamm_config::read_limited(file, MAX_MANIFEST_BYTES)
             .and_then(text)
             .map_err(trouble)?;
         let paths = listed.lines().filter(|line| is_below(line));

@@ -122,7 +122,7 @@ impl File {
     }
 
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {
-        let text = input::file(path, MAX_BYTES).and_then(input::json_text);
+        let text = input::file(path, MAX_BYTES).and_then(input::text);
         if let Ok(text) = &text
             && let Some(problem) = kafka_tool::saved_output(path, text)
         {
@@ -133,7 +133,7 @@ impl File {
                 None | Some(VERSION) => return Ok(file),
                 Some(version) => format!("unsupported version {version}"),
             },
-            Err(error) => error.to_string(),
+            Err(error) => input::shortened(&error.to_string()),
         };
         Err(
             Problem::misuse(format!("failed to read {}", path.display()))
