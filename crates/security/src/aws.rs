@@ -10,8 +10,6 @@ mod signer;
 pub(crate) use provider::Provider;
 pub use signer::Signer;
 
-use crate::json::Fields;
-
 /// An AWS access key.
 #[derive(Clone)]
 pub struct Credentials {
@@ -39,8 +37,8 @@ impl Credentials {
     }
 
     fn from_json(bytes: &[u8], fields: [&str; 3]) -> Option<Self> {
-        let json = Fields::parse(bytes);
-        Self::read(fields, |name| json.string(name))
+        let json: serde_json::Value = serde_json::from_slice(bytes).ok()?;
+        Self::read(fields, |name| json.get(name)?.as_str())
     }
 }
 

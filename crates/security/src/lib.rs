@@ -26,7 +26,6 @@ mod files;
 mod http;
 mod jaas;
 mod jks;
-mod json;
 mod librdkafka;
 mod options;
 mod sasl;

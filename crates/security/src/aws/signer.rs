@@ -38,7 +38,7 @@ impl Signer<'_> {
                 .chain(query)
                 .map(|&(name, value)| (name.to_ascii_lowercase(), value))
                 .collect();
-            miniserde::json::to_string(&payload)
+            serde_json::json!(payload).to_string()
         })
     }
 
@@ -81,7 +81,7 @@ impl Signer<'_> {
         query.extend(parameters);
         query.sort_unstable();
 
-        let digest = |text: &str| hex(&Sha256::digest(text));
+        let digest = |text: &str| hex::encode(Sha256::digest(text));
         let request = format!(
             "GET\n/\n{}\nhost:{host}\n\nhost\n{}",
             encode_form(&query),
@@ -93,14 +93,10 @@ impl Signer<'_> {
             .fold(format!("AWS4{secret}").into_bytes(), |key, part| {
                 hmac::<Sha256>(&key, part)
             });
-        let signature = hex(&hmac::<Sha256>(&key, &to_sign));
+        let signature = hex::encode(hmac::<Sha256>(&key, &to_sign));
         query.push(("X-Amz-Signature", &signature));
         encode(&query)
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Formats a time as `20240229T235959Z`.

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
-use miniserde::json::{self, Number, Object, Value};
+use serde_json::{Map, Value};
 
 use super::{Cache, LOGIN_HANDLER, Mechanism, SaslExchange, UNKNOWN_CLASS, check_class, unix_time};
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::http::{self, Endpoint};
 use crate::jaas::LoginModule;
-use crate::json::Fields;
 use crate::options::Options;
 use crate::{SecurityError, files};
 
@@ -33,7 +32,7 @@ enum TokenSource {
     Fixed(String),
     /// Kafka's unsigned tokens for development.
     Unsecured {
-        claims: Object,
+        claims: Map<String, Value>,
         lifetime_seconds: u32,
     },
 }
@@ -195,7 +194,7 @@ fn strimzi_source(jaas: &Options, env: &Environment) -> Result<TokenSource, Inva
 }
 
 fn unsecured_source(module: &LoginModule) -> Result<TokenSource, Invalid> {
-    let mut claims = Object::new();
+    let mut claims = Map::new();
     for (name, value) in module.options.with_prefix("unsecuredLoginStringClaim_") {
         claims.insert(name.into(), Value::String(value.into()));
     }
@@ -206,9 +205,9 @@ fn unsecured_source(module: &LoginModule) -> Result<TokenSource, Invalid> {
         ));
     }
     for (name, value) in module.options.with_prefix("unsecuredLoginNumberClaim_") {
-        let number = json::from_str::<f64>(value)
+        let number = serde_json::from_str::<f64>(value)
             .map_err(|_| module.invalid(format!("claim {name} must be a number")))?;
-        claims.insert(name.into(), Value::Number(Number::F64(number)));
+        claims.insert(name.into(), number.into());
     }
     for (name, value) in module.options.with_prefix("unsecuredLoginListClaim_") {
         // The first character is the delimiter.
@@ -239,9 +238,9 @@ impl Mechanism for OAuth {
             } => {
                 let (mut claims, now) = (claims.clone(), unix_time());
                 for (name, time) in [("iat", now), ("exp", now + u64::from(*lifetime_seconds))] {
-                    claims.insert(name.into(), Value::Number(Number::U64(time)));
+                    claims.insert(name.into(), time.into());
                 }
-                [r#"{"alg":"none"}"#, &json::to_string(&claims), ""]
+                [r#"{"alg":"none"}"#, &Value::Object(claims).to_string(), ""]
                     .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part))
                     .join(".")
             }
@@ -305,11 +304,11 @@ pub fn parse_token_response(
     body: &[u8],
     unix_time: u64,
 ) -> Result<(String, Duration), SecurityError> {
-    let json = Fields::parse(body);
-    let token = json.string("access_token").or(json.string("id_token"));
+    let json = parse_json(body);
+    let token = json["access_token"].as_str().or(json["id_token"].as_str());
     let (200..300, Some(token)) = (status, token) else {
         // Only the error code is shown, because a description may echo the secret.
-        let code = json.string("error").unwrap_or("no access_token");
+        let code = json["error"].as_str().unwrap_or("no access_token");
         return Err(SecurityError::Login(format!(
             "the token endpoint returned HTTP {status} ({}); check {ENDPOINT_URL}, the client ID, the client secret and the scope",
             code.escape_debug()
@@ -318,7 +317,7 @@ pub fn parse_token_response(
     let until_expiry = jwt_expiry(token).map(|expiry| expiry.saturating_sub(unix_time));
     let seconds = until_expiry
         .into_iter()
-        .chain(json.unsigned("expires_in"))
+        .chain(json["expires_in"].as_u64())
         .min();
     Ok((token.to_owned(), Duration::from_secs(seconds.unwrap_or(0))))
 }
@@ -327,7 +326,7 @@ fn jwt_expiry(token: &str) -> Option<u64> {
     let claims = BASE64_URL_SAFE_NO_PAD
         .decode(token.split('.').nth(1)?)
         .ok()?;
-    Fields::parse(&claims).unsigned("exp")
+    parse_json(&claims)["exp"].as_u64()
 }
 
 pub(super) fn exchange(
@@ -356,10 +355,18 @@ impl SaslExchange for Exchange {
         if challenge.is_empty() {
             return Ok(self.0.take());
         }
-        let error = Fields::parse(challenge);
-        let status = error.string("status").unwrap_or("no status").escape_debug();
+        let error = parse_json(challenge);
+        let status = error["status"]
+            .as_str()
+            .unwrap_or("no status")
+            .escape_debug();
         Err(SecurityError::Authentication(format!(
             "the server rejected the bearer token ({status}); {ADVICE}"
         )))
     }
+}
+
+/// Parses a response. Anything but JSON becomes `null`, which has no fields.
+fn parse_json(bytes: &[u8]) -> Value {
+    serde_json::from_slice(bytes).unwrap_or_default()
 }
