@@ -6,6 +6,9 @@ mod literal;
 mod notation;
 mod packets;
 
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{DecodeError, Engine};
 use thiserror::Error;
 
 pub use form::{Form, START_BYTES, base_offset};
@@ -69,47 +72,33 @@ pub fn hex(text: &str) -> Result<Vec<u8>, InputError> {
 
 /// Parses standard or URL-safe base64. Padding is optional and whitespace is ignored.
 pub fn base64(text: &str) -> Result<Vec<u8>, InputError> {
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-    let (mut bits, mut count) = (0u32, 0);
-    let mut ended = false;
-    for (at, c) in text.chars().enumerate() {
-        if c.is_whitespace() {
-            continue;
-        }
-        let wrong = InputError::Character {
-            form: "base64 digit",
-            character: c,
-            at: at + 1,
-        };
-        let digit = match c {
-            'A'..='Z' => c as u32 - 'A' as u32,
-            'a'..='z' => c as u32 - 'a' as u32 + 26,
-            '0'..='9' => c as u32 - '0' as u32 + 52,
-            '+' | '-' => 62,
-            '/' | '_' => 63,
-            '=' => {
-                ended = true;
-                continue;
-            }
-            _ => return Err(wrong),
-        };
-        if ended {
-            return Err(wrong);
-        }
-        bits = bits << 6 | digit;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count) as u8);
-            bits &= (1 << count) - 1;
-        }
-    }
-    // A lone digit holds 6 bits of a byte.
-    if count == 6 {
-        Err(InputError::Cut)
-    } else {
-        Ok(bytes)
-    }
+    const BASE64: GeneralPurpose =
+        GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+
+    let digits = || text.chars().enumerate().filter(|(_, c)| !c.is_whitespace());
+    // One byte for each character, so that an error's offset identifies the character.
+    let standard: String = digits()
+        .map(|(_, c)| match c {
+            '-' => '+',
+            '_' => '/',
+            c if c.is_ascii() => c,
+            _ => '?',
+        })
+        .collect();
+
+    BASE64
+        .decode(standard.trim_end_matches('='))
+        .map_err(|error| {
+            let invalid = match error {
+                DecodeError::InvalidByte(offset, _) => digits().nth(offset),
+                _ => None,
+            };
+            invalid.map_or(InputError::Cut, |(at, character)| InputError::Character {
+                form: "base64 digit",
+                character,
+                at: at + 1,
+            })
+        })
 }
 
 #[cfg(test)]
@@ -158,6 +147,10 @@ mod tests {
         }
         assert_eq!(base64("Z"), Err(InputError::Cut));
         assert!(base64("Zg==Zg").is_err());
+        assert_eq!(
+            base64("Zm\n9é").unwrap_err().to_string(),
+            "'é' at character 5 is not a base64 digit"
+        );
         assert!(base64("Z!").is_err());
     }
 }

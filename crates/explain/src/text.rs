@@ -3,6 +3,7 @@
 mod capture;
 mod changes;
 mod errors;
+mod escape;
 mod layout;
 mod list;
 mod log;
@@ -17,6 +18,7 @@ mod value;
 pub use capture::{finding_line, message_headings, message_line, skipped_packets, summary};
 pub use changes::changes;
 pub use errors::{UnknownError, error, errors};
+pub use escape::{escape_json, printable};
 pub use layout::layout;
 pub(crate) use layout::runs;
 pub use list::list;
@@ -31,12 +33,11 @@ pub use records::{record_list, record_page};
 pub use schema::schema_text;
 pub use tree::tree;
 
+pub use crate::words::count;
+
 pub(crate) use errors::find_error;
-#[doc(hidden)]
-pub use value::needs_escape;
-pub(crate) use value::{
-    base64_url, bytes_shown, compact_length, hex, printable, shown_up_to, shown_value,
-};
+pub(crate) use escape::needs_escape;
+pub(crate) use value::{base64_url, bytes_shown, compact_length, shown_up_to, shown_value};
 
 use crate::Part;
 use table::wrap;

@@ -3,14 +3,14 @@
 use std::fmt::Display;
 
 /// Formats a count with its singular or plural noun: `1 byte`, `2 batches`, `2 entries`.
-pub(crate) fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+pub fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     if count == N::from(1) {
         return format!("1 {noun}");
     }
     match noun.strip_suffix('y') {
-        Some(stem) => format!("{count} {stem}ies"),
-        None if noun.ends_with("ch") => format!("{count} {noun}es"),
-        None => format!("{count} {noun}s"),
+        Some(stem) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{count} {stem}ies"),
+        _ if noun.ends_with("ch") => format!("{count} {noun}es"),
+        _ => format!("{count} {noun}s"),
     }
 }
 
@@ -38,6 +38,7 @@ mod tests {
         assert_eq!(count(1u64, "batch"), "1 batch");
         assert_eq!(count(0usize, "batch"), "0 batches");
         assert_eq!(count(2i64, "entry"), "2 entries");
+        assert_eq!(count(2u8, "day"), "2 days");
         assert_eq!(bytes(1usize), "1 byte");
         assert_eq!(bytes(-1i32), "-1 bytes");
         assert_eq!((are(1usize), are(0usize)), ("is", "are"));

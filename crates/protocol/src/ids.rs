@@ -1,9 +1,11 @@
 //! Newtypes for ids, epochs and offsets.
 
-use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
 
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use thiserror::Error;
 
 macro_rules! newtype {
@@ -83,20 +85,20 @@ impl Uuid {
     }
 }
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// The length of an id's text.
+const UUID_CHARS: usize = 22;
+
+/// Like Java's decoder, this ignores the four spare bits of the last character.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // 22 digits of 6 bits hold 132 bits: the last 4 are zero.
-        let value = u128::from_be_bytes(self.0);
-        let mut text = String::with_capacity(22);
-        for digit in 0..21 {
-            text.push(char::from(
-                ALPHABET[(value >> (122 - 6 * digit)) as usize & 63],
-            ));
-        }
-        text.push(char::from(ALPHABET[(value << 4) as usize & 63]));
-        f.pad(&text)
+        let mut text = [0; UUID_CHARS];
+        BASE64
+            .encode_slice(self.0, &mut text)
+            .map_err(|_| fmt::Error)?;
+        f.pad(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -115,23 +117,11 @@ impl FromStr for Uuid {
     type Err = ParseUuidError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let digits = text.as_bytes();
-        if digits.len() != 22 {
-            return Err(ParseUuidError);
+        let mut bytes = [0; 16];
+        match BASE64.decode_slice(text, &mut bytes) {
+            Ok(16) => Ok(Self(bytes)),
+            _ => Err(ParseUuidError),
         }
-        let mut value = 0u128;
-        for (index, digit) in digits.iter().enumerate() {
-            let bits = ALPHABET
-                .iter()
-                .position(|c| c == digit)
-                .ok_or(ParseUuidError)? as u128;
-            value = if index == 21 {
-                value << 2 | bits >> 4
-            } else {
-                value << 6 | bits
-            };
-        }
-        Ok(Self(value.to_be_bytes()))
     }
 }
 

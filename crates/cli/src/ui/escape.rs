@@ -1,22 +1,21 @@
 //! Escaping of untrusted text for terminals, shells, logs and JSON.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 
-use klamm_explain::text::needs_escape;
+pub(crate) use klamm_explain::text::{escape_json, printable};
 use serde::Serialize;
-
-/// Escapes control characters, line separators and bidirectional formatting characters.
-pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    replace(text, needs_escape, |out, c| out.extend(c.escape_default()))
-}
 
 /// Like [`printable`], but also escapes whitespace, for a field of a space-separated line.
 pub(crate) fn word(text: &str) -> String {
-    replace(&printable(text), char::is_whitespace, |out, c| {
-        out.extend(c.escape_unicode())
-    })
-    .into_owned()
+    let mut word = String::with_capacity(text.len());
+    for c in printable(text).chars() {
+        if c.is_whitespace() {
+            word.extend(c.escape_unicode());
+        } else {
+            word.push(c);
+        }
+    }
+    word
 }
 
 /// Quotes a word for a POSIX shell.
@@ -32,36 +31,6 @@ pub(crate) fn quoted(word: &str) -> Cow<'_, str> {
 pub(crate) fn json_line(document: &impl Serialize) -> String {
     let json = serde_json::to_string(document).expect("reports serialize to JSON");
     escape_json(&json).into_owned() + "\n"
-}
-
-/// Escapes the unprintable characters that JSON allows in strings.
-pub(crate) fn escape_json(json: &str) -> Cow<'_, str> {
-    replace(
-        json,
-        |c| c > ' ' && needs_escape(c),
-        |out, c| {
-            let _ = write!(out, "\\u{:04x}", u32::from(c));
-        },
-    )
-}
-
-fn replace(
-    text: &str,
-    matches: impl Fn(char) -> bool,
-    escape: impl Fn(&mut String, char),
-) -> Cow<'_, str> {
-    if !text.contains(&matches) {
-        return Cow::Borrowed(text);
-    }
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        if matches(c) {
-            escape(&mut out, c);
-        } else {
-            out.push(c);
-        }
-    }
-    Cow::Owned(out)
 }
 
 #[cfg(test)]

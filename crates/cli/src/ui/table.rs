@@ -4,19 +4,15 @@ use std::collections::BTreeSet;
 
 use klamm_client::BrokerId;
 pub(crate) use klamm_explain::text::Look;
-use klamm_explain::text::table::display_width;
 pub(crate) use klamm_explain::text::table::{Align, Cell, Style, Table};
+use klamm_explain::text::table::{display_width, wrap_words};
 
 use crate::ui::command;
 pub(crate) use crate::ui::escape::{printable, word};
 
 /// Formats a count with its singular or plural noun: `1 topic`, `2 topics`.
 pub(crate) fn plural(count: usize, noun: &str) -> String {
-    if count == 1 {
-        format!("1 {noun}")
-    } else {
-        format!("{count} {noun}s")
-    }
+    klamm_explain::text::count(count, noun)
 }
 
 /// Formats ids as a flag accepts them: `1,3`.
@@ -38,15 +34,7 @@ pub(crate) fn wrapped(text: &str, indent: &str, width: Option<usize>) -> String 
     const MIN_WIDTH: usize = 20;
     let width = width.unwrap_or(MAX_WIDTH).min(MAX_WIDTH);
     let width = width.saturating_sub(indent.len()).max(MIN_WIDTH);
-    let mut lines: Vec<String> = Vec::new();
-    for word in words(text) {
-        match lines.last_mut() {
-            Some(line) if display_width(line) + 1 + display_width(&word) <= width => {
-                line.extend([" ", &word]);
-            }
-            _ => lines.push(word),
-        }
-    }
+    let lines = wrap_words(words(text).iter().map(String::as_str), width);
     format!("{indent}{}\n", lines.join(&format!("\n{indent}")))
 }
 

@@ -8,7 +8,7 @@ use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
 use serde::ser::{Serialize, Serializer};
 
-use crate::text::{hex, needs_escape};
+use crate::text::escape_json;
 
 /// The number of bytes converted to hex at a time.
 const STEP: usize = 3 << 10;
@@ -34,7 +34,7 @@ impl fmt::Display for Hex<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = |range: Range<usize>, f: &mut fmt::Formatter<'_>| {
             let mut steps = self.bytes[range].chunks(STEP);
-            steps.try_for_each(|step| f.write_str(&hex(step)))
+            steps.try_for_each(|step| f.write_str(&hex::encode(step)))
         };
         let mut at = 0;
         for range in &self.hidden {
@@ -80,28 +80,13 @@ impl<T: Serialize> fmt::Display for Line<T> {
 /// Adapts a formatter to the `io::Write` interface that `serde_json` needs.
 struct Pieces<'a, 'b>(&'a mut fmt::Formatter<'b>);
 
-impl Pieces<'_, '_> {
-    /// Writes JSON text, escaping the characters that `serde_json` does not: DEL, C1 controls and
-    /// bidirectional controls. A `\u` escape is always valid for them, because in compact JSON they
-    /// occur only inside strings.
-    fn write_escaped(&mut self, text: &str) -> fmt::Result {
-        if text.is_ascii() && !text.contains('\x7f') {
-            return self.0.write_str(text);
-        }
-        let mut start = 0;
-        for (index, c) in text.char_indices().filter(|(_, c)| needs_escape(*c)) {
-            write!(self.0, "{}\\u{:04x}", &text[start..index], u32::from(c))?;
-            start = index + c.len_utf8();
-        }
-        self.0.write_str(&text[start..])
-    }
-}
-
 impl io::Write for Pieces<'_, '_> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
         // `serde_json` never splits a character across writes.
         let text = std::str::from_utf8(piece).map_err(io::Error::other)?;
-        self.write_escaped(text).map_err(io::Error::other)?;
+        self.0
+            .write_str(&escape_json(text))
+            .map_err(io::Error::other)?;
         Ok(piece.len())
     }
 
@@ -121,7 +106,7 @@ mod tests {
             let bytes = &bytes[..len];
             assert_eq!(
                 Hex::of(bytes).to_string(),
-                hex(bytes),
+                hex::encode(bytes),
                 "wrong hex encoding of {len} bytes"
             );
             let base64 = Base64(bytes).to_string();

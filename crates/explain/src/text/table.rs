@@ -1,5 +1,7 @@
 //! The table renderer of the `klamm` binary. This module is not part of the stable API.
 
+use textwrap::core::Word;
+use textwrap::wrap_algorithms::wrap_first_fit;
 use unicode_width::UnicodeWidthStr;
 
 use super::{Look, colour, printable};
@@ -71,7 +73,7 @@ pub struct Cell {
 impl Cell {
     pub fn new(text: impl ToString, style: Style) -> Self {
         Self {
-            text: printable(&text.to_string()),
+            text: printable(&text.to_string()).into_owned(),
             style,
         }
     }
@@ -249,19 +251,23 @@ pub fn display_width(text: &str) -> usize {
 
 /// Wraps text at whitespace into lines of at most `width` columns. Longer words are not split.
 pub fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut line = String::new();
-    for word in text.split_whitespace() {
-        if !line.is_empty() && line.width() + 1 + word.width() > width {
-            lines.push(std::mem::take(&mut line));
-        }
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        line.push_str(word);
-    }
-    lines.push(line);
-    lines
+    wrap_words(text.split_whitespace(), width)
+}
+
+/// Like [`wrap`], for words that may contain spaces. The result has at least one line.
+pub fn wrap_words<'a>(words: impl Iterator<Item = &'a str>, width: usize) -> Vec<String> {
+    let words: Vec<_> = words
+        .map(|text| {
+            let mut word = Word::from(text);
+            word.whitespace = " ";
+            word
+        })
+        .collect();
+
+    wrap_first_fit(&words, &[width as f64])
+        .into_iter()
+        .map(|line| Vec::from_iter(line.iter().map(|word| word.word)).join(" "))
+        .collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@ use std::borrow::Cow;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
+use super::printable;
 use crate::node::COMPACT;
 use crate::words::count;
 use crate::{Node, Value};
@@ -79,32 +80,10 @@ fn quoted(text: &str, max_chars: usize) -> String {
         if c == '"' || c == '\\' {
             out.push('\\');
         }
-        push_printable(c, &mut out);
+        out.push_str(&printable(c.encode_utf8(&mut [0; 4])));
     }
     out.push('"');
     out
-}
-
-/// Escapes control and bidirectional characters.
-pub(crate) fn printable(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    text.chars().for_each(|c| push_printable(c, &mut out));
-    out
-}
-
-fn push_printable(c: char, out: &mut String) {
-    if needs_escape(c) {
-        out.extend(c.escape_default());
-    } else {
-        out.push(c);
-    }
-}
-
-/// Whether a character could control a terminal, break a line or reorder the text around it.
-pub fn needs_escape(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
-        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Formats bytes as a string if they are printable UTF-8, and otherwise as hex.
@@ -116,21 +95,12 @@ pub(crate) fn bytes_shown(bytes: &[u8]) -> String {
         _ if bytes.len() > MAX_CHARS / 3 => {
             format!(
                 "{}… ({})",
-                hex(&bytes[..MAX_CHARS / 3]),
+                hex::encode(&bytes[..MAX_CHARS / 3]),
                 count(bytes.len(), "byte")
             )
         }
-        _ => hex(bytes),
+        _ => hex::encode(bytes),
     }
-}
-
-/// Formats bytes as lower-case hex.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digit = |value: u8| char::from_digit(value.into(), 16).unwrap_or('0');
-    bytes
-        .iter()
-        .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)])
-        .collect()
 }
 
 /// A UUID as Kafka writes it: base64 with `-` and `_`, without padding.

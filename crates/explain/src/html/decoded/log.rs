@@ -105,7 +105,7 @@ impl Renderer {
     pub(super) fn text(&mut self, bytes: &[u8]) {
         let shown = &bytes[..bytes.len().min(MAX_BYTES)];
         let text = String::from_utf8_lossy(shown);
-        let lines: Vec<String> = text.lines().map(printable).collect();
+        let lines: Vec<_> = text.lines().map(printable).collect();
         self.html
             .leaf("pre", &[("class", "schema")], &lines.join("\n"));
         if shown.len() < bytes.len() {
