@@ -1,7 +1,7 @@
 """The `klamm_cluster` fixture. pytest loads this module once the package is installed."""
 
-import warnings
-from collections.abc import Generator, Iterator, Sequence
+import inspect
+from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
@@ -10,8 +10,7 @@ from klamm import Cluster
 from klamm._process import Process, track_processes
 
 _PROCESSES = pytest.StashKey[list[Process]]()
-# The positional arguments of `Cluster`. Existing tests rely on a marker to reset them.
-_NOT_INHERITED = ("brokers", "controllers", "properties")
+_SIGNATURE = inspect.signature(Cluster)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -23,40 +22,22 @@ def pytest_configure(config: pytest.Config) -> None:
 def klamm_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """A new Kafka cluster for one test. `@pytest.mark.klamm(...)` takes `Cluster`'s arguments.
 
-    The closest marker alone sets `brokers`, `controllers` and `properties`. Every other argument is
-    inherited from the markers of the test's class and module, unless a closer one sets it. A warning
-    names the outer settings that are dropped.
+    A marker inherits the arguments of the markers of the test's class and module. The closest value
+    of each argument wins, and so does that of each key in `properties`.
     """
-    closest, *outer = [*request.node.iter_markers("klamm")] or [pytest.mark.klamm.mark]
-    if dropped := _dropped_settings(closest, outer):
-        message = (
-            f"the closest klamm marker drops these settings of an outer one: {', '.join(dropped)}; "
-            "set them in the closest marker too (properties={} drops all properties on purpose)"
-        )
-        warnings.warn(message, stacklevel=1)
-    inherited = {
-        name: value
-        for marker in reversed(outer)
-        for name, value in marker.kwargs.items()
-        if name not in _NOT_INHERITED
-    }
-    with Cluster(*closest.args, **{**inherited, **closest.kwargs}) as cluster:
+    arguments: dict[str, Any] = {}
+    for marker in reversed([*request.node.iter_markers("klamm")]):
+        own = _arguments(marker)
+        if "properties" in own:
+            own["properties"] = {**arguments.get("properties", {}), **(own["properties"] or {})}
+        arguments.update(own)
+    with Cluster(**arguments) as cluster:
         yield cluster
 
 
-def _dropped_settings(closest: pytest.Mark, outer: Sequence[pytest.Mark]) -> list[str]:
-    def arguments(marker: pytest.Mark) -> dict[str, Any]:
-        return {**dict(zip(_NOT_INHERITED, marker.args, strict=False)), **marker.kwargs}
-
-    new = arguments(closest)
-    old = {name: value for marker in reversed(outer) for name, value in arguments(marker).items()}
-    sizes = [name for name in ("brokers", "controllers") if name in old and name not in new]
-    dropped = [f"{name}={old[name]}" for name in sizes]
-    if "properties" not in new or new["properties"]:
-        # Only the keys are named, because a value may be a password.
-        kept = new.get("properties", {})
-        dropped += [f"property {key}" for key in old.get("properties") or {} if key not in kept]
-    return dropped
+def _arguments(marker: pytest.Mark) -> dict[str, Any]:
+    """The marker's arguments by name. Fails for those that `Cluster` does not take."""
+    return _SIGNATURE.bind(*marker.args, **marker.kwargs).arguments
 
 
 # The plugin is loaded into every pytest of an environment, and only pytest 8 requires a pluggy that

@@ -11,7 +11,7 @@ import pytest
 from support import processes_using, wait_until
 
 
-def test_closer_marker_inherits_all_but_the_size_and_properties(pytester: pytest.Pytester) -> None:
+def test_closer_marker_inherits_all_arguments(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
         import contextlib, klamm.pytest_plugin, pytest
@@ -20,28 +20,27 @@ def test_closer_marker_inherits_all_but_the_size_and_properties(pytester: pytest
 
         @pytest.fixture(autouse=True)
         def return_the_arguments(monkeypatch):
-            cluster = lambda *args, **kwargs: contextlib.nullcontext((args, kwargs))
+            cluster = lambda **arguments: contextlib.nullcontext(arguments)
             monkeypatch.setattr(klamm.pytest_plugin, "Cluster", cluster)
 
-        def test_unmarked(klamm_cluster):
-            assert klamm_cluster == ((1,), pytestmark.kwargs)
+        MODULE = {"brokers": 1, **pytestmark.kwargs}
 
-        @pytest.mark.klamm(controllers=3)
+        def test_unmarked(klamm_cluster):
+            assert klamm_cluster == MODULE
+
+        @pytest.mark.klamm(controllers=3, properties={"b": 2})
         def test_marked(klamm_cluster):
-            assert klamm_cluster == ((), {"controllers": 3, "failover": "kafka", "secure": True})
+            assert klamm_cluster == {**MODULE, "controllers": 3, "properties": {"a": 1, "b": 2}}
 
         @pytest.mark.klamm(brokers=5, failover="klamm", racks=["a"])
         class TestClass:
-            @pytest.mark.klamm(2, secure=False)
+            @pytest.mark.klamm(2, secure=False, properties={"a": 3})
             def test_closest_value_wins(self, klamm_cluster):
-                expected = {"failover": "klamm", "secure": False, "racks": ["a"]}
-                assert klamm_cluster == ((2,), expected)
+                own = {"brokers": 2, "secure": False, "properties": {"a": 3}}
+                assert klamm_cluster == {**own, "failover": "klamm", "racks": ["a"]}
         """
     )
-    result = pytester.runpytest_subprocess()
-    result.assert_outcomes(passed=3, warnings=2)
-    dropped = ["brokers=1, property a", "property a"]
-    result.stdout.fnmatch_lines([f"*of an outer one: {names};*" for names in dropped])
+    pytester.runpytest_subprocess().assert_outcomes(passed=3, warnings=0)
 
 
 def test_only_failed_tests_get_the_log_under_xdist(pytester: pytest.Pytester) -> None:
