@@ -14,10 +14,11 @@ async fn hex_and_base64_input_files_are_parsed_in_utf8_and_utf16() {
     );
     let path = file("explain-dump.txt", "");
     for text in [DUMP, &with_bom, "AAAACgASAAAAAAAHAAA=\n"] {
+        let marked = format!("\u{feff}{}", text.trim_start_matches('\u{feff}'));
         for bytes in [
             text.as_bytes().to_vec(),
-            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ] {
             std::fs::write(&*path, bytes).expect("failed to write the input file");
             let finished = klamm(&format!("explain --file {}", path.display())).await;

@@ -11,17 +11,18 @@ async fn cluster() -> FakeCluster {
 }
 
 fn utf16(text: &str) -> Vec<u8> {
-    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    let marked = format!("\u{feff}{text}");
+    marked.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
 #[tokio::test]
 async fn command_config_and_election_json_files_may_be_utf16_encoded() {
-    for bom in ["", "\u{feff}"] {
+    for end in ["\n", "\r\n", "\r"] {
         let cluster = cluster().await;
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().display();
         let write = |name, text: &str| {
-            fs::write(temp.path().join(name), utf16(&format!("{bom}{text}\r\n"))).unwrap();
+            fs::write(temp.path().join(name), utf16(&format!("{end}{text}{end}"))).unwrap();
         };
         write("client", &format!("bootstrap.servers=:{}", cluster.port()));
         write(
@@ -36,6 +37,41 @@ async fn command_config_and_election_json_files_may_be_utf16_encoded() {
         assert!(!run.stderr.contains(&dir.to_string()), "{run}");
         assert_eq!(cluster.elections(), [Some(1)]);
     }
+}
+
+#[tokio::test]
+async fn undecodable_input_is_rejected_with_its_line_and_elects_nothing() {
+    let cluster = cluster().await;
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("input");
+    let client = format!(
+        "{ELECT} {} --all-topic-partitions --command-config",
+        cluster.flag()
+    );
+    let election = format!("{ELECT} {} --path-to-json-file", cluster.flag());
+    let reassignment = format!("reassignments {} --dry-run --execute", cluster.flag());
+    let json = b"{\"partitions\":\r[{\"topic\": \"\xE9\", \"partition\": 0}]}";
+
+    for (command, latin1, line) in [
+        (&*client, &b"# \xE9\nclient.id=\xE9"[..], "input:2: "),
+        (
+            "server --config",
+            b"# \xE9\r\nbroker.rack=\xE9",
+            "input:2: ",
+        ),
+        (&election, json, "line 2 "),
+        (&reassignment, json, "line 2 "),
+    ] {
+        let unmarked_utf16: Vec<u8> = latin1.iter().flat_map(|&byte| [byte, 0]).collect();
+        for (bytes, line) in [(latin1, line), (&unmarked_utf16, "line 1 ")] {
+            fs::write(&path, bytes).unwrap();
+            let run = klamm(&format!("{command} {}", path.display())).await;
+            assert_eq!(run.code, Some(2), "{run}");
+            assert!(run.stderr.contains(line), "{run}");
+            assert!(run.stderr.contains("save the file as UTF-8"), "{run}");
+        }
+    }
+    assert_eq!(cluster.elections(), []);
 }
 
 #[tokio::test]
