@@ -84,8 +84,6 @@ pub use read::metadata::{observe, observe_with_elr};
 pub use read::progress::report_download;
 #[doc(hidden)]
 pub use read::quorums::separate_quorums;
-#[allow(deprecated, reason = "released functions")]
-pub use read::view::compat::{probe_brokers, read_cluster, read_quorum};
 #[doc(hidden)]
 pub use read::view::fetch_age;
 pub use read::view::{
@@ -109,7 +107,7 @@ pub use roll::{
     StopCause, WaitReason, Waiver,
 };
 pub use traffic::{TrafficSample, require_readable_logs, sample_traffic};
-pub use weights::{weigh_by_rate, weigh_by_size};
+pub use weights::weigh_by_size;
 
 use crate::{Admin, BrokerId, ClientError, ElectLeadersError, ElectionType, TopicPartition};
 

@@ -24,7 +24,7 @@ use crate::{
 /// The solver takes whole numbers, so it counts rates in thousandths.
 const RATE_SCALE: f64 = 1_000.0;
 
-/// The measure of broker load that [`balance`] evens out.
+/// The measure of broker load that [`plan_balance`] evens out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Goal {
@@ -38,7 +38,7 @@ pub enum Goal {
     Weight,
 }
 
-/// Options of [`balance`].
+/// Options of [`plan_balance`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct BalanceOptions {
@@ -118,12 +118,9 @@ pub enum Withheld {
 ///
 /// The plan minimizes the sum of squared broker loads, which also minimizes the highest leader
 /// count. Partitions that are offline or being reassigned are not changed. To limit the plan to
-/// some topics, remove the others from `cluster` first. [`plan_balance`] also explains the plan.
-pub fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, PlanError> {
-    Ok(plan_balance(cluster, None, options)?.plan)
-}
-
-/// Like [`balance`]. With a `sample`, it evens out the sampled rates, whatever the goal.
+/// some topics, remove the others from `cluster` first.
+///
+/// With a `sample`, it evens out the sampled rates, whatever the goal.
 ///
 /// A sampled balance makes only the moves that the busiest broker's result needs, and only if that
 /// broker's load falls by 10% in both halves of the sample. It judges this gain before it applies

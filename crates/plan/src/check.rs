@@ -156,13 +156,8 @@ pub enum FindingKind {
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
 /// partition went offline, or an assigned replica dropped out of an ISR.
-pub fn regression(before: &Cluster, after: &Cluster) -> Option<Finding> {
-    regression_except(before, after, &BTreeSet::new())
-}
-
-/// Like [`regression`], but the `ignored` brokers may leave ISRs, and may be lost with their
-/// unreplicated partitions.
-pub(crate) fn regression_except(
+/// The `ignored` brokers may leave ISRs, and may be lost with their unreplicated partitions.
+pub(crate) fn regression(
     before: &Cluster,
     after: &Cluster,
     ignored: &BTreeSet<BrokerId>,

@@ -26,7 +26,7 @@ pub struct Cluster {
     /// The brokers that do not cap the min ISR at the replication factor, as before Kafka 3.7.
     pub uncapped_min_isr: BTreeSet<BrokerId>,
     /// The part of a view's evidence that decides which brokers may lead. Only a
-    /// [usable cluster](crate::View::usable_cluster) has any.
+    /// [view for moves](crate::View::for_moves) has any.
     pub(crate) evidence: BTreeMap<BrokerId, BrokerState>,
     pub(crate) stalled_links: Vec<StalledLink>,
     /// The lagging brokers, which planners avoid as new leaders.

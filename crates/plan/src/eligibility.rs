@@ -62,8 +62,8 @@ impl View {
         }
     }
 
-    /// Replaces [`Self::cluster`] with the [usable cluster](Self::usable_cluster). Planners then
-    /// avoid the faulty brokers, and [`Plan::step`](crate::Plan::step) blocks the moves to them.
+    /// Removes the faulty brokers from every ISR in [`Self::cluster`]. Planners then avoid them, and
+    /// [`Plan::step`](crate::Plan::step) blocks the moves to them.
     #[must_use]
     pub fn for_moves(mut self) -> Self {
         let links = self.evidence().links().cloned().collect();

@@ -29,7 +29,6 @@ mod certificate;
 mod change;
 mod check;
 mod cluster;
-mod compat;
 mod drain;
 mod effect;
 mod eligibility;
@@ -57,20 +56,16 @@ mod verdict;
 mod view;
 mod voters;
 
-pub use balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, balance, plan_balance};
+pub use balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, plan_balance};
 pub use certificate::Certificate;
 pub use change::{
     Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
     SettingSource,
 };
-pub use check::{Finding, FindingKind, Quorum, regression};
+pub use check::{Finding, FindingKind, Quorum};
 #[doc(hidden)]
 pub use cluster::has_internal_prefix;
 pub use cluster::{Cluster, Partition, Topic};
-#[doc(hidden)]
-pub use compat::{Debt, DebtExcuse, Debts};
-#[allow(deprecated, reason = "released functions")]
-pub use compat::{check_health, check_stop};
 pub use drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
 #[doc(hidden)]
 pub use effect::Effect;
@@ -93,7 +88,7 @@ pub use placement::{
     Remainder, fill_brokers, place_replicas,
 };
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
-pub use planners::{elect, transfer, transfer_partitions};
+pub use planners::{elect, transfer_partitions};
 pub use reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
     ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,

@@ -432,7 +432,7 @@ impl Plan {
 
     /// Returns the [overridable](Obstacle::is_overridable) obstacle of the election that `change`
     /// needs. [`Plan::step`] ignores those, but a run should wait for them. `cluster` must be a
-    /// [usable cluster](crate::View::usable_cluster).
+    /// [view for moves](crate::View::for_moves).
     pub fn reason_to_wait(&self, change: &Move, cluster: &Cluster) -> Option<Obstacle> {
         let Step::Change { elect: true, .. } = self.step(change, cluster) else {
             return None;

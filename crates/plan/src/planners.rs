@@ -7,17 +7,8 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use crate::{Cluster, Move, Obstacle, Operation, Partition, Plan, PlanError};
 
-/// Plans to make `leader` the preferred and the actual leader of one partition.
-pub fn transfer(
-    cluster: &Cluster,
-    topic: &str,
-    partition: i32,
-    leader: BrokerId,
-) -> Result<Plan, PlanError> {
-    transfer_partitions(cluster, topic, [partition], leader)
-}
-
-/// Like [`transfer`], for several partitions of a topic. `leader` must be a replica of each.
+/// Plans to make `leader` the preferred and the actual leader of some partitions of a topic. It
+/// must be a replica of each.
 pub fn transfer_partitions(
     cluster: &Cluster,
     topic: &str,

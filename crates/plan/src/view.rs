@@ -88,9 +88,6 @@ pub struct BrokerState {
     pub has_throttle_rate: bool,
     /// Whether a replication throttle applies to one of the broker's replicas that are behind.
     pub is_throttled: bool,
-    /// Like [`Self::stalled_behind`], but only if no single broker explains the stalled links.
-    /// Either end, or the network between them, can then be at fault.
-    pub suspect: Option<BrokerId>,
     /// The leader of the only [stalled link](View::stalled_links) in which this broker follows.
     pub stalled_behind: Option<BrokerId>,
     /// Whether the broker is hung as the leader of several stalled links. It can shrink its ISRs to
@@ -254,16 +251,6 @@ impl View {
             Controllers::Quorum(quorum) => !quorum.unknown_brokers.is_empty(),
             _ => false,
         }
-    }
-
-    /// Returns the cluster without the faulty brokers in any [`Partition::isr`], so that no plan
-    /// elects them.
-    ///
-    /// [`Partition::isr`]: crate::Partition::isr
-    pub fn usable_cluster(&self) -> Cluster {
-        let mut cluster = self.cluster.clone();
-        cluster.apply_evidence(&self.brokers, self.evidence().links().cloned().collect());
-        cluster
     }
 
     /// Marks the replicas in failed log directories as offline, which the metadata shows only once

@@ -82,7 +82,7 @@ async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced()
     )
     .await;
 
-    let mut plan = klamm_plan::transfer(&snapshot, "t", 0, BrokerId(1)).unwrap();
+    let mut plan = klamm_plan::transfer_partitions(&snapshot, "t", [0], BrokerId(1)).unwrap();
     plan.begin_apply(&snapshot).unwrap();
     let outdated = klamm_plan::View::new(snapshot);
     let read_at = Instant::now() - std::time::Duration::from_secs(1);

@@ -56,9 +56,9 @@ use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartit
 /// let journal = ReassignmentJournalFile::open("journal.json")?;
 /// let mut reassigner = Reassigner::new(admin, journal).await?;
 /// let targets = [(("audit".into(), 0), vec![BrokerId(1), BrokerId(2)])].into();
-/// reassigner.prepare_with(&targets, ReassignOptions::default()).await?;
+/// reassigner.prepare(&targets, ReassignOptions::default()).await?;
 /// reassigner.start().await?;
-/// reassigner.wait(std::time::Duration::from_secs(3600), |_| {}).await?;
+/// reassigner.run(std::time::Duration::from_secs(3600), |_| {}).await?;
 ///
 /// let report = reassigner.report();
 /// for ((topic, index), state) in &report.partitions {
@@ -101,7 +101,7 @@ pub struct Reassigner<'a> {
     restored: ConfigUpdates,
 }
 
-/// Options of [`Reassigner::prepare_with`].
+/// Options of [`Reassigner::prepare`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReassignOptions {

@@ -1,15 +1,13 @@
-//! Computes partition weights for leader balancing. A weight is the partition's log size or write
-//! rate, obtained from its leader.
+//! Reads the log sizes of partitions from their leaders, as weights for a balance.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use klamm_plan::{Cluster, LoadUnit, View};
+use klamm_plan::{Cluster, View};
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
 
+use super::LeadershipError;
 use super::read::view::{Brokers, describe_log_dirs, list_brokers};
-use super::{LeadershipError, sample_traffic};
 use crate::{Admin, ClientError, TopicPartition};
 
 pub(super) type Samples = BTreeMap<TopicPartition, u64>;
@@ -31,31 +29,7 @@ pub async fn weigh_by_size(admin: &Admin, cluster: &mut Cluster) -> Result<(), L
     for (_, result) in requests.join_all().await {
         sizes.extend(result?);
     }
-    set_weights(cluster, |id| sizes.get(id).copied())
-}
 
-/// Sets each partition's weight to the number of records appended to it during `interval`.
-///
-/// Unlike [`sample_traffic`], this assumes that every leader works.
-pub async fn weigh_by_rate(
-    admin: &Admin,
-    cluster: &mut Cluster,
-    interval: Duration,
-) -> Result<(), LeadershipError> {
-    let view = View::new(list_brokers(admin).await?);
-    let sample = sample_traffic(admin, &view, cluster, LoadUnit::Records, interval).await?;
-    let load = sample.require_complete()?;
-
-    set_weights(cluster, |id| {
-        let rate = load.rate(&id.topic, id.partition.0)?;
-        Some((rate.whole * interval.as_secs_f64()).round() as u64)
-    })
-}
-
-fn set_weights(
-    cluster: &mut Cluster,
-    weigh: impl Fn(&TopicPartition) -> Option<u64>,
-) -> Result<(), LeadershipError> {
     for (name, topic) in &mut cluster.topics {
         for partition in topic
             .partitions
@@ -69,7 +43,7 @@ fn set_weights(
                     "its leader does not report it",
                 )
             };
-            partition.weight = weigh(&id).ok_or_else(missing)?;
+            partition.weight = *sizes.get(&id).ok_or_else(missing)?;
         }
     }
     Ok(())

@@ -299,10 +299,7 @@ async fn newer_metadata_from_other_brokers_overrides_the_bootstrap_brokers_stale
 
         let admin = cluster.admin().await;
         let (shown, _) = observe_merged(&admin, &TopicSelection::All).await.unwrap();
-        #[allow(deprecated, reason = "the released function must keep working")]
-        let planned = klamm_client::leadership::read_cluster(&admin)
-            .await
-            .unwrap();
+        let planned = view.clone().for_moves().cluster;
         for cluster in [&view.cluster, &shown, &planned] {
             assert_eq!(cluster.partition("t", 0).unwrap().leader, Some(BrokerId(2)));
         }
@@ -372,10 +369,6 @@ async fn health_check_uses_metadata_log_fetches_to_tell_a_stopped_broker_from_an
         assert_eq!(stop(&view, 1), verdict);
         let is_unconfirmed = view.brokers[&BrokerId(2)].is_unconfirmed;
         assert_eq!(is_unconfirmed, stopped.is_empty());
-        let brokers = [BrokerId(2)].into();
-        #[allow(deprecated, reason = "the released function must keep working")]
-        let probed = klamm_client::leadership::probe_brokers(&admin, &view.cluster, &brokers).await;
-        assert_eq!(probed[&BrokerId(2)].status, status);
     }
 }
 
@@ -598,13 +591,10 @@ async fn recently_stopped_kraft_voter_does_not_count_towards_the_quorum_majority
         [stop(&view, 8), stop(&view, 9)],
         [Verdict::Unsafe, Verdict::Safe]
     );
-    set_quorum(&cluster, &[9]);
-    #[allow(deprecated, reason = "the released function must keep working")]
-    let quorum = klamm_client::leadership::read_quorum(&cluster.admin().await).await;
-    assert_eq!(
-        Vec::from_iter(quorum.unwrap().unwrap().caught_up),
-        ids(&[7, 8])
-    );
+    let klamm_client::leadership::plan::Controllers::Quorum(quorum) = view.controllers else {
+        panic!("the view must have the quorum");
+    };
+    assert_eq!(Vec::from_iter(quorum.caught_up), ids(&[7, 8]));
 }
 
 #[tokio::test(start_paused = true)]

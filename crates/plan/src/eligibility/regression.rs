@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
-use crate::check::regression_except;
+use crate::check::regression;
 use crate::verdict::faulty;
 use crate::{BrokerStatus, Finding, FindingKind, StalledLink, View};
 
 impl View {
-    /// Like [`regression`](crate::regression), but also returns a broker that has become faulty or
-    /// unreachable, or an in-sync follower that has stalled.
+    /// Returns one problem that `before` did not have: a broker was lost or has become faulty, a
+    /// partition went offline, or a follower has stalled or dropped out of an ISR.
     ///
     /// The loss of a broker, or of its place in an ISR, does not count if the broker is in
     /// `ignored` or was faulty before: that is often the reason for moving leadership away from it.
@@ -72,6 +72,6 @@ impl View {
             ignored.extend(link.follower);
         }
 
-        regression_except(&before.cluster, &self.cluster, &ignored)
+        regression(&before.cluster, &self.cluster, &ignored)
     }
 }

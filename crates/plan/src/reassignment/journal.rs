@@ -181,20 +181,6 @@ impl ReassignmentJournal {
         is_trace.then(|| "the topic's min ISR is still lowered".to_owned())
     }
 
-    /// Removes `configs` from the journal, and returns the updates that restore them. The journal
-    /// must be stored only once those have taken effect.
-    ///
-    /// A list keeps the items of running reassignments. The others go at once, because in-sync
-    /// followers of a listed partition count against the rate too.
-    pub fn restore(
-        &mut self,
-        view: &View,
-        configs: &[TemporaryConfig],
-        current: &ConfigValues,
-    ) -> ConfigUpdates {
-        self.restore_and_unlist(view, configs, current, &BTreeSet::new())
-    }
-
     /// Whether `config` is a list to which klamm has added one of `partitions`.
     #[doc(hidden)]
     pub fn lists_any(&self, config: &TemporaryConfig, partitions: &BTreeSet<PartitionId>) -> bool {
@@ -206,9 +192,14 @@ impl ReassignmentJournal {
         })
     }
 
-    /// Like [`Self::restore`], but the lists also lose the running `unlisted` partitions.
+    /// Removes `configs` from the journal, and returns the updates that restore them. The journal
+    /// must be stored only once those have taken effect.
+    ///
+    /// A list keeps the items of running reassignments. The others go at once, because in-sync
+    /// followers of a listed partition count against the rate too.
+    /// So do the running `unlisted` partitions.
     #[doc(hidden)]
-    pub fn restore_and_unlist(
+    pub fn restore(
         &mut self,
         view: &View,
         configs: &[TemporaryConfig],

@@ -31,7 +31,7 @@ impl LagTracker {
         self.record_stuck_isrs(view);
 
         let culprit = find_culprit(&view.stalled_links);
-        record_suspects(view, culprit);
+        record_stalled_followers(view);
         if let Some(id) = culprit {
             mark_hung(view, id);
         }
@@ -279,7 +279,7 @@ fn find_culprit(links: &[StalledLink]) -> Option<BrokerId> {
 }
 
 /// Records the leader of each broker that follows in exactly one stalled link.
-fn record_suspects(view: &mut View, culprit: Option<BrokerId>) {
+fn record_stalled_followers(view: &mut View) {
     for (&id, broker) in &mut view.brokers {
         let followed: Vec<_> = view
             .stalled_links
@@ -288,9 +288,7 @@ fn record_suspects(view: &mut View, culprit: Option<BrokerId>) {
             .collect();
 
         if let [link] = followed[..] {
-            let is_unexplained = culprit.is_none() || link.is_partial;
             broker.stalled_behind = Some(link.leader);
-            broker.suspect = is_unexplained.then_some(link.leader);
         }
     }
 }

@@ -151,19 +151,4 @@ impl RollNode {
             .map(|(name, _, partition)| (name.clone(), partition.index))
             .collect()
     }
-
-    /// Removes from `view` the [unwritable](Self::unwritable) partitions that a responding replica
-    /// would take over, and records the risk. Prefer [`Self::check_repeated_stop`].
-    pub fn exempt_unwritable(&self, view: &mut View, with_elr: &Cluster) {
-        let exempt = self.unwritable_with_successor(view, with_elr);
-        if let Some(example) = exempt.first() {
-            view.unverified.push(self.risk_of_loss(example));
-        }
-
-        for (name, topic) in &mut view.cluster.topics {
-            topic
-                .partitions
-                .retain(|partition| !exempt.contains(&(name.clone(), partition.index)));
-        }
-    }
 }

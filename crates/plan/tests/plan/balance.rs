@@ -3,10 +3,10 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use klamm_plan::{
     BalanceOptions, BrokerId, Cluster, Goal, Obstacle, Partition, PlanError, State, Topic, View,
-    balance, plan_balance,
+    plan_balance,
 };
 
-use crate::{apply, cluster, degraded, healthy, ids, partitions, partitions_mut, restore};
+use crate::{apply, balance, cluster, degraded, healthy, ids, partitions, partitions_mut, restore};
 
 fn options(goal: Goal) -> BalanceOptions {
     let mut options = BalanceOptions::default();

@@ -2,12 +2,12 @@
 
 use fastrand::Rng;
 use klamm_plan::{
-    BalanceOptions, BrokerId, Cluster, PlanError, balance, drain, drained_brokers, plan_balance,
+    BalanceOptions, BrokerId, Cluster, PlanError, drain, drained_brokers, plan_balance,
 };
 
 use crate::balance::{fail_over, ring};
 use crate::balance_load::{by_steady_rates, by_weights, loads, peak, sample, weighted};
-use crate::{apply, cluster, healthy, ids, partitions, partitions_mut, restore};
+use crate::{apply, balance, cluster, healthy, ids, partitions, partitions_mut, restore};
 
 const DRAINED: BrokerId = BrokerId(3);
 

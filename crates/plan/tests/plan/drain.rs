@@ -3,11 +3,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 use klamm_plan::{
     BrokerId, Cluster, Goal, Obstacle, Partition, Plan, PlanError, State, Step, Topic,
-    drain_selected, drained_brokers, transfer,
+    drain_selected, drained_brokers,
 };
 
 use crate::balance::{brute_force, leaders, score};
-use crate::{apply, cluster, degraded, healthy, ids, partitions, partitions_mut, restore};
+use crate::{
+    apply, cluster, degraded, healthy, ids, partitions, partitions_mut, restore, transfer,
+};
 
 fn drain(cluster: &Cluster, brokers: &[i32]) -> Plan {
     klamm_plan::drain(cluster, &ids(brokers), &ids(&[]), None).unwrap()

@@ -1,12 +1,10 @@
 //! A drain that another plan has ended.
 
 use fastrand::Rng;
-use klamm_plan::{
-    BalanceOptions, BrokerId, Cluster, Plan, balance, drain, drain_selected, transfer,
-};
+use klamm_plan::{BalanceOptions, BrokerId, Cluster, Plan, drain, drain_selected};
 
 use crate::balance::ring;
-use crate::{apply, cluster, ids, restore};
+use crate::{apply, balance, cluster, ids, restore, transfer};
 
 const DRAINED: BrokerId = BrokerId(1);
 

@@ -1,11 +1,10 @@
 use klamm_plan::BrokerStatus::{Hung, Responding, Silent, Stale, Unreachable};
 use klamm_plan::{
-    BrokerId, BrokerState, BrokerStatus, Cluster, FindingKind, LogDir, Obstacle, Step, View,
-    balance, drain, transfer,
+    BrokerId, BrokerState, BrokerStatus, Cluster, FindingKind, LogDir, Obstacle, Step, View, drain,
 };
 use klamm_protocol::ErrorCode;
 
-use crate::{apply, cluster, healthy, ids, partitions, restore};
+use crate::{apply, balance, cluster, healthy, ids, partitions, restore, transfer};
 
 fn view(cluster: &Cluster, broker: i32, status: BrokerStatus) -> View {
     let mut view = View::new(cluster.clone());

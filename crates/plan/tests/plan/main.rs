@@ -45,7 +45,7 @@ mod voters;
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use klamm_plan::{BrokerId, Cluster, Partition, Plan, Topic};
+use klamm_plan::{BalanceOptions, BrokerId, Cluster, Partition, Plan, PlanError, Topic};
 
 /// Parses a roll file without the keys that its nodes had until 0.8, which are now its refusals.
 fn without_node_records(text: &str) -> serde_json::Value {
@@ -165,4 +165,19 @@ fn apply(plan: &mut Plan, cluster: &Cluster) -> Cluster {
 fn restore(plan: &mut Plan, cluster: &Cluster) -> Cluster {
     plan.begin_restore(cluster).unwrap();
     execute(plan, cluster)
+}
+
+/// Plans a balance by counts.
+fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, PlanError> {
+    Ok(klamm_plan::plan_balance(cluster, None, options)?.plan)
+}
+
+/// Plans the transfer of one partition.
+fn transfer(
+    cluster: &Cluster,
+    topic: &str,
+    partition: i32,
+    leader: BrokerId,
+) -> Result<Plan, PlanError> {
+    klamm_plan::transfer_partitions(cluster, topic, [partition], leader)
 }

@@ -3,10 +3,9 @@ use klamm_plan::Correction::{
 };
 use klamm_plan::{
     BrokerId, BrokerStatus, Controllers, Correction, FindingKind, Reassignment, Unverified, View,
-    balance,
 };
 
-use crate::{cluster, healthy, ids, partitions_mut};
+use crate::{balance, cluster, healthy, ids, partitions_mut};
 
 fn risks(view: &View) -> Vec<(&'static str, Option<Correction>)> {
     let risks = view.maintenance_risks(|_| true).into_iter();

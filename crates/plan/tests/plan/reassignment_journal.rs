@@ -46,7 +46,7 @@ fn restore_all(
     values: &ConfigValues,
 ) -> ConfigUpdates {
     let configs = Vec::from_iter(journal.configs().cloned());
-    journal.restore(view, &configs, values)
+    journal.restore(view, &configs, values, &[].into())
 }
 
 fn update(values: &mut ConfigValues, updates: ConfigUpdates, mut arrives: impl FnMut() -> bool) {
@@ -213,7 +213,7 @@ fn finished_partition_leaves_the_throttled_list() {
     start(&mut view, 1, &[2]);
     for (before, after) in [("0:2,1:2,7:1", "1:2,7:1"), ("1:2,7:1", "7:1")] {
         assert_eq!(journal.obstacle(&view, &list[0]), None);
-        let updates = journal.restore(&view, &list, &values(before));
+        let updates = journal.restore(&view, &list, &values(before), &[].into());
         assert_eq!(updates[&list[0]].as_deref(), Some(after));
         view.reassignments.clear();
     }
@@ -228,7 +228,7 @@ fn lowered_min_isr_keeps_its_trace() {
         set_isr(&mut view, 1, isr);
         let mut due = Vec::from_iter(journal.configs().cloned());
         due.retain(|config| journal.obstacle(&view, config).is_none());
-        let updates = journal.restore(&view, &due, &values);
+        let updates = journal.restore(&view, &due, &values, &[].into());
         update(&mut values, updates, || true);
         assert_eq!(journal.unrecorded_min_isrs(&values), []);
         let found = ReassignmentJournal::default().unrecorded_min_isrs(&values);

@@ -522,7 +522,7 @@ fn written_copy_finishes_without_its_throttle() {
         assert_eq!(run.journal.lists_any(&list, &finishing), !is_throttled);
         let updates = run
             .journal
-            .restore_and_unlist(&run.view, &[list], &applied, &finishing);
+            .restore(&run.view, &[list], &applied, &finishing);
         assert_eq!(updates.values().all(Option::is_some), is_throttled);
     }
 }

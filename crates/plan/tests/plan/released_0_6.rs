@@ -134,7 +134,7 @@ fn reassignment_journal_restores_every_config() {
     ];
     let current = ConfigValues::from(current.map(|(config, value)| (config, value.to_owned())));
     let configs = Vec::from_iter(journal.configs().cloned());
-    let updates = journal.restore(&View::new(cluster), &configs, &current);
+    let updates = journal.restore(&View::new(cluster), &configs, &current, &[].into());
     assert_eq!(updates, current.into_keys().map(|it| (it, None)).collect());
     assert!(journal.is_empty());
 }

@@ -129,7 +129,7 @@ fn interrupted_reassignment_continues() {
     ];
     let current = ConfigValues::from(current.map(|(config, value)| (config, value.to_owned())));
     let configs = Vec::from_iter(journal.configs().cloned());
-    let updates = journal.restore(&finished, &configs, &current);
+    let updates = journal.restore(&finished, &configs, &current, &[].into());
     assert_eq!(updates, current.into_keys().map(|it| (it, None)).collect());
     journal.forget_settled(&finished);
     assert!(journal.is_empty());

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerStatus, Cause, DebtExcuse, Debts, FindingKind, Obstacle, OffsetResult, OffsetSample,
-    Verdict, View,
+    BrokerStatus, Cause, FindingKind, LagExplanation, LagTracker, Obstacle, OffsetResult,
+    OffsetSample, Verdict, View,
 };
 use klamm_protocol::SmallString;
 
@@ -38,17 +38,17 @@ fn with_isrs(isrs: &[&[i32]]) -> View {
 }
 
 /// Samples once a second, and returns the diagnosis with the seconds that it took.
-fn measure(previous: &View, excuse: Option<DebtExcuse>, offsets: Offsets<'_>) -> (View, i64) {
+fn measure(previous: &View, excuse: Option<LagExplanation>, offsets: Offsets<'_>) -> (View, i64) {
     let (mut view, mut second) = (View::new(previous.cluster.clone()), 0_i64);
     let partitions = Vec::from_iter(view.cluster.partitions().map(|(name, _, it)| (name, it)));
-    let mut debts = Debts::new(
+    let mut debts = LagTracker::new(
         &view,
         &partitions,
         &Sample(offsets, 0),
         Duration::from_secs(5),
     );
     debts.resume(previous, &view, &Sample(offsets, 0));
-    debts.excuse(|_| excuse);
+    debts.explain(|_| excuse);
     while debts.undecided().next().is_some() && second < 10 {
         second += 1;
         let elapsed = Duration::from_secs(second.unsigned_abs());
@@ -145,7 +145,7 @@ fn idle_partition_needs_its_min_isr() {
 fn longer_log_is_a_debt() {
     let view = diagnose(&[&[1, 2, 3]], &|_, _, id| 100 + i64::from(id == 3));
     assert_eq!(causes(&view), [link(1, 3)]);
-    assert_eq!(view.brokers[&BrokerId(3)].suspect, Some(BrokerId(1)));
+    assert_eq!(view.brokers[&BrokerId(3)].stalled_behind, Some(BrokerId(1)));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn window_is_paid_once() {
 
 #[test]
 fn excused_debt_is_no_stall() {
-    use DebtExcuse::{MayBeThrottled, Throttled, Tiered};
+    use LagExplanation::{MayBeThrottled, Throttled, Tiered};
     let before = with_isrs(&[&[1, 2], &[2, 1, 3]]);
     for (excuse, is_proof) in [(Throttled, true), (MayBeThrottled, false), (Tiered, false)] {
         let (view, _) = measure(&before, Some(excuse), &one_behind);
@@ -250,8 +250,8 @@ fn stop_is_unverified_if_its_successor_serves_no_follower() {
 fn successor_is_doubted_even_if_the_stop_needs_none_of_its_followers() {
     let cases: [(&[i32], _); 3] = [
         (&[1, 4], None),
-        (&[1, 4], Some(DebtExcuse::ThrottledOrCutOff)),
-        (&[1, 4, 5], Some(DebtExcuse::ThrottledOrCutOff)),
+        (&[1, 4], Some(LagExplanation::ThrottledOrCutOff)),
+        (&[1, 4, 5], Some(LagExplanation::ThrottledOrCutOff)),
     ];
     for (replicas, explanation) in cases {
         // Broker 1 has lost all followers of the first partition, and would take over the second.
@@ -281,7 +281,7 @@ fn move_behind_a_link_is_refused() {
 
 #[test]
 fn drain_avoids_its_link_but_is_not_blocked() {
-    let cluster = idle(&[&[1, 2], &[3, 1, 2]]).usable_cluster();
+    let cluster = idle(&[&[1, 2], &[3, 1, 2]]).for_moves().cluster;
     for (excluded, successor) in [(&[][..], 2), (&[2], 1)] {
         let plan = klamm_plan::drain(&cluster, &ids(&[3]), &ids(excluded), None).unwrap();
         let change = plan.moves().iter().find(|it| it.partition == 1).unwrap();
@@ -294,7 +294,7 @@ fn drain_avoids_its_link_but_is_not_blocked() {
 fn drain_keeps_the_only_follower() {
     let mut before = with_isrs(&[&[1, 2], &[3, 1]]);
     before.cluster.partition_mut("t", 1).unwrap().replicas.pop();
-    let cluster = measure(&before, None, &|_, _, _| 100).0.usable_cluster();
+    let cluster = measure(&before, None, &|_, _, _| 100).0.for_moves().cluster;
     let plan = klamm_plan::drain(&cluster, &ids(&[3]), &ids(&[]), None).unwrap();
     let change = plan.moves().iter().find(|it| it.partition == 1).unwrap();
     let obstacle = plan.reason_to_wait(change, &cluster);
@@ -305,7 +305,7 @@ fn drain_keeps_the_only_follower() {
 fn shrunk_isr_names_the_unknown_followers() {
     let before = diagnose(&[&[1, 2, 3]], &|_, _, id| 100 - i64::from(id == 0));
     let mut after = with_isrs(&[&[1]]);
-    Debts::carried(&before, &after).conclude(&mut after);
+    LagTracker::carried(&before, &after).conclude(&mut after);
     assert_eq!(causes(&after), [hung(1)]);
 }
 

@@ -226,8 +226,6 @@ fn unwritable_leader_stops_only_with_a_successor() {
         let with_elr = view.cluster.clone();
         let node = &plan(&view, &[1], false, None).nodes[0];
         let assessment = node.check_repeated_stop(&view, &with_elr);
-        node.exempt_unwritable(&mut view, &with_elr);
-        assert_eq!(view.check_stop(&ids(&[1])), assessment);
         assert_eq!(assessment.problems.is_empty(), can_stop, "{elr:?}");
         assert_eq!(assessment.unverified.len(), usize::from(can_stop));
     }

@@ -39,7 +39,7 @@ fn broker_is_unsafe_to_stop_if_it_shares_a_partition_with_a_faulty_broker() {
         assert_eq!(causes(view.check_health()), cause);
         assert_eq!(causes(view.check_stop(&ids(&[1]))), cause);
         assert_eq!([stop(&view, 3), stop(&view, 4)], [Verdict::Safe; 2]);
-        let usable = view.usable_cluster();
+        let usable = view.clone().for_moves().cluster;
         assert_eq!(
             usable.partition("t", 0).unwrap().isr,
             ids::<Vec<_>>(&[1, 2])

@@ -7,7 +7,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{
-    Move, PartitionId, Plan, State, View, balance, drain_selected, transfer,
+    Move, PartitionId, Plan, State, View, drain_selected, plan_balance, transfer_partitions,
 };
 use klamm_client::leadership::{ExecuteOptions, Execution, Executor, PlanFile, read_view};
 use klamm_client::{Admin, BrokerId};
@@ -127,7 +127,7 @@ impl Operator {
     ) -> Exit {
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
-        let plan = transfer(&view.cluster, topic, *index, leader)?;
+        let plan = transfer_partitions(&view.cluster, topic, [*index], leader)?;
         self.apply_new(admin, file, plan, view).await
     }
 
@@ -138,7 +138,7 @@ impl Operator {
 
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
-        let plan = balance(&view.cluster, &Default::default())?;
+        let plan = plan_balance(&view.cluster, None, &Default::default())?.plan;
         self.apply_new(admin, file, plan, view).await?;
         self.world.check(Checker::check_balanced);
         Ok(())

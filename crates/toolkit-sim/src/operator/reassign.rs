@@ -129,11 +129,11 @@ impl Operator {
         }
         (options.goal, options.skip_deleted) = (goal, true);
         let mut reassigner = self.open_journal(admin).await?;
-        let mut prepared = reassigner.prepare_with(targets, options.clone()).await;
+        let mut prepared = reassigner.prepare(targets, options.clone()).await;
         if let Err(ReassignError::FewerRacks(_)) = &prepared {
             self.trace("the operator's file ignores racks, so it adds the printed flag");
             options.overrides.keys = [Reassigner::RACK_KEY.parse()?].into_iter().collect();
-            prepared = reassigner.prepare_with(targets, options).await;
+            prepared = reassigner.prepare(targets, options).await;
         }
         if let Err(ReassignError::Refused(obstacles)) = &prepared {
             self.trace(format_args!("klamm finds {obstacles:?}"));

@@ -222,7 +222,7 @@ async fn confirm<'a>(
         file.require_no_directory_move(path, reassigner.view())?;
         let mut options = options.clone();
         options.skip_deleted |= file.proves_deletions(&reassigner.view().cluster);
-        if let Err(error) = reassigner.prepare_with(targets, options).await {
+        if let Err(error) = reassigner.prepare(targets, options).await {
             // A file that has become invalid must not keep an earlier run's configs in place.
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;

@@ -137,7 +137,7 @@ async fn config_is_set_again_only_once() {
 
 fn _run_is_send(reassigner: &mut klamm_client::leadership::Reassigner<'_>) {
     fn is_send(_: impl Send) {}
-    is_send(reassigner.prepare(&Default::default(), None));
+    is_send(reassigner.prepare(&Default::default(), Default::default()));
     is_send(reassigner.start());
-    is_send(reassigner.wait(Duration::ZERO, |_| {}));
+    is_send(reassigner.run(Duration::ZERO, |_| {}));
 }

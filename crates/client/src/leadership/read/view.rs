@@ -11,7 +11,6 @@
 
 mod brokers;
 mod certificates;
-pub(crate) mod compat;
 mod evidence;
 mod forgotten;
 mod identity;

@@ -13,27 +13,12 @@ use crate::leadership::{LeadershipError, read_min_isr, require_alter};
 use crate::{Admin, BrokerId};
 
 impl Reassigner<'_> {
-    /// Like [`Self::prepare_with`], for a run without [pacing](ReassignOptions::pace), at
-    /// `throttle` bytes per second for each broker.
-    pub async fn prepare(
-        &mut self,
-        targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
-        throttle: Option<u64>,
-    ) -> Result<(), ReassignError> {
-        let options = ReassignOptions {
-            throttle,
-            pace: false,
-            ..Default::default()
-        };
-        self.prepare_with(targets, options).await
-    }
-
     /// Plans the reassignments to `targets`, and changes nothing in the cluster. Without targets,
     /// it continues the reassignments in the journal's topics.
     ///
     /// A failover can elect any replica, so each broker that gets one must have the present
     /// leader's retention, limits and listeners. No partition may lose a rack.
-    pub async fn prepare_with(
+    pub async fn prepare(
         &mut self,
         targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
         mut options: ReassignOptions,

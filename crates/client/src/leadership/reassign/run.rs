@@ -42,20 +42,6 @@ impl Reassigner<'_> {
         self.start_copies(&mut |_| {}).await
     }
 
-    /// Like [`Self::run`], but passes only the reports and the retried errors to `on_progress`.
-    pub async fn wait(
-        &mut self,
-        timeout: Duration,
-        mut on_progress: impl FnMut(Result<ReassignReport, ReassignError>),
-    ) -> Result<(), ReassignError> {
-        let notify = |event| match event {
-            ReassignEvent::Progress(report) => on_progress(Ok(report)),
-            ReassignEvent::Retrying(error) => on_progress(Err(error)),
-            _ => {}
-        };
-        self.run(timeout, notify).await
-    }
-
     /// Continues the [started](Self::start) run for up to `timeout`, and restores the configs. A
     /// copy can outlast an outage of the cluster, so failed requests are retried.
     ///

@@ -127,7 +127,7 @@ impl Reassigner<'_> {
     ) -> Result<(), ReassignError> {
         let current = configs::read(self.admin, &self.view, due).await?;
         let finishing = self.schedule.finishing(&self.view);
-        let updates = journal.restore_and_unlist(&self.view, due, &current, &finishing);
+        let updates = journal.restore(&self.view, due, &current, &finishing);
 
         let timeout = configs::api_timeout(self.admin);
         configs::write(self.admin, &self.view, &updates, timeout).await?;
@@ -135,10 +135,6 @@ impl Reassigner<'_> {
         self.save(journal)
     }
 
-    #[allow(
-        clippy::result_large_err,
-        reason = "released error types cannot be boxed"
-    )]
     pub(super) fn save(&mut self, journal: ReassignmentJournal) -> Result<(), ReassignError> {
         if journal != *self.file.journal() {
             self.file.save(journal).map_err(LeadershipError::Journal)?;

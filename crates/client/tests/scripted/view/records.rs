@@ -165,7 +165,7 @@ async fn preview(cluster: &Cluster, has_refusal: bool) -> Vec<Admission> {
     let mut view_options = ViewOptions::HEALTH;
     view_options.topic_configs = false;
     let view = read_view(&admin, view_options).await.unwrap();
-    let mut plan = plan::transfer(&view.cluster, "t", 0, BrokerId(2)).unwrap();
+    let mut plan = plan::transfer_partitions(&view.cluster, "t", [0], BrokerId(2)).unwrap();
     if has_refusal {
         let mut refusals = Refusals::default();
         refusals.insert(BrokerId(2), false);

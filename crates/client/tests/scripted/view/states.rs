@@ -46,14 +46,15 @@ async fn health_check_reports_the_documented_broker_state_for_each_fault() {
     for row in rows {
         let cells = Vec::from_iter(row.split('|').map(|cell| cell.trim_matches([' ', '`'])));
         let view = view(&cluster(cells[1])).await;
-        let state = |id| match view.status(BrokerId(id)) {
-            _ if view
+        let is_behind_working_leader = |id| {
+            let leader = view
                 .brokers
                 .get(&BrokerId(id))
-                .is_some_and(|it| it.suspect.is_some()) =>
-            {
-                "link_stalled"
-            }
+                .and_then(|broker| broker.stalled_behind);
+            leader.is_some_and(|leader| view.is_usable(leader))
+        };
+        let state = |id| match view.status(BrokerId(id)) {
+            _ if is_behind_working_leader(id) => "link_stalled",
             Some(status) => status.name(),
             None if view.starting.contains(&BrokerId(id)) => "starting",
             None => "down",

@@ -1,9 +1,7 @@
 //! Samples of the traffic. Broker 1 leads `t-0`, and broker 2 leads `u-0`.
 
 use klamm_client::leadership::plan::{BrokerState, LoadUnit};
-use klamm_client::leadership::{
-    LeadershipError, TrafficSample, sample_traffic, weigh_by_rate, weigh_by_size,
-};
+use klamm_client::leadership::{LeadershipError, TrafficSample, sample_traffic, weigh_by_size};
 
 use super::*;
 
@@ -215,14 +213,9 @@ async fn denied_sample_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn weights_are_the_appended_records_or_the_log_size() {
+async fn weights_are_the_log_sizes() {
     let (cluster, admin, view) = written_cluster().await;
     let mut weighed = view.cluster;
-
-    weigh_by_rate(&admin, &mut weighed, 3 * SECOND)
-        .await
-        .unwrap();
-    assert_eq!(weighed.partition("u", 0).unwrap().weight, 3_000);
 
     set_sizes(&cluster, 2, |_| Reply::Answer(sizes(42)));
     weigh_by_size(&admin, &mut weighed).await.unwrap();

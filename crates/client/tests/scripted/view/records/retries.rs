@@ -180,7 +180,7 @@ async fn election_leaves_a_recorded_refusal_to_a_plan() {
         let site = Site::with_follower_start(follower_start);
         let admin = site.cluster.admin().await;
         let view = read_view(&admin, Default::default()).await.unwrap();
-        let mut plan = plan::transfer(&view.cluster, "t", 0, BrokerId(2)).unwrap();
+        let mut plan = plan::transfer_partitions(&view.cluster, "t", [0], BrokerId(2)).unwrap();
         let mut refusals = Refusals::default();
         refusals.insert(BrokerId(2), may_be_compacted);
         plan.set_refusals(refusals);
