@@ -1,28 +1,17 @@
 //! A broker that exists only in its requests to the controller, so its replicas need no files.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::sync::LazyLock;
 
-use bytes::Bytes;
 use klamm_metadata::{Feature, MetadataVersion};
-use klamm_net::{DEFAULT_MAX_FRAME_BYTES, FrameReader, ServerAddress};
+use klamm_net::ServerAddress;
+use klamm_protocol::Uuid;
 use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use klamm_protocol::messages::broker_registration::{
     BrokerRegistrationRequest, Feature as FeatureRange, Listener,
 };
-use klamm_protocol::{EpochEnd, Uuid};
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpListener;
-use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::{Client, Error, MetadataFollower, TIMEOUT};
-
-/// The default of `broker.heartbeat.interval.ms`.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// The maximum wait of the metadata fetches of Apache Kafka's brokers.
-const FETCH_MAX_WAIT_MS: i32 = 500;
 
 /// One incarnation of a scripted broker. It only builds requests, so a blocking client can send
 /// them too.
@@ -173,82 +162,6 @@ impl ScriptedBroker {
     }
 }
 
-/// A scripted broker that sends heartbeats, responds to probes and fetches metadata until it is
-/// dropped. It does not apply the metadata, so a benchmark measures only the controller.
-#[derive(Debug)]
-pub struct BackgroundBroker {
-    tasks: Vec<JoinHandle<Result<(), Error>>>,
-}
-
-impl BackgroundBroker {
-    /// Registers, and returns when the broker is unfenced. It responds only to liveness probes.
-    pub async fn start(controller: &ServerAddress, cluster_id: &str, id: i32) -> Self {
-        let incarnation = Incarnation::new(cluster_id, id);
-        Self::start_with(controller, incarnation, None, offer_no_apis).await
-    }
-
-    /// Like `start`, for a broker whose metadata log already ends at `log_end`. `respond` maps each
-    /// request frame to a response with its length prefix, or to `None` to close the connection.
-    pub async fn start_with(
-        controller: &ServerAddress,
-        mut incarnation: Incarnation,
-        log_end: Option<EpochEnd>,
-        respond: impl Fn(&Bytes) -> Option<Bytes> + Clone + Send + 'static,
-    ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await;
-        let listener = listener.expect("failed to bind a loopback port");
-        incarnation.port = listener
-            .local_addr()
-            .expect("listener should have a local address")
-            .port();
-        let tasks = vec![tokio::spawn(serve(listener, respond))];
-        let mut this = Self { tasks };
-        let mut broker = ScriptedBroker::connect(controller, incarnation).await;
-        broker.follower.discard_records();
-        if let Some(log_end) = log_end {
-            broker.follower.skip_to(log_end);
-        }
-        broker
-            .register()
-            .await
-            .expect("broker registration should succeed");
-        broker.unfence().await;
-
-        let ScriptedBroker {
-            incarnation,
-            client,
-            mut follower,
-        } = broker;
-        let applied = Arc::new(AtomicI64::new(follower.applied()));
-        let reported = Arc::clone(&applied);
-        this.tasks.push(tokio::spawn(async move {
-            loop {
-                follower.try_fetch(FETCH_MAX_WAIT_MS).await?;
-                applied.store(follower.applied(), Ordering::Relaxed);
-            }
-        }));
-        this.tasks.push(tokio::spawn(async move {
-            loop {
-                let request = incarnation.heartbeat(reported.load(Ordering::Relaxed));
-                send_heartbeat(&client, &request).await?;
-                sleep(HEARTBEAT_INTERVAL).await;
-            }
-        }));
-        this
-    }
-
-    /// Whether all heartbeats and fetches have succeeded.
-    pub fn is_running(&self) -> bool {
-        !self.tasks.iter().any(JoinHandle::is_finished)
-    }
-}
-
-impl Drop for BackgroundBroker {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
-    }
-}
-
 /// A loopback port that accepts every connection and closes it at once.
 pub fn closing_port() -> u16 {
     static PORT: LazyLock<u16> = LazyLock::new(|| {
@@ -271,40 +184,6 @@ async fn send_heartbeat(
     let response = client.try_call(request).await?;
     Error::check::<BrokerHeartbeatRequest>(response.error_code)?;
     Ok(response)
-}
-
-async fn serve(
-    listener: TcpListener,
-    respond: impl Fn(&Bytes) -> Option<Bytes> + Clone + Send + 'static,
-) -> Result<(), Error> {
-    // Dropping the set closes the connections.
-    let mut connections = JoinSet::new();
-    while let Ok((stream, _)) = listener.accept().await {
-        while connections.try_join_next().is_some() {}
-        let respond = respond.clone();
-        connections.spawn(async move {
-            let (reads, mut writes) = stream.into_split();
-            let mut frames = FrameReader::new(reads, DEFAULT_MAX_FRAME_BYTES);
-            loop {
-                let frame = frames.next().await.ok()??;
-                let response = respond(&frame)?;
-                if writes.write_all(&response).await.is_err() {
-                    return None::<()>;
-                }
-            }
-        });
-    }
-    Ok(())
-}
-
-/// Responds to an ApiVersions v0 request with an empty list of APIs.
-fn offer_no_apis(request: &Bytes) -> Option<Bytes> {
-    let correlation_id = request.get(4..8)?;
-    Some(
-        [&10u32.to_be_bytes(), correlation_id, &[0; 6]]
-            .concat()
-            .into(),
-    )
 }
 
 /// The ID of a scripted broker's only log directory.

@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use klamm_metadata::{Image, Loader, Partition, Record};
 use klamm_net::ServerAddress;
-use klamm_protocol::frame::encode_request;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use klamm_protocol::messages::fetch_snapshot::{
     FetchSnapshotRequest, RequestPartitionSnapshot, RequestSnapshotId, RequestTopicSnapshot,
 };
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch};
 use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Uuid};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::broker::directory_id;
 use crate::{Client, Error, Poll};
@@ -33,7 +30,6 @@ pub struct MetadataFollower {
     committed: Offset,
     unapplied: Vec<RecordBatch>,
     loader: Loader,
-    applies_records: bool,
     /// Whether it has fetched a snapshot.
     pub has_snapshot: bool,
 }
@@ -50,7 +46,6 @@ impl MetadataFollower {
             committed: Offset(-1),
             unapplied: Vec::new(),
             loader: Loader::default(),
-            applies_records: true,
             has_snapshot: false,
         }
     }
@@ -60,21 +55,12 @@ impl MetadataFollower {
         self.client = Client::connect(controller).await;
     }
 
-    /// Stops applying records, so that only the offsets advance.
-    pub fn discard_records(&mut self) {
-        self.applies_records = false;
-    }
-
     /// The log end offset, and the epoch of the last record.
     pub fn log_end(&self) -> EpochEnd {
         EpochEnd {
             epoch: self.last_epoch,
             end: self.end,
         }
-    }
-
-    pub(crate) fn skip_to(&mut self, log_end: EpochEnd) {
-        (self.last_epoch, self.end) = (log_end.epoch, log_end.end);
     }
 
     /// The committed metadata fetched so far.
@@ -105,39 +91,6 @@ impl MetadataFollower {
         result.unwrap_or_else(|error| panic!("replica {}: {error}", self.replica));
     }
 
-    /// Fetches the records after `log_end`, or the snapshot that has replaced them, like a broker
-    /// that then freezes. Returns the connection and the size of its unread response.
-    pub async fn freeze_in_fetch(
-        controller: &ServerAddress,
-        log_end: EpochEnd,
-    ) -> (TcpStream, u32) {
-        let mut follower = Self::connect(controller, -1).await;
-        follower.skip_to(log_end);
-        follower.epoch = log_end.epoch;
-        let fetch = follower.fetch_request(0);
-        let response = follower.client.call(&fetch).await;
-        let snapshot = &response.responses[0].partitions[0].snapshot_id;
-        let request = match snapshot.end_offset {
-            ..0 => encode_request(0, None, 17, &fetch),
-            end => encode_request(
-                0,
-                None,
-                1,
-                &follower.snapshot_request(end, snapshot.epoch, 0),
-            ),
-        };
-        let request = request.expect("failed to encode the fetch request");
-        let stream = TcpStream::connect((controller.host(), controller.port())).await;
-        let mut stream = stream.expect("failed to connect to the controller");
-        let sent = stream.write_all(&request.into_bytes()).await;
-        sent.expect("failed to send the fetch request");
-        let size = stream
-            .read_u32()
-            .await
-            .expect("failed to read the response size");
-        (stream, size)
-    }
-
     fn fetch_request(&self, max_wait_ms: i32) -> FetchRequest {
         FetchRequest {
             cluster_id: None,
@@ -163,7 +116,7 @@ impl MetadataFollower {
         }
     }
 
-    pub(crate) async fn try_fetch(&mut self, max_wait_ms: i32) -> Result<(), Error> {
+    async fn try_fetch(&mut self, max_wait_ms: i32) -> Result<(), Error> {
         let request = self.fetch_request(max_wait_ms);
         let response = self.client.try_call(&request).await?;
         Error::check::<FetchRequest>(response.error_code)?;
@@ -189,9 +142,7 @@ impl MetadataFollower {
             assert_eq!(batch.header().base_offset, self.end);
             self.end = Offset(batch.header().last_offset().0 + 1);
             self.last_epoch = batch.header().partition_leader_epoch;
-            if self.applies_records {
-                self.unapplied.push(batch);
-            }
+            self.unapplied.push(batch);
         }
         self.committed = self.committed.max(Offset(partition.high_watermark));
         let is_committed = |batch: &RecordBatch| batch.header().last_offset() < self.committed;
@@ -247,10 +198,8 @@ impl MetadataFollower {
             }
         }
         self.loader = Loader::default();
-        if self.applies_records {
-            for batch in batches(bytes.into()) {
-                apply(&mut self.loader, &batch);
-            }
+        for batch in batches(bytes.into()) {
+            apply(&mut self.loader, &batch);
         }
         self.unapplied.clear();
         (self.end, self.last_epoch) = (Offset(end), LeaderEpoch(epoch));

@@ -15,7 +15,7 @@ mod follower;
 mod poll;
 mod port;
 
-pub use broker::{BackgroundBroker, Incarnation, ScriptedBroker, closing_port};
+pub use broker::{Incarnation, ScriptedBroker, closing_port};
 pub use client::{Client, Error, call, describe_quorum_request};
 pub use follower::MetadataFollower;
 pub use poll::{Observation, Poll, TIMEOUT, TimedOut, eventually, eventually_blocking};
