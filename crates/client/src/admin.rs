@@ -75,9 +75,7 @@ impl Admin {
         })
     }
 
-    /// Returns the toolkit's latest reorder or unclean election whose outcome is not known. This
-    /// method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// Returns the toolkit's latest reorder or unclean election whose outcome is not known.
     pub fn pending_change(&self) -> Option<PendingChange> {
         self.client.pending_changes.latest()
     }

@@ -165,7 +165,6 @@ impl ClientError {
     }
 
     /// Whether connecting failed because every server lacks Metadata, as a controller's listener does.
-    #[doc(hidden)]
     pub fn is_from_controller_listener(&self) -> bool {
         match self {
             Self::Unsupported { api, offered, .. } => {

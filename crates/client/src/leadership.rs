@@ -82,15 +82,12 @@ pub use pacing::Pacing;
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
 pub use read::progress::report_download;
-#[doc(hidden)]
 pub use read::quorums::separate_quorums;
-#[doc(hidden)]
 pub use read::view::fetch_age;
 pub use read::view::{
     PlatformError, ViewOptions, ViewPoller, compare_followers, confirm_quorum, observe_merged,
     read_min_isr, read_view,
 };
-#[doc(hidden)]
 pub use read::voters::{unreachable_voters, voter_faults};
 pub use readiness::{Readiness, ReadinessCheck};
 pub use reassign::{

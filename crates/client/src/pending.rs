@@ -10,8 +10,7 @@ use std::time::Duration;
 use klamm_protocol::ApiKey;
 use tokio::time::Instant;
 
-/// A change that may still take effect. This type is only for `klamm-cli`.
-#[doc(hidden)]
+/// A change that may still take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PendingChange {

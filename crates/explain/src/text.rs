@@ -10,7 +10,6 @@ mod log;
 mod page;
 mod records;
 mod schema;
-#[doc(hidden)]
 pub mod table;
 mod tree;
 mod value;

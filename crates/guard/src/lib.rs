@@ -31,7 +31,6 @@ mod quarantine;
 mod safety;
 mod settings;
 
-#[doc(hidden)]
 pub use {
     decision::{Action, Blocked, Decision, Event, Evidence, Fault, Refusal, Resumption},
     guard::{Guard, LEASE},

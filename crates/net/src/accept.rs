@@ -11,7 +11,7 @@ use crate::Transport;
 type Accepted = (Box<dyn Transport + Sync>, Option<String>);
 
 /// Performs the TLS handshake on an accepted socket. The caller must apply a timeout, and flush the
-/// stream after writing to it. For `klamm-server`; not a stable API.
+/// stream after writing to it.
 #[cfg(feature = "tls")]
 pub async fn accept_tls(tls: &TlsServer, mut socket: TcpStream) -> Result<Accepted, SecurityError> {
     use tokio::io::{AsyncWriteExt, BufWriter};

@@ -61,9 +61,7 @@ pub trait Connector: Send + Sync + 'static {
         None
     }
 
-    /// The certificates of the latest TLS handshake with a server. This method is only for
-    /// `klamm-client`.
-    #[doc(hidden)]
+    /// The certificates of the latest TLS handshake with a server.
     fn certificates(&self, _server: &ServerAddress) -> Vec<CertificateValidity> {
         Vec::new()
     }

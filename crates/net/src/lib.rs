@@ -21,7 +21,6 @@ mod secure;
 pub mod testing;
 mod versions;
 
-#[doc(hidden)]
 pub use accept::accept_tls;
 pub use address::{ParseAddressError, ServerAddress};
 pub use connection::{Connection, ConnectionOptions, MAX_IN_FLIGHT_REQUESTS};

@@ -113,7 +113,6 @@ pub fn offline_steps(view: &View) -> Vec<Step> {
     offline::procedure(view, false).into_steps()
 }
 
-#[doc(hidden)]
 impl View {
     /// Returns the rack that consists of exactly these `fenced` brokers.
     pub fn whole_rack(&self, fenced: &BTreeSet<BrokerId>) -> Option<&SmallString> {

@@ -215,8 +215,7 @@ fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTree
 impl Cluster {
     /// Returns the brokers that [appear to be drained](drained_brokers), and that a balance would
     /// give leadership once they are in sync. With few partitions, a broker can lead none without a
-    /// drain. This method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// drain.
     pub fn unrestored_brokers(&self) -> BTreeSet<BrokerId> {
         // A broker under maintenance may still be down, or catching up.
         let mut drained = drained_among(self.broker_ids(), self, None);
@@ -245,8 +244,7 @@ impl Cluster {
     }
 
     /// Whether `broker` is the preferred leader of a replicated partition, so that Kafka's
-    /// automatic rebalancer can elect it. This method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// automatic rebalancer can elect it.
     pub fn prefers(&self, broker: BrokerId) -> bool {
         self.partitions()
             .any(|(.., partition)| partition.replicas.len() > 1 && partition.replicas[0] == broker)

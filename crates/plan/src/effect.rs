@@ -3,7 +3,7 @@
 
 use crate::{Cluster, Move, Obstacle, Plan, Step};
 
-/// What a change means for the leadership of its partition. This type is only for `klamm-client`.
+/// What a change means for the leadership of its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// It elects a follower, or makes one that could be elected the preferred leader.
@@ -19,8 +19,7 @@ pub enum Effect {
 
 impl Plan {
     /// Returns the effect of the [next step](Self::step) of `change`, unless the move is done or
-    /// blocked. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// blocked.
     pub fn effect(&self, change: &Move, cluster: &Cluster) -> Option<Effect> {
         let Step::Change { elect, .. } = self.step(change, cluster) else {
             return None;

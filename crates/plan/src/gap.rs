@@ -162,8 +162,6 @@ impl LogLimits {
     }
 }
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl Gap {
     /// Returns the gap of a follower whose log begins at `start`, if it has one. `covered` is the
     /// leader's first record [that the follower's limits cover](LogLimits::first_covered).

@@ -21,7 +21,6 @@
 //! # Ok::<(), klamm_plan::PlanError>(())
 //! ```
 
-#[doc(hidden)]
 pub mod advice;
 mod assign;
 mod balance;
@@ -63,20 +62,16 @@ pub use change::{
     SettingSource,
 };
 pub use check::{Finding, FindingKind, Quorum};
-#[doc(hidden)]
 pub use cluster::has_internal_prefix;
 pub use cluster::{Cluster, Partition, Topic};
 pub use drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
-#[doc(hidden)]
 pub use effect::Effect;
 pub use eligibility::Leadership;
 pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};
 pub use format::FormatError;
 pub use gap::Gap;
-#[doc(hidden)]
 pub use gap::{LogLimits, TimedOffset};
-#[doc(hidden)]
 pub use glob::matches_glob;
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
@@ -93,7 +88,6 @@ pub use reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
     ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
 };
-#[doc(hidden)]
 pub use reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
@@ -101,14 +95,11 @@ pub use recovery::{
 };
 pub use refusals::Refusals;
 pub use replication::StalledLink;
-#[doc(hidden)]
 pub use replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};
 pub use roll::{ExternalRestart, RollNode, RollPhase, RollPlan, RollProgress, RollState};
-#[doc(hidden)]
 pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};
 pub use verdict::{Assessment, Cause, Verdict};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,
 };
-#[doc(hidden)]
 pub use voters::{VoterFault, VoterFaultKind, VoterProbes};

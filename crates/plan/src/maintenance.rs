@@ -91,8 +91,7 @@ impl View {
     }
 
     /// Returns the brokers that appear drained, and that a balance would give leadership. The view
-    /// must have all topics. This method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// must have all topics.
     pub fn apparent_drains(&self) -> BTreeSet<BrokerId> {
         if self.has_hidden_partitions() {
             return BTreeSet::new();

@@ -356,9 +356,7 @@ impl Plan {
         }
     }
 
-    /// Returns the partitions that have the leader which this plan elects for them. This method is
-    /// only for `klamm-client`.
-    #[doc(hidden)]
+    /// Returns the partitions that have the leader which this plan elects for them.
     pub fn elected(&self, cluster: &Cluster) -> BTreeSet<PartitionId> {
         self.moves
             .iter()

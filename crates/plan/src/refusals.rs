@@ -43,8 +43,6 @@ impl Refusals {
     }
 }
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl Refusals {
     /// Records the refusal of a broker with a shorter retention, or of one that `compacts`.
     pub fn insert(&mut self, broker: BrokerId, compacts: bool) {
@@ -82,8 +80,7 @@ impl Plan {
         &self.refusals
     }
 
-    /// Replaces the refusals. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Replaces the refusals.
     pub fn set_refusals(&mut self, refusals: Refusals) {
         self.refusals = refusals;
     }

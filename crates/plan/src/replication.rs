@@ -170,8 +170,7 @@ impl View {
     }
 
     /// Returns the link behind which a partition cannot commit: the follower blocks it from within
-    /// the ISR, or is needed for its `min_isr`. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// the ISR, or is needed for its `min_isr`.
     pub fn blocking_link(
         &self,
         topic: &SmallString,
@@ -184,8 +183,7 @@ impl View {
             .find(|link| link.leader == leader && link.blocks(topic, partition, min_isr))
     }
 
-    /// Iterates over the stalled links that `before` lacks. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Iterates over the stalled links that `before` lacks.
     pub fn new_stalled_links(&self, before: &Self) -> impl Iterator<Item = &StalledLink> {
         self.stalled_links.iter().filter(move |new| {
             let is_same_link = |old: &StalledLink| old.ends().eq(new.ends());

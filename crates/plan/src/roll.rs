@@ -38,12 +38,10 @@ pub struct RollPlan {
     cluster_id: String,
     /// The nodes, sorted by id.
     pub nodes: Vec<RollNode>,
-    /// The brokers' listeners before their restarts. This field is only for `klamm-client`.
-    #[doc(hidden)]
+    /// The brokers' listeners before their restarts.
     #[serde(default, skip_serializing_if = "ListenerBaseline::is_empty")]
     pub listeners: ListenerBaseline,
     /// The same for the voters' controller listeners.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "ListenerBaseline::is_empty")]
     pub voter_listeners: ListenerBaseline,
     /// The replica orders that the roll may have changed, and must restore.

@@ -1,4 +1,4 @@
-//! What a view shows about a broker as a leader. These methods are only for `klamm-client`.
+//! What a view shows about a broker as a leader.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,6 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use crate::{Partition, StalledLink, View};
 
-#[doc(hidden)]
 impl View {
     /// Returns the brokers that are known to work as leaders: each leads a partition that `counts`,
     /// with an in-sync follower that has not stalled behind it.

@@ -104,8 +104,7 @@ impl Assessment {
         }
     }
 
-    /// Adds the refusal of a broker that would take over. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Adds the refusal of a broker that would take over.
     pub fn refuse_successor(&mut self, broker: BrokerId, kind: FindingKind, detail: String) {
         let finding = Finding::general(kind, detail);
         self.problems.push((Cause::UnfitSuccessor(broker), finding));

@@ -245,7 +245,6 @@ impl View {
     }
 
     /// Whether the active controller [does not know the running brokers](Quorum::unknown_brokers).
-    #[doc(hidden)]
     pub fn has_unknown_brokers(&self) -> bool {
         match &self.controllers {
             Controllers::Quorum(quorum) => !quorum.unknown_brokers.is_empty(),

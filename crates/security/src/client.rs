@@ -47,8 +47,7 @@ impl ClientSecurity {
         self.tls.as_ref()
     }
 
-    /// Replaces the TLS settings. This method is only for `klamm guard`.
-    #[doc(hidden)]
+    /// Replaces the TLS settings.
     pub fn with_tls(self, tls: Option<TlsClient>) -> Self {
         Self { tls, ..self }
     }

@@ -4,7 +4,7 @@
 //! connections.
 
 mod proxy;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 mod replay;
 #[cfg(feature = "tls")]
 mod tls;
@@ -18,7 +18,7 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, Body, Proxy};
 
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub use replay::parse_response;
 pub(crate) use url::{Url, encode_form, percent_encode};
 

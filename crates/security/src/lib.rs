@@ -15,6 +15,11 @@
 //! Without either, a configuration that needs TLS is rejected. OpenSSL is initialized only when a
 //! configuration needs it.
 
+#![cfg_attr(
+    not(feature = "testing"),
+    allow(unreachable_pub, reason = "only `internals` exports these items")
+)]
+
 mod aws;
 mod certificate;
 mod classes;
@@ -29,7 +34,6 @@ mod jks;
 mod librdkafka;
 mod options;
 mod sasl;
-#[doc(hidden)]
 pub mod server;
 #[cfg(feature = "tls")]
 mod tls;
@@ -37,7 +41,6 @@ mod tls;
 #[path = "tls/disabled.rs"]
 mod tls;
 
-#[doc(hidden)]
 pub use certificate::{CertificateReport, CertificateValidity};
 pub use client::ClientSecurity;
 pub use error::SecurityError;
@@ -45,8 +48,8 @@ pub use sasl::gssapi::required_krb5_config;
 pub use sasl::{SaslClient, SaslExchange};
 pub use tls::TlsClient;
 
-/// Entry points for fuzz targets and differential tests. Not a stable API.
-#[doc(hidden)]
+/// Entry points for fuzz targets and differential tests.
+#[cfg(feature = "testing")]
 pub mod internals {
     pub use crate::aws::{Credentials, Signer};
     pub use crate::http::parse_response as parse_http_response;

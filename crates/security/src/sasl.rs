@@ -120,8 +120,7 @@ impl SaslClient {
 
     /// The clients to try in turn, each on a new connection, while the server rejects them. There
     /// are two if the username or password is not ASCII, because Kafka decodes its properties files
-    /// differently. This method is only for `klamm-net`.
-    #[doc(hidden)]
+    /// differently.
     pub fn attempts(&self) -> Vec<Self> {
         let (first, count) = (
             self.last_accepted.load(Ordering::Relaxed),
@@ -135,7 +134,6 @@ impl SaslClient {
     }
 
     /// Makes this client the first of later [`attempts`](Self::attempts).
-    #[doc(hidden)]
     pub fn record_success(&self) {
         self.last_accepted.store(self.selected, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! The server side of TLS and SASL, for `klamm-server`. Not a stable API.
+//! The server side of TLS and SASL, for `klamm-server`.
 
 mod config;
 mod plain;

@@ -54,8 +54,7 @@ pub use node::{CheckFinding, CheckKind, CheckReport, check_controller};
 pub use os::{raise_limit, random_uuid};
 pub use quorum::{ReplayError, StoreError};
 
-/// The Prometheus text format, for the klamm command. Not a stable API.
-#[doc(hidden)]
+/// The Prometheus text format, for the klamm command.
 pub mod prometheus {
     pub use crate::metrics::{Descriptor, Kind, Samples};
 }

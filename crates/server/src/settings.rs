@@ -48,7 +48,6 @@ pub use dynamic::DynamicConfigError;
 pub(crate) use dynamic::{DynamicConfigs, StoreValidator, prefixed};
 pub(crate) use failure_detection::FailureDetection;
 pub(crate) use features::{KRAFT_VERSIONS, latest_metadata_version, supported_features};
-#[doc(hidden)]
 pub use guarded::GuardedBroker;
 pub use listeners::{Listener, SecurityProtocol};
 pub use metadata_log::MetadataLogSettings;

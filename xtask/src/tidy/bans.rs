@@ -36,6 +36,18 @@ const BANS: &[Ban] = &[
         scope: Scope::AllText,
     },
     Ban {
+        rule: "hidden",
+        words: &["doc(hidden)"],
+        instead: "document the item, or put a hook for tests behind the feature `testing`",
+        scope: Scope::Product,
+    },
+    Ban {
+        rule: "compat",
+        words: &["#[deprecated", "mod compat"],
+        instead: "replace the old item, and keep no code for old programs",
+        scope: Scope::Product,
+    },
+    Ban {
         rule: "get-prefix",
         words: &["fn get_"],
         instead: "drop the prefix",
@@ -166,6 +178,8 @@ mod tests {
             (pure, "let now = Instant::now();", Some("pure")),
             (pure, "let operand = 1; // HashMap", None),
             (pure, "std::thread_local! {}", None),
+            (pure, "#[doc(hidden)]", Some("hidden")),
+            (pure, "#[deprecated(note = \"x\")]", Some("compat")),
             (pure, "fn get_it() {}", Some("get-prefix")),
             ("crates/raft/src/tests.rs", "Instant::now();", None),
             ("crates/net/src/lib.rs", "Instant::now();", None),

@@ -25,7 +25,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-security", &["klamm-config", "klamm-gssapi"]),
     ("klamm-net", &["klamm-protocol", "klamm-security"]),
     ("klamm-client", &["klamm-net", "klamm-config", "klamm-plan"]),
-    ("klamm-test-features", &["klamm-net", "klamm-log"]),
+    ("klamm-test-features", &["klamm-server"]),
     ("klamm-testkit", &["klamm-net", "klamm-metadata"]),
     (
         "klamm-server",

@@ -53,7 +53,6 @@ pub struct CheckOptions {
     /// true, and a scheduled check turns it off.
     pub zookeeper_topic_configs: bool,
     /// The wall clock. This field is only for simulations.
-    #[doc(hidden)]
     pub clock: fn() -> SystemTime,
 }
 

@@ -129,7 +129,6 @@ pub struct ReassignOptions {
     /// The arguments of a command that continues this run. The journal stores them for its readers.
     pub command: Vec<String>,
     /// The wall clock. This field is only for simulations.
-    #[doc(hidden)]
     pub clock: fn() -> SystemTime,
 }
 
@@ -216,8 +215,7 @@ pub struct Incompatibility {
     pub detail: String,
     /// What the broker lacks, if the step is [`AdmissionStep::Logs`].
     pub missing_records: Option<MissingRecords>,
-    /// Whether the user may not read the brokers' settings. This field is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// Whether the user may not read the brokers' settings.
     pub needs_broker_configs: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The table renderer of the `klamm` binary. This module is not part of the stable API.
+//! The table renderer of the `klamm` binary.
 
 use textwrap::core::Word;
 use textwrap::wrap_algorithms::wrap_first_fit;
@@ -23,12 +23,18 @@ const WRAP_INDENT: usize = 18;
 /// A text style for colour terminals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Style {
+    /// The terminal's default.
     #[default]
     Plain,
+    /// Emphasis.
     Bold,
+    /// A success.
     Good,
+    /// A warning.
     Warn,
+    /// A failure.
     Bad,
+    /// A detail.
     Dim,
     /// The colour of a message part.
     Part(Part),
@@ -53,7 +59,9 @@ impl Style {
 /// A column's alignment, and its behaviour on a narrow terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Align {
+    /// Left-aligned, and never shortened.
     Left,
+    /// Right-aligned, and never shortened.
     Right,
     /// Left-aligned, and shortened with an ellipsis if necessary.
     Text,
@@ -71,6 +79,7 @@ pub struct Cell {
 }
 
 impl Cell {
+    /// Creates a cell, and escapes the control characters in `text`.
     pub fn new(text: impl ToString, style: Style) -> Self {
         Self {
             text: printable(&text.to_string()).into_owned(),
@@ -93,6 +102,7 @@ pub struct Table {
 }
 
 impl Table {
+    /// Creates an empty table with these headings.
     pub fn new(columns: &[(&'static str, Align)]) -> Self {
         let (headings, aligns) = columns
             .iter()
@@ -110,6 +120,7 @@ impl Table {
         self.rows.push(cells);
     }
 
+    /// Renders the headings and the rows for a terminal.
     pub fn render(&self, look: Look) -> String {
         let widths = self.widths(look.width);
         let shown = self.shown_columns(&widths, look.width.unwrap_or(usize::MAX));

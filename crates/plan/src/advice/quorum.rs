@@ -105,7 +105,6 @@ pub(super) fn broken_voter(id: BrokerId) -> Procedure {
     Procedure::new(None, [start, repair])
 }
 
-#[doc(hidden)]
 impl View {
     /// Whether a voter is also an observer, which it becomes if it returns with a new directory id.
     pub fn has_new_metadata_directory(&self, voter: BrokerId) -> bool {

@@ -8,10 +8,8 @@ use super::{BalanceOptions, drains, plan_balance, sampled_weights};
 use crate::{Cluster, LoadSample, Move, Operation, Plan, PlanError, State, Step};
 
 impl Plan {
-    /// Whether an interrupted balance can finish within the `options`, with a result that a new
-    /// one would not change. A new plan would abandon its remaining moves if their gain alone is
-    /// small. This method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// Whether an interrupted balance can finish within the `options`, with a result that a new one
+    /// would not change. A new plan would abandon its remaining moves if their gain alone is small.
     pub fn is_worth_finishing(
         &self,
         cluster: &Cluster,
@@ -40,18 +38,14 @@ impl Plan {
     }
 
     /// Fails if no balance can [supersede](Self::supersede) this plan. Otherwise, returns whether
-    /// the restore of that balance would also undo an earlier, finished one. This method is only
-    /// for `klamm-cli`.
-    #[doc(hidden)]
+    /// the restore of that balance would also undo an earlier, finished one.
     pub fn joins_new_balance(&self, cluster: &Cluster) -> Result<bool, PlanError> {
         let mut merged = Self::new(cluster, Operation::Balance, Vec::new());
         merged.supersede(self, cluster)?;
         Ok(self.state != State::Applying && !merged.moves.is_empty())
     }
 
-    /// Counts the partitions that each broker has yet to take over, if the plan is applied. This
-    /// method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// Counts the partitions that each broker has yet to take over, if the plan is applied.
     pub fn takeovers(&self, cluster: &Cluster) -> BTreeMap<BrokerId, usize> {
         let mut counts = BTreeMap::new();
         for change in self.moves.iter().filter(|change| change.elect) {

@@ -105,9 +105,7 @@ impl Expectations {
         !self.is_empty() && self.iter().all(is_proven)
     }
 
-    /// Returns an expected value that `broker` already has, and that the `other` broker lacks. This
-    /// method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Returns an expected value that `broker` already has, and that the `other` broker lacks.
     pub fn value_ahead(&self, broker: &NodeProfile, other: &NodeProfile) -> Option<&Expectation> {
         self.iter().find(|expectation| {
             let is_met = |profile| expectation.unmet(profile, true).is_none();

@@ -81,8 +81,7 @@ impl Plan {
     }
 
     /// Plans a drain of the selected partitions. Returns that drain, and the `record` with the
-    /// drain added, which the caller must store first. This function is only for `klamm-client`.
-    #[doc(hidden)]
+    /// drain added, which the caller must store first.
     pub fn record_drain(
         record: Option<&Self>,
         cluster: &Cluster,

@@ -79,7 +79,6 @@ impl TemporaryConfig {
     }
 
     /// Whether the `current` value lacks something that was `applied`, and is still `needed`.
-    #[doc(hidden)]
     pub fn was_reset(
         &self,
         applied: &ConfigValues,

@@ -182,7 +182,6 @@ impl ReassignmentJournal {
     }
 
     /// Whether `config` is a list to which klamm has added one of `partitions`.
-    #[doc(hidden)]
     pub fn lists_any(&self, config: &TemporaryConfig, partitions: &BTreeSet<PartitionId>) -> bool {
         let entry = self.entries.get(config);
         entry.is_some_and(|entry| {
@@ -198,7 +197,6 @@ impl ReassignmentJournal {
     /// A list keeps the items of running reassignments. The others go at once, because in-sync
     /// followers of a listed partition count against the rate too.
     /// So do the running `unlisted` partitions.
-    #[doc(hidden)]
     pub fn restore(
         &mut self,
         view: &View,
@@ -236,7 +234,6 @@ impl ReassignmentJournal {
 
     /// Gives the topics of `cluster` the min ISRs that they had before any run: those of this
     /// journal, or else those of the `earlier` snapshot.
-    #[doc(hidden)]
     pub fn keep_min_isrs(&self, earlier: &Cluster, cluster: &mut Cluster) {
         cluster
             .uncapped_min_isr

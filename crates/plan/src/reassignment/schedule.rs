@@ -59,7 +59,7 @@ pub struct ScheduleOptions {
     pub skip_deleted: bool,
 }
 
-/// The state of a run of reassignments. This type is only for `klamm-client`.
+/// The state of a run of reassignments.
 #[derive(Clone, Debug, Default)]
 pub struct ReassignmentSchedule {
     options: ScheduleOptions,

@@ -313,9 +313,8 @@ impl LagTracker {
         self.lags.retain(ReplicaLag::is_behind);
     }
 
-    /// Like [`Self::retain_behind`], but also drops the replicas that `earlier` has found to be late.
-    /// This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Like [`Self::retain_behind`], but also drops the replicas that `earlier` has found to be
+    /// late.
     pub fn retain_newly_behind(&mut self, earlier: &Self) {
         self.lags.retain(|lag| {
             let was_late = |id| {
@@ -327,17 +326,14 @@ impl LagTracker {
         });
     }
 
-    /// Adds the replicas that `other` has found to be late. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Adds the replicas that `other` has found to be late.
     pub fn add_late_replicas(&mut self, other: Self) {
         self.late_replicas.extend(other.late_replicas);
     }
 }
 
 impl View {
-    /// Returns the partitions that the next view must sample to confirm this one's stalls. This
-    /// method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Returns the partitions that the next view must sample to confirm this one's stalls.
     pub fn partitions_to_resample(&self) -> BTreeSet<PartitionId> {
         // The metadata can have changed since the diagnosis, as when a failed disk was found.
         LagTracker::carried(self, self).partitions()

@@ -48,8 +48,6 @@ impl RollNode {
     }
 }
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl RollNode {
     /// Records the current profile, or that it is unknown. The first one before the first restart
     /// becomes the baseline, and follows the dynamic changes until that restart.

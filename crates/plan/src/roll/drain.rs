@@ -32,9 +32,7 @@ impl RollPlan {
         }
     }
 
-    /// Returns the most serious reason that the state of `node` gives for a drain. This method is
-    /// only for `klamm-client`.
-    #[doc(hidden)]
+    /// Returns the most serious reason that the state of `node` gives for a drain.
     pub fn reason_to_drain(&self, node: &RollNode) -> DrainReason {
         if node.state != RollState::Finished && self.endangers_records(node) {
             DrainReason::IncompleteLog
@@ -46,8 +44,6 @@ impl RollPlan {
     }
 }
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl RollPlan {
     /// Returns the recorded drain.
     pub fn drain(&self) -> Option<&Plan> {

@@ -121,7 +121,6 @@ impl ListenerBaseline {
 
     /// Like [`Self::compare`], for a voter. Only its own baseline counts, because klamm's trust
     /// store and network need not suit all controllers.
-    #[doc(hidden)]
     pub fn compare_voter(
         &self,
         voter: BrokerId,

@@ -61,18 +61,13 @@ pub struct RollNode {
     /// for another restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_checks: Option<CheckResult>,
-    /// The id of a fetch session in the old process, which the new process must lack. This field
-    /// is only for `klamm-client`.
-    #[doc(hidden)]
+    /// The id of a fetch session in the old process, which the new process must lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_session: Option<i32>,
-    /// The host's addresses that clients may have cached. This field is only for `klamm-client`.
-    #[doc(hidden)]
+    /// The host's addresses that clients may have cached.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub old_addresses: BTreeSet<IpAddr>,
-    /// Whether the broker was a leader before its restart, although it refused this client. This
-    /// field is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Whether the broker was a leader before its restart, although it refused this client.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_firewalled: bool,
     /// Whether the broker was neither a leader nor a preferred leader before its first restart.

@@ -20,8 +20,6 @@ pub(super) enum Observation {
     Missed,
 }
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl RollNode {
     /// Records that a restart is about to be requested.
     pub fn begin_observation(&mut self) {

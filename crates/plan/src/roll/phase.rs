@@ -116,15 +116,12 @@ impl RollNode {
     }
 
     /// Whether the node had passed its checks before its latest restart was requested, and has
-    /// failed none since. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// failed none since.
     pub fn was_verified(&self) -> bool {
         self.last_checks == Some(CheckResult::Passed)
     }
 
-    /// Whether the node has failed a check, and has not been verified since. This method is only
-    /// for `klamm-client`.
-    #[doc(hidden)]
+    /// Whether the node has failed a check, and has not been verified since.
     pub fn has_failed_check(&self) -> bool {
         // A plan of klamm 0.6 or earlier has only the failure.
         let has_failed_since_restart = self.state == RollState::Restarted && self.failure.is_some();

@@ -81,8 +81,7 @@ impl RollPlan {
         self.untested_leaders.iter().copied().map(BrokerId)
     }
 
-    /// Updates [`Self::untested_leaders`]. This method is only for `klamm-client`.
-    #[doc(hidden)]
+    /// Updates [`Self::untested_leaders`].
     pub fn set_untested(&mut self, broker: BrokerId, is_untested: bool) {
         if is_untested {
             self.untested_leaders.insert(broker.0);

@@ -8,8 +8,6 @@ use klamm_protocol::BrokerId;
 use super::{RollNode, RollPlan};
 use crate::{NodeProfile, Refusals};
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl RollPlan {
     /// Records the current profile of node `id`, or that it is unknown. The first one before the
     /// first restart becomes the baseline.

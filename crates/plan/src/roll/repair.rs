@@ -45,14 +45,12 @@ impl RollPlan {
     }
 
     /// Like [`RollNode::lag`], but ignores the [stranded partitions](Self::stranded_partitions).
-    #[doc(hidden)]
     pub fn lag_of(&self, node: &RollNode, view: &View) -> Option<String> {
         node.lag_except(view, &self.stranded_partitions(view))
     }
 
     /// Returns the [missing follower](View::missing_follower) of leader `id`, among the brokers
     /// that work. That proves nothing while a repair is pending, because the follower may need it.
-    #[doc(hidden)]
     pub fn missing_follower(&self, id: BrokerId, view: &View) -> Option<String> {
         if self.nodes.iter().any(RollNode::is_repeat_pending) {
             return None;
@@ -136,8 +134,6 @@ impl RollNode {
     }
 }
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl RollNode {
     /// Returns the partitions that this node leads below their min ISR.
     pub fn unwritable(&self, view: &View) -> BTreeSet<PartitionId> {

@@ -71,8 +71,7 @@ impl TlsClient {
         Self::with_context(options, ContextSource::Reloading(stores))
     }
 
-    /// The stores, if they are reloadable. This method is only for `klamm-server`.
-    #[doc(hidden)]
+    /// The stores, if they are reloadable.
     pub fn stores(&self) -> Option<&ReloadableStores> {
         match &self.context {
             ContextSource::Fixed(..) => None,
@@ -81,8 +80,7 @@ impl TlsClient {
     }
 
     /// Reloads the stores if they have changed, and returns settings whose handshakes access no
-    /// file. This method is only for `klamm guard`.
-    #[doc(hidden)]
+    /// file.
     pub fn snapshot(&self) -> Self {
         Self {
             // Only `inspect` needs the certificates, and the guard does not call it.
@@ -109,9 +107,7 @@ impl TlsClient {
         })
     }
 
-    /// Creates the OpenSSL state for one connection to `host`. This method is only for `klamm-net`.
-    /// Such methods are hidden from the docs to keep `openssl` types out of the stable API.
-    #[doc(hidden)]
+    /// Creates the OpenSSL state for one connection to `host`.
     pub fn session(&self, host: &str) -> Result<Ssl, SecurityError> {
         let host = host.trim_end_matches('.');
         // OpenSSL would skip the check for an empty name, and match any subdomain for a leading dot.
@@ -169,7 +165,6 @@ impl TlsClient {
     }
 
     /// Converts a failed TLS handshake to an error that names the likely cause and what to check.
-    #[doc(hidden)]
     pub fn handshake_error(&self, host: &str, ssl: &SslRef, error: &ssl::Error) -> SecurityError {
         if ssl.verify_result() != X509VerifyResult::OK {
             return SecurityError::Tls(verification_failure(host, ssl, self.host_check));
@@ -199,7 +194,6 @@ impl TlsClient {
     /// Converts an error from the first read after the handshake to a descriptive TLS error. In TLS
     /// 1.3, a client learns only at that read that the server rejected its certificate. Returns
     /// `None` for ordinary I/O errors.
-    #[doc(hidden)]
     pub fn first_read_error(&self, error: &io::Error) -> Option<SecurityError> {
         self.protocol_error(error.get_ref()?.downcast_ref()?)
     }

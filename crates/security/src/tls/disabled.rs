@@ -32,12 +32,12 @@ impl TlsClient {
         Err(Invalid::new("listener.security.protocol.map", NO_TLS))
     }
 
-    #[doc(hidden)]
+    /// The stores, if they are reloadable.
     pub fn stores(&self) -> Option<&ReloadableStores> {
         match self.0 {}
     }
 
-    #[doc(hidden)]
+    /// Fails, because this build has no TLS.
     pub fn inspect(
         _: Option<&Self>,
         _: &str,
@@ -46,12 +46,12 @@ impl TlsClient {
         Err(SecurityError::Tls(NO_TLS.to_owned()))
     }
 
-    #[doc(hidden)]
+    /// Returns settings whose handshakes access no file.
     pub fn snapshot(&self) -> Self {
         match self.0 {}
     }
 
-    #[doc(hidden)]
+    /// Converts an error from the first read after the handshake to a TLS error.
     pub fn first_read_error(&self, _: &std::io::Error) -> Option<SecurityError> {
         match self.0 {}
     }

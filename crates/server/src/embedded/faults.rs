@@ -51,9 +51,8 @@ impl EmbeddedCluster {
         self.disk_stall(id).is_ok_and(DiskStall::is_active)
     }
 
-    /// How many times a pause or a disk stall has held up a running broker's work. For klamm's own
-    /// tests; not a stable API.
-    #[doc(hidden)]
+    /// How many times a pause or a disk stall has held up a running broker's work.
+    #[cfg(feature = "testing")]
     pub fn hold_count(&self, id: BrokerId) -> Result<u64, EmbeddedError> {
         let stalled = &self.disk_stall(id)?.held;
         let paused = &self.brokers[&id].client_faults.held_by_pause;

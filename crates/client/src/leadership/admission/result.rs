@@ -38,16 +38,12 @@ pub struct Admission {
     /// [`Self::warnings`] names the partitions.
     pub possible_loss: Option<PossibleLoss>,
     /// Whether the broker's recorded refusal can only be ended by a command that reads topic
-    /// configs. This field is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// configs.
     pub needs_topic_configs: bool,
     /// Whether the user may not read the brokers' settings, which a strict run requires.
-    /// This field is only for `klamm-cli`.
-    #[doc(hidden)]
     pub needs_broker_configs: bool,
     /// Whether the broker is refused only for a state of its logs that ends by itself if it is
-    /// healthy. This field is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// healthy.
     pub is_transient: bool,
     /// Whether another comparison may admit the broker, because it is refused only for a failed
     /// read or a [transient](Self::is_transient) state.

@@ -51,7 +51,6 @@ pub struct WaveOptions {
     /// elected.
     pub checks_only_selected: bool,
     /// The wall clock. This field is only for simulations.
-    #[doc(hidden)]
     pub clock: fn() -> SystemTime,
 }
 

@@ -377,9 +377,7 @@ impl<'a> Election<'a> {
         &self.admissions
     }
 
-    /// Returns the brokers that work as leaders of partitions that this run has not selected. This
-    /// method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// Returns the brokers that work as leaders of partitions that this run has not selected.
     pub fn other_leaders(&self) -> BTreeSet<BrokerId> {
         let Some(view) = &self.view else {
             return BTreeSet::new();
@@ -414,8 +412,7 @@ impl<'a> Election<'a> {
     }
 
     /// Whether an election in ZooKeeper mode has timed out. The controller's connection is blocked
-    /// meanwhile, so that broker can appear silent. This method is only for `klamm-cli`.
-    #[doc(hidden)]
+    /// meanwhile, so that broker can appear silent.
     pub fn may_await_zookeeper(&self) -> bool {
         let has_timed_out = |outcome: &Outcome| match outcome {
             Outcome::Failed(error) => error.code == ErrorCode::REQUEST_TIMED_OUT,

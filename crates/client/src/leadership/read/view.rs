@@ -125,7 +125,6 @@ impl ViewOptions {
     };
 
     /// Only the evidence that needs no permission.
-    #[doc(hidden)]
     pub fn unprivileged(replication: bool) -> Self {
         Self {
             replication,

@@ -54,7 +54,6 @@ pub struct RollOptions {
     /// leads. Otherwise, only a node with a [risky change](klamm_plan::Hazard) does.
     pub expect: Expectations,
     /// The wall clock. This field is only for simulations.
-    #[doc(hidden)]
     pub clock: fn() -> SystemTime,
 }
 

@@ -77,7 +77,6 @@ impl ReassignmentJournal {
 
     /// Returns the existing topics with partitions that a run has yet to start. Nothing in the
     /// cluster shows those.
-    #[doc(hidden)]
     pub fn pending_topics(&self, view: &View) -> BTreeSet<String> {
         let mut topics = self.pending_topics.clone();
         topics.retain(|name| view.cluster.topics.contains_key(name.as_str()));
@@ -101,7 +100,6 @@ impl ReassignmentJournal {
     }
 
     /// Gives up the pending topics that are deleted, or whose partitions are all selected.
-    #[doc(hidden)]
     pub fn forget_pending(&mut self, view: &View, is_selected: impl Fn(&PartitionId) -> bool) {
         self.pending_topics.retain(|name| {
             let Some(topic) = view.cluster.topics.get(name.as_str()) else {
@@ -115,7 +113,6 @@ impl ReassignmentJournal {
     }
 
     /// Gives up the hand-overs of the selected partitions whose old replicas are already removed.
-    #[doc(hidden)]
     pub fn forget_hand_overs(&mut self, is_selected: impl Fn(&PartitionId) -> bool) {
         for (id, entry) in &mut self.partitions {
             if is_selected(id) {

@@ -23,8 +23,7 @@ static SYSTEM: LazyLock<Result<TlsClient, SecurityError>> =
 
 impl TlsClient {
     /// Performs a blocking handshake without a client certificate. It uses the trust store of
-    /// `client`, or else the system's roots. This function is only for `klamm-client`.
-    #[doc(hidden)]
+    /// `client`, or else the system's roots.
     pub fn inspect(
         client: Option<&Self>,
         host: &str,

@@ -45,7 +45,6 @@ pub struct ExecuteOptions {
     /// 15 s.
     pub recovery_wait: Duration,
     /// The wall clock. This field is only for simulations.
-    #[doc(hidden)]
     pub clock: fn() -> SystemTime,
 }
 

@@ -260,7 +260,6 @@ fn changed_brokers(before: &View, after: &View) -> BTreeSet<BrokerId> {
 impl Admin {
     /// Makes the toolkit read a cluster as if it had `factor` times its partitions. This method is
     /// only for simulations.
-    #[doc(hidden)]
     #[must_use]
     pub fn simulating_scale(mut self, factor: usize) -> Self {
         self.client.scale = factor;
