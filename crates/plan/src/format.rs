@@ -128,7 +128,7 @@ impl Document {
 
     fn into_plan(mut self) -> Result<Plan, String> {
         if self.needs_trial && self.drain_reasons.is_empty() {
-            // klamm 0.6 recorded no reasons.
+            // A plan without `drain_reasons` has only this flag.
             let brokers = self.drained_brokers.iter();
             self.drain_reasons = brokers.map(|&id| (id, DrainReason::FailedTrial)).collect();
         }

@@ -171,8 +171,8 @@ impl RollPlan {
         Ok(())
     }
 
-    /// Returns when the last node finished, in Unix milliseconds, if all nodes have. For a plan of
-    /// klamm 0.3, this is when the last restart was requested.
+    /// Returns when the last node finished, in Unix milliseconds, if all nodes have. For a plan
+    /// without finish times, this is when the last restart was requested.
     pub fn finished_at_ms(&self) -> Option<u64> {
         if self.drain.is_some() || !self.are_all_finished() {
             return None;

@@ -156,7 +156,7 @@ pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Pla
     let mut plan = Plan::from_json(&document.to_string()).map_err(de::Error::custom)?;
 
     if document.get("drain_reasons").is_none() {
-        // klamm 0.6 set `needs_trial` for every drain of a roll, so only the nodes have the
+        // Such a plan has `needs_trial` for every drain of a roll, so only the nodes have the
         // reasons.
         plan.reasons.clear();
     }

@@ -10,7 +10,7 @@ use super::{RollNode, RollState};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Observation {
-    /// No restart has been requested, or the plan is of klamm 0.9 or earlier.
+    /// No restart has been requested, or the plan has no `observation`.
     #[default]
     Unknown,
     /// Only the read after the latest restart is outstanding.

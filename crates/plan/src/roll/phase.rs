@@ -123,7 +123,7 @@ impl RollNode {
 
     /// Whether the node has failed a check, and has not been verified since.
     pub fn has_failed_check(&self) -> bool {
-        // A plan of klamm 0.6 or earlier has only the failure.
+        // A plan without `last_checks` has only the failure.
         let has_failed_since_restart = self.state == RollState::Restarted && self.failure.is_some();
 
         self.last_checks == Some(CheckResult::Failed) || has_failed_since_restart
@@ -136,7 +136,7 @@ impl RollNode {
 
     /// Whether the node's latest or next restart applies a correction or a revert.
     pub fn is_repeated(&self) -> bool {
-        // A plan of klamm 0.5 or earlier records no purpose.
+        // In a plan without `purpose`, only the state shows a repetition.
         let is_pending_again = self.state == RollState::Pending && self.is_touched();
 
         self.purpose != Purpose::First || is_pending_again

@@ -55,7 +55,7 @@ impl RollPlan {
         }
     }
 
-    /// Turns the records that klamm 0.8 and earlier kept in the nodes into refusals.
+    /// Turns the records that a plan stores in its nodes into refusals.
     pub(super) fn with_migrated_refusals(mut self) -> Self {
         let mut refusals = take(&mut self.refusals);
         for node in &mut self.nodes {

@@ -168,7 +168,7 @@ impl StepList {
 }
 
 /// Whether the JSON key `commands` has the commands of `action`. That list omits the conditions, and
-/// released scripts may run all of it, so it must not gain a drain, a restore, a recovery or a
+/// a script may run all of it, so it must not have a drain, a restore, a recovery or a
 /// cancellation.
 fn has_listed_commands(action: &Action) -> bool {
     if *action == Action::Mitigate(Mitigation::RestoreDrain) {

@@ -161,7 +161,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
 impl Roll<'_> {
     /// Returns the verified nodes with a risky change or a removed listener that this run does not
-    /// accept, and would spread. An earlier run had other options, or was one of klamm 0.12.
+    /// accept, and would spread. An earlier run may have accepted or not compared it.
     pub(super) fn finished_with_unaccepted_change(&self) -> BTreeSet<BrokerId> {
         let has_untouched_node = self.nodes().iter().any(|node| !node.is_touched());
         if self.options.part != RollPart::Whole || !has_untouched_node {

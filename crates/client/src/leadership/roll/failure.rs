@@ -154,7 +154,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// [untested](Self::untested_brokers) ones of a later step. They have the same change.
     fn brokers_to_drain(&self, stopped_at: BrokerId) -> BTreeSet<BrokerId> {
         let plan = &self.roll.plan;
-        // In a plan of klamm 0.5 or earlier, only the time identifies a step.
+        // In a plan without `step`, only the time identifies a step.
         let step_of = |node: &RollNode| node.step.ok_or(node.requested_at_ms);
 
         // A failed restart command says nothing about the broker.

@@ -172,7 +172,7 @@ impl LogDir {
     pub(super) fn load_checkpoints(&self) -> Result<Checkpoints, LogError> {
         self.first_dirty.load()?;
         if !self.has_transaction_indexes() {
-            // klamm 0.1.0 did not update a cleaner checkpoint that Apache Kafka had written.
+            // In a directory without the marker, Apache Kafka's cleaner checkpoint may be stale.
             self.first_dirty.reset()?;
         }
         let clean = CleanShutdown::read(&*self.root)?;
