@@ -155,7 +155,7 @@ impl Target {
         }
         if let Some(timeout) = args.timeout {
             config.default_api_timeout = timeout;
-            client.reorder_timeout = timeout;
+            config.reorder_timeout = timeout;
         } else if properties.get("default.api.timeout.ms").is_none() {
             config.default_api_timeout = DEFAULT_TIMEOUT.max(config.request_timeout);
         }

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use klamm_config::{ClientSettings, ConfigError, Properties, Warning};
+use klamm_config::{CANONICAL_LOOKUP, ConfigError, Properties, Warning, read_client};
 use klamm_net::{Connector, SecureConnector, ServerAddress, TcpConnector};
 use klamm_security::ClientSecurity;
 
@@ -13,7 +12,7 @@ use crate::properties::librdkafka;
 use crate::properties::{self, LoadError};
 use crate::{
     Admin, Bootstrap, ClientConfig, ClientError, ConsumeError, Consumer, ConsumerOptions,
-    PendingChange, ProduceError, Producer, ProducerOptions,
+    ProduceError, Producer, ProducerOptions,
 };
 
 /// Everything needed to connect to a cluster. Its clients share key stores and cached tokens.
@@ -35,10 +34,6 @@ pub struct ClientBuilder {
     pub security: ClientSecurity,
     /// Warnings about the properties, such as ignored keys, for the application to log.
     pub warnings: Vec<Warning>,
-    /// How long the `leadership` module waits for the response to a new replica list, or to the
-    /// unclean election of a recovery. The default is `default.api.timeout.ms` if the properties
-    /// set it, and otherwise 90 s: for so long, Apache Kafka's broker can repeat the request.
-    pub reorder_timeout: Duration,
 }
 
 /// Client properties could not be used.
@@ -72,10 +67,8 @@ impl ClientBuilder {
         properties: &Properties,
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, BuildError> {
-        let general = properties.filtered(|entry| {
-            !ClientSecurity::reads_key(&entry.key) && entry.key != canonical_names::KEY
-        });
-        let (settings, values) = ClientSettings::read(&general)?;
+        let general = properties.filtered(|entry| !ClientSecurity::reads_key(&entry.key));
+        let values = read_client(&general)?;
         let addresses = |key: &str| {
             ServerAddress::parse_list(&values.list(key).join(",")).map_err(|error| {
                 let (file, line) = (properties.file(), values.line(key).unwrap_or(0));
@@ -83,52 +76,36 @@ impl ClientBuilder {
                 BuildError::InvalidBootstrap(format!("{file}:{line}: {key}: {error}"))
             })
         };
-        let bootstrap = match bootstrap {
+        let mut bootstrap = match bootstrap {
             Some(bootstrap) => bootstrap,
-            None if !settings.bootstrap_servers.is_empty() => {
+            None if !values.list("bootstrap.servers").is_empty() => {
                 librdkafka::require_same_servers(properties)
                     .map_err(BuildError::InvalidBootstrap)?;
                 Bootstrap::Brokers(addresses("bootstrap.servers")?)
             }
-            None if !settings.bootstrap_controllers.is_empty() => {
+            None if !values.list("bootstrap.controllers").is_empty() => {
                 Bootstrap::Controllers(addresses("bootstrap.controllers")?)
             }
             None => return Err(BuildError::NoBootstrap),
         };
-        let bootstrap = canonical_names::apply(properties, bootstrap)?;
-        let config = ClientConfig {
-            client_id: settings.client_id,
-            request_timeout: settings.request_timeout,
-            default_api_timeout: settings.default_api_timeout,
-            retries: settings.retries,
-            retry_backoff: settings.retry_backoff,
-            retry_backoff_max: settings.retry_backoff_max,
-            reconnect_backoff: settings.reconnect_backoff,
-            reconnect_backoff_max: settings.reconnect_backoff_max,
-            connect_timeout: settings.connection_setup_timeout,
-            ..ClientConfig::new(bootstrap)
-        };
+        if values.word("client.dns.lookup") == Some(CANONICAL_LOOKUP) {
+            canonical_names::resolve(&mut bootstrap);
+        }
+
+        let config = ClientConfig::from_values(bootstrap, &values);
         let (security, security_warnings) = ClientSecurity::from_properties(properties)?;
         let mut warnings = [values.warnings(), &security_warnings].concat();
         librdkafka::warn_of_servers(properties, &security, &mut warnings);
-        let reorder_timeout = if settings.api_timeout_is_given {
-            config.default_api_timeout
-        } else {
-            PendingChange::LIFETIME
-        };
         Ok(Self {
             config,
             security,
             warnings,
-            reorder_timeout,
         })
     }
 
     /// Connects an admin client. See [`Admin::connect`].
     pub async fn admin(&self) -> Result<Admin, ClientError> {
-        let mut admin = Admin::connect_with(self.config.clone(), self.connector()).await?;
-        admin.client.reorder_timeout = self.reorder_timeout;
-        Ok(admin)
+        Admin::connect_with(self.config.clone(), self.connector()).await
     }
 
     /// Connects a producer.
@@ -157,7 +134,6 @@ impl From<ClientConfig> for ClientBuilder {
             config,
             security: ClientSecurity::default(),
             warnings: Vec::new(),
-            reorder_timeout: PendingChange::LIFETIME,
         }
     }
 }

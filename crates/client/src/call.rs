@@ -217,7 +217,7 @@ impl Call {
         let at = self.deadline.within(client.config().request_timeout);
         let request = build(version, server_timeout_ms(at));
         let at = if self.is_sent_once(client) {
-            Deadline::after(client.reorder_timeout).at
+            Deadline::after(client.config().reorder_timeout).at
         } else {
             at
         };

@@ -3,42 +3,18 @@
 
 use std::net::IpAddr;
 
-use klamm_config::{ConfigError, Key, KeyTable, Kind, Properties};
 use klamm_net::ServerAddress;
 
 use crate::Bootstrap;
 
-pub(crate) const KEY: &str = "client.dns.lookup";
-const ALL_ADDRESSES: &str = "use_all_dns_ips";
-const CANONICAL: &str = "resolve_canonical_bootstrap_servers_only";
-
-/// Separate from the other client keys, because `ClientSettings` cannot hold this one.
-static KEYS: KeyTable = KeyTable {
-    keys: &[Key {
-        name: KEY,
-        kind: Kind::Enum(&[ALL_ADDRESSES, CANONICAL]),
-        default: Some(ALL_ADDRESSES),
-        doc: "Whether bootstrap servers are replaced with their canonical names.",
-    }],
-    unused: &[],
-    silent: &[],
-};
-
-/// Applies the setting to `bootstrap`. Blocks on the system's resolver.
-pub(crate) fn apply(
-    properties: &Properties,
-    mut bootstrap: Bootstrap,
-) -> Result<Bootstrap, ConfigError> {
-    let setting = properties.filtered(|entry| entry.key == KEY);
-    if KEYS.begin(&setting).finish()?.word(KEY) == Some(CANONICAL) {
-        let (Bootstrap::Brokers(servers) | Bootstrap::Controllers(servers)) = &mut bootstrap;
-        *servers = expand(
-            servers,
-            |host| Vec::from_iter(dns_lookup::lookup_host(host).into_iter().flatten()),
-            |address| dns_lookup::lookup_addr(&address).ok(),
-        );
-    }
-    Ok(bootstrap)
+/// Replaces the servers in `bootstrap`. Blocks on the system's resolver.
+pub(crate) fn resolve(bootstrap: &mut Bootstrap) {
+    let (Bootstrap::Brokers(servers) | Bootstrap::Controllers(servers)) = bootstrap;
+    *servers = expand(
+        servers,
+        |host| Vec::from_iter(dns_lookup::lookup_host(host).into_iter().flatten()),
+        |address| dns_lookup::lookup_addr(&address).ok(),
+    );
 }
 
 /// Replaces each server with the canonical names of its addresses. As in Java, a name counts only
@@ -69,6 +45,8 @@ fn expand(
 
 #[cfg(test)]
 mod tests {
+    use klamm_config::{CANONICAL_LOOKUP, Properties};
+
     use super::*;
     use crate::ClientBuilder;
 
@@ -91,15 +69,15 @@ mod tests {
     #[test]
     fn client_dns_lookup_config_controls_canonical_resolution_of_bootstrap_servers() {
         let host = |value: &str| {
-            let text = format!("bootstrap.servers=127.0.0.1:1\n{KEY}={value}");
+            let text = format!("bootstrap.servers=127.0.0.1:1\nclient.dns.lookup={value}");
             let properties = Properties::parse("f", &text).unwrap();
             let builder = ClientBuilder::from_properties(&properties, None).ok()?;
             assert_eq!(builder.warnings, []);
             Some(builder.config.bootstrap.servers()[0].host().to_owned())
         };
         let loopback = dns_lookup::lookup_addr(&IpAddr::from([127, 0, 0, 1])).unwrap();
-        assert_eq!(host(CANONICAL), Some(loopback));
-        assert_eq!(host(ALL_ADDRESSES).as_deref(), Some("127.0.0.1"));
+        assert_eq!(host(CANONICAL_LOOKUP), Some(loopback));
+        assert_eq!(host("use_all_dns_ips").as_deref(), Some("127.0.0.1"));
         assert_eq!(host("canonical"), None);
     }
 }

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::metadata::{Cluster, NAMES_CONTROLLER, address};
-use crate::pending::{PendingChange, PendingChanges};
+use crate::pending::PendingChanges;
 use crate::pool::{Peer, Pool};
 use crate::retry::Deadline;
 use crate::{Bootstrap, ClientConfig, ClientError};
@@ -53,8 +53,6 @@ pub(crate) struct Client {
     /// Whether a change is never repeated once it may have reached the controller. Its response is
     /// then awaited for `reorder_timeout`, even beyond the call's deadline.
     pub(crate) sends_changes_once: bool,
-    /// See [`ClientBuilder::reorder_timeout`](crate::ClientBuilder::reorder_timeout).
-    pub(crate) reorder_timeout: Duration,
     pub(crate) pending_changes: PendingChanges,
     /// The brokers that forward a request of this clone only if no other working one can.
     pub(crate) suspect_forwarders: Arc<BTreeSet<BrokerId>>,
@@ -99,7 +97,6 @@ impl Client {
             pinned: None,
             extends_timeouts: false,
             sends_changes_once: false,
-            reorder_timeout: PendingChange::LIFETIME,
             pending_changes: PendingChanges::default(),
             suspect_forwarders: Arc::default(),
             #[cfg(feature = "leadership")]

@@ -23,9 +23,8 @@ pub struct PendingChange {
 }
 
 impl PendingChange {
-    /// The time for which a broker can forward a request: 60 s in its queue, and a last attempt
-    /// with its default request timeout.
-    pub const LIFETIME: Duration = Duration::from_secs(90);
+    /// The time for which a broker can still forward the request.
+    pub const LIFETIME: Duration = crate::config::MAX_FORWARDING_TIME;
 }
 
 /// The pending changes of a client and its clones, oldest first.

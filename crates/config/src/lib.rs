@@ -4,7 +4,7 @@
 //!
 //! This crate does no I/O: the caller supplies the text, a file name for messages, and a [`Lookup`]
 //! for config providers. [`Properties`] parses the format of `java.util.Properties`, a [`KeyTable`]
-//! defines keys and their valid values, and [`ClientSettings`] is a parsed client configuration.
+//! defines keys and their valid values, and [`read_client`] validates a client's file.
 
 mod client;
 mod error;
@@ -16,7 +16,7 @@ mod table;
 mod text;
 mod values;
 
-pub use client::{ClientSettings, SecurityProtocol, client_keys};
+pub use client::{CANONICAL_LOOKUP, client_keys, read_client};
 pub use error::{ConfigError, Problem, Warning};
 pub use limit::{limit_exceeded, read_limited};
 pub use properties::{Properties, PropertiesError, PropertiesErrorKind, Property};
