@@ -40,8 +40,9 @@ pub use topics::{
 pub(crate) use topics::metadata_from;
 
 use crate::client::Client;
+use crate::leadership::PendingChange;
 use crate::retry::Deadline;
-use crate::{ClientConfig, ClientError, PendingChange};
+use crate::{ClientConfig, ClientError};
 
 /// A client for Kafka's admin APIs. Clones share connections.
 ///

@@ -8,8 +8,8 @@ use klamm_protocol::{ApiKey, BrokerId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::leadership::pending::PendingChanges;
 use crate::metadata::{Cluster, NAMES_CONTROLLER, address};
-use crate::pending::PendingChanges;
 use crate::pool::{Peer, Pool};
 use crate::retry::Deadline;
 use crate::{Bootstrap, ClientConfig, ClientError};

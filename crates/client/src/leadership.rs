@@ -48,6 +48,7 @@ mod event;
 mod file;
 mod moves;
 mod pacing;
+pub(crate) mod pending;
 mod poll;
 mod postcondition;
 mod read;
@@ -57,8 +58,6 @@ mod recovery;
 mod reorder;
 mod request;
 mod roll;
-#[cfg(test)]
-pub(crate) mod testing;
 mod traffic;
 mod weights;
 
@@ -79,6 +78,7 @@ pub use moves::election::{Election, ReplicaComparison, Selected, Selection, Whol
 pub use moves::execution::Execution;
 pub use moves::plan::{ExecuteOptions, Executor};
 pub use pacing::Pacing;
+pub use pending::PendingChange;
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
 pub use read::progress::report_download;

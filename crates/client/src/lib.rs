@@ -53,12 +53,13 @@ mod leaders;
 #[cfg(feature = "leadership")]
 pub mod leadership;
 mod metadata;
-mod pending;
 mod pool;
 mod producer;
 pub mod properties;
 mod retry;
 mod single_flight;
+#[cfg(all(test, feature = "leadership"))]
+mod testing;
 mod types;
 
 pub use admin::{
@@ -88,7 +89,6 @@ pub use klamm_protocol::{
     Uuid, VersionRange,
 };
 pub use klamm_security::{ClientSecurity, SecurityError};
-pub use pending::PendingChange;
 pub use producer::{
     Acks, Delivery, ProduceError, Producer, ProducerOptions, ProducerRecord, RecordMetadata,
 };

@@ -328,7 +328,7 @@ mod tests {
     use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 
     use super::*;
-    use crate::leadership::testing::single_broker;
+    use crate::testing::single_broker;
 
     #[tokio::test(start_paused = true)]
     async fn deadline_during_a_backoff_keeps_the_cause() {

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_client::{Admin, ApiKey, PendingChange};
+use klamm_client::leadership::PendingChange;
+use klamm_client::{Admin, ApiKey};
 use tokio::time::timeout;
 
 use crate::ui::output::Output;

@@ -124,6 +124,26 @@ pub enum ElectLeadersError {
 }
 
 impl ElectLeadersError {
+    /// Whether partitions without a result may have been elected nevertheless.
+    pub fn may_have_taken_effect(&self) -> bool {
+        matches!(
+            self,
+            Self::Call {
+                cause: ClientError::Server {
+                    code: ErrorCode::REQUEST_TIMED_OUT,
+                    ..
+                } | ClientError::GaveUp {
+                    outcome_unknown: true,
+                    ..
+                } | ClientError::OutcomeUnknown { .. }
+                    | ClientError::Stopped,
+                ..
+            }
+        )
+    }
+}
+
+impl ElectLeadersError {
     /// Whether the error is ELECTION_NOT_NEEDED: the partition already has the desired leader.
     pub fn is_election_not_needed(&self) -> bool {
         matches!(self, Self::Partition { error, .. } if error.is_election_not_needed())

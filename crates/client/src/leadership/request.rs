@@ -48,27 +48,7 @@ impl Outcome {
     }
 }
 
-impl ElectLeadersError {
-    /// Whether partitions without a result may have been elected nevertheless.
-    pub fn may_have_taken_effect(&self) -> bool {
-        matches!(
-            self,
-            Self::Call {
-                cause: ClientError::Server {
-                    code: ErrorCode::REQUEST_TIMED_OUT,
-                    ..
-                } | ClientError::GaveUp {
-                    outcome_unknown: true,
-                    ..
-                } | ClientError::OutcomeUnknown { .. }
-                    | ClientError::Stopped,
-                ..
-            }
-        )
-    }
-}
-
-/// Returns a client for changes that a [late repetition](crate::pending) would make harmful. It
+/// Returns a client for changes that a [late repetition](crate::leadership::pending) would make harmful. It
 /// retries only a request that was rejected or not sent, and only for one request timeout, because
 /// the change would then rest on an outdated view.
 pub(crate) fn sending_once(admin: &Admin) -> Admin {

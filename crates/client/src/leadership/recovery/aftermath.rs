@@ -418,7 +418,7 @@ mod tests {
     use klamm_protocol::messages::offset_fetch::OffsetFetchRequest;
 
     use super::*;
-    use crate::leadership::testing::single_broker;
+    use crate::testing::single_broker;
 
     #[tokio::test(start_paused = true)]
     async fn share_group_offsets_are_reported_as_unverified_without_setting_has_unread_groups() {

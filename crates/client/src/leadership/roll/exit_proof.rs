@@ -314,7 +314,7 @@ mod tests {
     use super::*;
     use crate::TopicSelection;
     use crate::leadership::observe;
-    use crate::leadership::testing::{single_broker, single_broker_in};
+    use crate::testing::{single_broker, single_broker_in};
 
     #[tokio::test]
     async fn crash_before_fencing_is_an_exit() {

@@ -308,7 +308,7 @@ mod tests {
 
     use super::*;
     use crate::leadership::observe;
-    use crate::leadership::testing::single_broker;
+    use crate::testing::single_broker;
 
     #[tokio::test(start_paused = true)]
     async fn exit_needs_a_lost_session_and_a_lost_broker() {

@@ -15,7 +15,7 @@ pub(crate) async fn single_broker() -> (FakeServer, Admin) {
 }
 
 /// Like [`single_broker`], in a network that the test controls.
-pub(super) async fn single_broker_in(network: &FakeNetwork) -> (FakeServer, Admin) {
+pub(crate) async fn single_broker_in(network: &FakeNetwork) -> (FakeServer, Admin) {
     let apis = [
         ApiKey::FETCH,
         ApiKey::METADATA,
