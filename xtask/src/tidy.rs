@@ -6,6 +6,7 @@ mod licenses;
 mod links;
 mod module_layers;
 mod modules;
+mod seam;
 mod source;
 mod suites;
 mod width;
@@ -60,6 +61,7 @@ pub(crate) fn run(root: &Path) -> Result<bool, String> {
     for source in &sources {
         bans::check(source, &mut findings);
         module_layers::check(source, &mut findings);
+        seam::check(source, &mut findings);
         width::check(source, &mut findings);
     }
     links::check(&paths, &sources, &mut findings);

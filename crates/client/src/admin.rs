@@ -40,7 +40,6 @@ pub use topics::{
 pub(crate) use topics::metadata_from;
 
 use crate::client::Client;
-use crate::leadership::PendingChange;
 use crate::retry::Deadline;
 use crate::{ClientConfig, ClientError};
 
@@ -74,11 +73,6 @@ impl Admin {
         Ok(Self {
             client: Client::connect(config, connector).await?,
         })
-    }
-
-    /// Returns the toolkit's latest reorder or unclean election whose outcome is not known.
-    pub fn pending_change(&self) -> Option<PendingChange> {
-        self.client.pending_changes.latest()
     }
 
     pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Deadline {

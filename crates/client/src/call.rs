@@ -1,3 +1,5 @@
+mod policy;
+
 use std::time::Duration;
 
 use klamm_net::{Cause, NetError, ServerAddress};
@@ -9,6 +11,8 @@ use crate::api::ClientRequest;
 use crate::blocked::may_block;
 use crate::client::{Client, Route};
 use crate::retry::{Backoff, Deadline, server_timeout_ms};
+
+pub(crate) use policy::{AttemptTracker, CallPolicy};
 
 /// A sleep can last this much longer. A retry at the deadline would only hide the last result.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
@@ -99,8 +103,12 @@ impl Call {
         self
     }
 
-    fn is_sent_once(&self, client: &Client) -> bool {
-        client.sends_changes_once && self.effect != Effect::Read
+    /// Returns the tracker of this call's attempts, if it is a change that is sent only once.
+    fn attempt_tracker<'a>(&self, client: &'a Client) -> Option<&'a dyn AttemptTracker> {
+        client
+            .policy()?
+            .attempt_tracker()
+            .filter(|_| self.effect != Effect::Read)
     }
 
     /// Runs the call with retries. `build` receives the version and the server-side `timeout_ms` of
@@ -113,7 +121,8 @@ impl Call {
         mut judge: impl FnMut(i16, &R::Response) -> Verdict,
     ) -> Result<Answer<R::Response>, ClientError> {
         let backoff = Backoff::between_retries(client.config());
-        let is_sent_once = self.is_sent_once(client);
+        let tracker = self.attempt_tracker(client);
+        let is_sent_once = tracker.is_some();
         let mut attempts = 0;
         let mut outcome_unknown = false;
         let mut failed = Vec::new();
@@ -128,7 +137,7 @@ impl Call {
             });
         }
         loop {
-            let pending = is_sent_once.then(|| client.pending_changes.begin(R::KEY));
+            let sent_at = tracker.map(|tracker| tracker.begin(R::KEY));
             let result = self.once(client, &mut failed, &build).await;
             let verdict = match &result {
                 Ok(answer) => judge(answer.version, &answer.response),
@@ -137,8 +146,8 @@ impl Call {
 
             let sent = matches!(&result, Err(ClientError::Net(NetError { sent: true, .. })));
             let has_timed_out = verdict == Verdict::Retry(ErrorCode::REQUEST_TIMED_OUT);
-            if let Some(change) = pending {
-                client.pending_changes.end(change, sent || has_timed_out);
+            if let Some((tracker, sent_at)) = tracker.zip(sent_at) {
+                tracker.end(R::KEY, sent_at, sent || has_timed_out);
                 if has_timed_out {
                     return result;
                 }
@@ -216,7 +225,7 @@ impl Call {
         let version = peer.choose::<R>(self.needed, self.reason)?;
         let at = self.deadline.within(client.config().request_timeout);
         let request = build(version, server_timeout_ms(at));
-        let at = if self.is_sent_once(client) {
+        let at = if self.attempt_tracker(client).is_some() {
             Deadline::after(client.config().reorder_timeout).at
         } else {
             at
@@ -229,7 +238,8 @@ impl Call {
             failed.push(server.clone());
             return Err(ClientError::Blocked { api, server });
         }
-        let connection = peer.connection.extending_by(match client.extends_timeouts {
+        let extends_timeouts = client.policy().is_some_and(CallPolicy::extends_timeouts);
+        let connection = peer.connection.extending_by(match extends_timeouts {
             true => client.config().request_timeout.min(self.deadline.total()),
             false => Duration::ZERO,
         });

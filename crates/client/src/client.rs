@@ -1,5 +1,5 @@
-use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use klamm_net::{Connector, ServerAddress};
@@ -8,7 +8,7 @@ use klamm_protocol::{ApiKey, BrokerId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::leadership::pending::PendingChanges;
+use crate::call::CallPolicy;
 use crate::metadata::{Cluster, NAMES_CONTROLLER, address};
 use crate::pool::{Peer, Pool};
 use crate::retry::Deadline;
@@ -48,17 +48,8 @@ pub(crate) struct Client {
     config: Arc<ClientConfig>,
     /// The server that receives every request, whatever its route.
     pinned: Option<ServerAddress>,
-    /// Whether timeouts are extended while a large response is arriving.
-    pub(crate) extends_timeouts: bool,
-    /// Whether a change is never repeated once it may have reached the controller. Its response is
-    /// then awaited for `reorder_timeout`, even beyond the call's deadline.
-    pub(crate) sends_changes_once: bool,
-    pub(crate) pending_changes: PendingChanges,
-    /// The brokers that forward a request of this clone only if no other working one can.
-    pub(crate) suspect_forwarders: Arc<BTreeSet<BrokerId>>,
-    /// See [`Admin::simulating_scale`](crate::Admin::simulating_scale).
-    #[cfg(feature = "leadership")]
-    pub(crate) scale: usize,
+    /// Set on first use, so that it also applies to the clones that exist by then.
+    policy: Arc<OnceLock<Box<dyn CallPolicy>>>,
 }
 
 struct Shared {
@@ -75,10 +66,6 @@ struct Known {
     /// Whether a broker has returned NOT_CONTROLLER instead of forwarding a request to the
     /// controller. ZooKeeper-mode brokers do this.
     brokers_refuse: bool,
-    /// The servers that are tried first when a route leaves a choice.
-    preferred: HashSet<ServerAddress>,
-    /// The brokers that have failed to forward a request to the controller.
-    failed_forwarders: HashSet<ServerAddress>,
 }
 
 impl Client {
@@ -95,12 +82,7 @@ impl Client {
             shared: Arc::new(Shared { pool, known }),
             config: Arc::new(config),
             pinned: None,
-            extends_timeouts: false,
-            sends_changes_once: false,
-            pending_changes: PendingChanges::default(),
-            suspect_forwarders: Arc::default(),
-            #[cfg(feature = "leadership")]
-            scale: 1,
+            policy: Arc::default(),
         };
         let mut servers = client.config().bootstrap.servers().to_vec();
         let mut failures = HashMap::new();
@@ -140,65 +122,16 @@ impl Client {
         &self.shared.pool
     }
 
-    /// Returns a clone with other timeouts or retry settings.
-    #[cfg(feature = "leadership")]
-    pub(crate) fn configured(&self, change: impl FnOnce(&mut ClientConfig)) -> Self {
-        let mut client = self.clone();
-        change(Arc::make_mut(&mut client.config));
-        client
+    pub(crate) fn policy(&self) -> Option<&dyn CallPolicy> {
+        self.policy.get().map(|policy| &**policy)
     }
 
-    /// Returns a clone that shares neither connections nor metadata.
-    #[cfg(feature = "leadership")]
-    pub(crate) fn with_own_pool(&self) -> Self {
-        let shared = Arc::new(Shared {
-            pool: self.pool().empty_copy(&self.config),
-            known: Mutex::default(),
-        });
-        Self {
-            shared,
-            ..self.clone()
-        }
-    }
-
-    /// Makes this clone wait for a response for as long as it is arriving.
-    #[cfg(feature = "leadership")]
-    pub(crate) fn extending_timeouts(mut self) -> Self {
-        self.extends_timeouts = true;
-        self
-    }
-
-    /// Makes this clone send every request to `server`.
-    #[cfg(feature = "leadership")]
-    pub(crate) fn pinned_to(mut self, server: ServerAddress) -> Self {
-        self.pinned = Some(server);
-        self
+    fn prefers(&self, server: &ServerAddress) -> bool {
+        self.policy().is_some_and(|policy| policy.prefers(server))
     }
 
     pub(crate) fn is_pinned(&self) -> bool {
         self.pinned.is_some()
-    }
-
-    /// Sets the servers that are tried first. The cached node list may have come from another
-    /// server, so it is refreshed before its next use.
-    #[cfg(feature = "leadership")]
-    pub(crate) fn prefer(&self, servers: Vec<ServerAddress>) {
-        self.known().preferred = servers.into_iter().collect();
-        self.invalidate_cluster();
-    }
-
-    /// Sets the brokers that are tried last for a request that they would forward.
-    #[cfg(feature = "leadership")]
-    pub(crate) fn avoid_forwarders(&self, brokers: HashSet<ServerAddress>) {
-        self.known().failed_forwarders = brokers;
-    }
-
-    /// Fetches the node list from the first server that responds. A hung server delays this only
-    /// by [`HEAD_START`].
-    #[cfg(feature = "leadership")]
-    pub(crate) async fn discover(&self, deadline: &Deadline) -> Result<Arc<Cluster>, ClientError> {
-        self.invalidate_cluster();
-        self.cluster(deadline).await
     }
 
     /// Forces a metadata refresh before the next request to a specific node.
@@ -322,23 +255,16 @@ impl Client {
                 candidates.push(server);
             }
         }
-        let known = self.known();
-        candidates.sort_by_key(|server| !known.preferred.contains(server));
+        candidates.sort_by_cached_key(|server| !self.prefers(server));
         candidates
     }
 
-    /// The servers to try for a forwarded request. The preferred ones stay first, because the others
-    /// may be unreachable.
+    /// The servers to try for a forwarded request.
     fn forwarders(&self) -> Vec<ServerAddress> {
         let mut candidates = self.candidates();
-        let known = self.known();
-        let address = |id| known.cluster.as_ref()?.nodes.get(id);
-        let suspects: Vec<_> = self.suspect_forwarders.iter().filter_map(address).collect();
-        candidates.sort_by_key(|server| {
-            let has_failed = known.failed_forwarders.contains(server);
-            let is_suspect = suspects.contains(&server);
-            (!known.preferred.contains(server), has_failed, is_suspect)
-        });
+        if let Some(policy) = self.policy() {
+            policy.sort_forwarders(&mut candidates, self.known().cluster.as_deref());
+        }
         candidates
     }
 
@@ -351,7 +277,8 @@ impl Client {
         if let Some(cluster) = &known.cluster {
             let others = cluster.nodes.iter().filter(|(id, _)| **id != node);
             let others: HashSet<_> = others.map(|(_, server)| server).collect();
-            candidates.sort_by_key(|it| (!known.preferred.contains(it), !others.contains(it)));
+            candidates
+                .sort_by_cached_key(|server| (!self.prefers(server), !others.contains(server)));
         }
         candidates
     }
@@ -462,6 +389,57 @@ impl Client {
             .known
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The [raw](crate::raw) variations of a client.
+#[cfg(feature = "leadership")]
+impl Client {
+    /// Returns a clone with other timeouts or retry settings.
+    pub(crate) fn configured(&self, change: impl FnOnce(&mut ClientConfig)) -> Self {
+        let mut client = self.clone();
+        change(Arc::make_mut(&mut client.config));
+        client
+    }
+
+    /// Gives this clone its own connections and metadata.
+    pub(crate) fn detached(mut self) -> Self {
+        self.shared = Arc::new(Shared {
+            pool: self.pool().empty_copy(&self.config),
+            known: Mutex::default(),
+        });
+        self
+    }
+
+    /// Makes this clone send every request to `server`.
+    pub(crate) fn pinned_to(mut self, server: ServerAddress) -> Self {
+        self.pinned = Some(server);
+        self
+    }
+
+    /// Returns a clone that follows `policy`.
+    pub(crate) fn with_policy(&self, policy: impl CallPolicy) -> Self {
+        let policy: Box<dyn CallPolicy> = Box::new(policy);
+        Self {
+            policy: Arc::new(policy.into()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the policy of this client and its clones. The first call sets it to the default.
+    pub(crate) fn policy_or_default<P: CallPolicy + Default>(&self) -> &P {
+        let policy = self.policy.get_or_init(|| Box::new(P::default()));
+        let policy: &dyn std::any::Any = &**policy;
+        policy
+            .downcast_ref()
+            .expect("a client has only one type of policy")
+    }
+
+    /// Fetches the node list from the first server that responds. A hung server delays this only
+    /// by [`HEAD_START`].
+    pub(crate) async fn discover(&self, deadline: &Deadline) -> Result<Arc<Cluster>, ClientError> {
+        self.invalidate_cluster();
+        self.cluster(deadline).await
     }
 }
 

@@ -48,7 +48,7 @@ mod event;
 mod file;
 mod moves;
 mod pacing;
-pub(crate) mod pending;
+mod pending;
 mod poll;
 mod postcondition;
 mod read;
@@ -58,6 +58,8 @@ mod recovery;
 mod reorder;
 mod request;
 mod roll;
+mod session;
+mod simulation;
 mod traffic;
 mod weights;
 
@@ -78,7 +80,7 @@ pub use moves::election::{Election, ReplicaComparison, Selected, Selection, Whol
 pub use moves::execution::Execution;
 pub use moves::plan::{ExecuteOptions, Executor};
 pub use pacing::Pacing;
-pub use pending::PendingChange;
+pub use pending::{PendingChange, pending_change};
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
 pub use read::progress::report_download;
@@ -103,6 +105,8 @@ pub use roll::{
     RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollOptions, RollPart, RollWait,
     StopCause, WaitReason, Waiver,
 };
+#[cfg(feature = "testing")]
+pub use simulation::simulate;
 pub use traffic::{TrafficSample, require_readable_logs, sample_traffic};
 pub use weights::weigh_by_size;
 

@@ -56,6 +56,8 @@ mod metadata;
 mod pool;
 mod producer;
 pub mod properties;
+#[cfg(feature = "leadership")]
+mod raw;
 mod retry;
 mod single_flight;
 #[cfg(all(test, feature = "leadership"))]

@@ -263,8 +263,9 @@ impl Operator {
         let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
         config.default_api_timeout = Duration::from_secs(30);
         config.request_timeout = Duration::from_secs(15);
-        let admin = Admin::connect_with(config, Arc::new(self.world.clone())).await?;
-        Ok(admin.simulating_scale(self.scenario.scale))
+
+        klamm_client::leadership::simulate(crate::world::wall_clock, self.scenario.scale);
+        Admin::connect_with(config, Arc::new(self.world.clone())).await
     }
 
     /// Judges the last command, and waits for the last effects of the faults and of the rival.

@@ -85,7 +85,7 @@ fn locate(layers: &[&[&str]], path: &[&str]) -> Option<(String, usize)> {
 
 /// Resolves the `crate::` and `super::` paths in a line of the module at `own_path`. A path that
 /// continues with a glob or a group ends in an empty segment.
-fn imports<'a>(line: &'a str, own_path: &[&'a str]) -> Vec<Vec<&'a str>> {
+pub(super) fn imports<'a>(line: &'a str, own_path: &[&'a str]) -> Vec<Vec<&'a str>> {
     let paths = line.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
     let resolve = |path: &'a str| {
         let mut resolved = own_path.to_vec();

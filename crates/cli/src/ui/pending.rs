@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_client::leadership::PendingChange;
+use klamm_client::leadership::{PendingChange, pending_change};
 use klamm_client::{Admin, ApiKey};
 use tokio::time::timeout;
 
@@ -24,7 +24,7 @@ pub(crate) async fn changing<T>(admin: &Admin, out: &Output, work: impl Future<O
             break result;
         }
 
-        match admin.pending_change() {
+        match pending_change(admin) {
             Some(change) if !change.has_failed && change.sent_at.elapsed() >= LATE => {
                 let progress = progress.get_or_insert_with(|| Progress::new(out));
                 progress.show_late_response(change.sent_at.elapsed());
@@ -34,7 +34,7 @@ pub(crate) async fn changing<T>(admin: &Admin, out: &Output, work: impl Future<O
     };
     drop(progress);
 
-    if let Some(change) = admin.pending_change() {
+    if let Some(change) = pending_change(admin) {
         out.warn(&warning(change.api, change.sent_at.elapsed()));
     }
     result

@@ -5,7 +5,7 @@ mod successors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use klamm_plan::policy::Overrides;
 use klamm_plan::{Assessment, Controllers, NodeProfile, Unverified, Verdict, View};
@@ -52,8 +52,6 @@ pub struct CheckOptions {
     /// read blocks a request handler while ZooKeeper is down. Other checks never do. The default is
     /// true, and a scheduled check turns it off.
     pub zookeeper_topic_configs: bool,
-    /// The wall clock. This field is only for simulations.
-    pub clock: fn() -> SystemTime,
 }
 
 impl Default for CheckOptions {
@@ -66,7 +64,6 @@ impl Default for CheckOptions {
             settle: Duration::from_secs(10),
             topic_configs: true,
             zookeeper_topic_configs: true,
-            clock: SystemTime::now,
         }
     }
 }

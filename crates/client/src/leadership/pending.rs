@@ -10,6 +10,10 @@ use std::time::Duration;
 use klamm_protocol::ApiKey;
 use tokio::time::Instant;
 
+use super::session::Session;
+use crate::Admin;
+use crate::raw::{AttemptTracker, MAX_FORWARDING_TIME};
+
 /// A change that may still take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -24,29 +28,54 @@ pub struct PendingChange {
 
 impl PendingChange {
     /// The time for which a broker can still forward the request.
-    pub const LIFETIME: Duration = crate::config::MAX_FORWARDING_TIME;
+    pub const LIFETIME: Duration = MAX_FORWARDING_TIME;
+}
+
+/// Returns the toolkit's latest reorder or unclean election through `admin` whose outcome is not
+/// known.
+pub fn pending_change(admin: &Admin) -> Option<PendingChange> {
+    Session::of(admin).pending_changes.lock().last().copied()
+}
+
+/// Waits until no broker can repeat a change any more. A command that retries by itself must do
+/// that before it reads its next view.
+pub(super) async fn wait_out(admin: &Admin) {
+    if let Some(change) = pending_change(admin) {
+        tokio::time::sleep_until(change.sent_at + PendingChange::LIFETIME).await;
+    }
 }
 
 /// The pending changes of a client and its clones, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PendingChanges(Arc<Mutex<Vec<PendingChange>>>);
+pub(super) struct PendingChanges(Arc<Mutex<Vec<PendingChange>>>);
 
 impl PendingChanges {
-    /// Records an attempt. It stays pending if its call is cancelled.
-    pub(crate) fn begin(&self, api: ApiKey) -> PendingChange {
-        let change = PendingChange {
+    fn lock(&self) -> MutexGuard<'_, Vec<PendingChange>> {
+        // Nothing panics while it holds this lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// An attempt stays pending if its call is cancelled, or its outcome is unknown.
+impl AttemptTracker for PendingChanges {
+    fn begin(&self, api: ApiKey) -> Instant {
+        let sent_at = Instant::now();
+        self.lock().push(PendingChange {
             api,
-            sent_at: Instant::now(),
+            sent_at,
             has_failed: false,
-        };
-        self.lock().push(change);
-        change
+        });
+        sent_at
     }
 
-    /// Records the end of an attempt, which stays pending if its outcome is unknown.
-    pub(crate) fn end(&self, change: PendingChange, is_outcome_unknown: bool) {
+    fn end(&self, api: ApiKey, sent_at: Instant, is_outcome_unknown: bool) {
+        let attempt = PendingChange {
+            api,
+            sent_at,
+            has_failed: false,
+        };
         let mut changes = self.lock();
-        let Some(index) = changes.iter().rposition(|pending| *pending == change) else {
+        let Some(index) = changes.iter().rposition(|change| *change == attempt) else {
             return;
         };
 
@@ -55,23 +84,5 @@ impl PendingChanges {
         } else {
             changes.remove(index);
         }
-    }
-
-    pub(crate) fn latest(&self) -> Option<PendingChange> {
-        self.lock().last().copied()
-    }
-
-    /// Waits until no broker can repeat a change any more. A command that retries by itself must
-    /// do that before it reads its next view.
-    #[cfg(feature = "leadership")]
-    pub(crate) async fn wait_out(&self) {
-        if let Some(change) = self.latest() {
-            tokio::time::sleep_until(change.sent_at + PendingChange::LIFETIME).await;
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<PendingChange>> {
-        // Nothing panics while it holds this lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// Paces a loop that polls metadata, until a deadline.
 ///

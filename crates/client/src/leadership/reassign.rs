@@ -23,7 +23,6 @@ mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
-use std::time::SystemTime;
 
 use klamm_plan::policy::Overrides;
 use klamm_plan::{
@@ -128,8 +127,6 @@ pub struct ReassignOptions {
     pub topic_ids: BTreeMap<String, String>,
     /// The arguments of a command that continues this run. The journal stores them for its readers.
     pub command: Vec<String>,
-    /// The wall clock. This field is only for simulations.
-    pub clock: fn() -> SystemTime,
 }
 
 impl Default for ReassignOptions {
@@ -144,7 +141,6 @@ impl Default for ReassignOptions {
             skip_deleted: false,
             topic_ids: BTreeMap::new(),
             command: Vec::new(),
-            clock: SystemTime::now,
         }
     }
 }

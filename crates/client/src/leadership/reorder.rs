@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{Cluster, View};
 
-use crate::leadership::request::{Outcome, sending_once};
+use crate::leadership::request::Outcome;
+use crate::leadership::session::sending_once;
 use crate::{
     Admin, AlterReassignmentsOptions, BrokerId, ClientError, DescribeClusterOptions, ErrorCode,
     PartitionError, TopicPartition,

@@ -1,14 +1,12 @@
 //! ElectLeaders calls whose results survive a cancellation.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use klamm_plan::Obstacle;
-use klamm_protocol::ErrorCode;
 
 use crate::{
-    Admin, BrokerId, ClientError, ElectLeadersError, ElectLeadersResult, ElectionScope,
-    ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition,
+    Admin, ClientError, ElectLeadersError, ElectLeadersResult, ElectionScope, ElectionType,
+    MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition,
 };
 
 /// The result of a planned change or an election for one partition.
@@ -46,25 +44,6 @@ impl Outcome {
             _ => None,
         }
     }
-}
-
-/// Returns a client for changes that a [late repetition](crate::leadership::pending) would make harmful. It
-/// retries only a request that was rejected or not sent, and only for one request timeout, because
-/// the change would then rest on an outdated view.
-pub(crate) fn sending_once(admin: &Admin) -> Admin {
-    let mut client = admin.client.configured(|config| {
-        config.default_api_timeout = config.default_api_timeout.min(config.request_timeout);
-    });
-    client.sends_changes_once = true;
-    Admin { client }
-}
-
-/// Returns a client that sends its forwarded requests to the `suspects` last. A broker can respond
-/// without reaching the controller, and a change that is [sent once](sending_once) is not retried.
-pub(crate) fn avoiding(admin: &Admin, suspects: BTreeSet<BrokerId>) -> Admin {
-    let mut client = admin.client.clone();
-    client.suspect_forwarders = Arc::new(suspects);
-    Admin { client }
 }
 
 /// Closes the connections after an abandoned request. Responses are ordered, so its broker would

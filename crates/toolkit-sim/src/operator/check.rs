@@ -47,7 +47,6 @@ impl Operator {
         wait: Option<Duration>,
     ) -> Result<CheckOutcome, LeadershipError> {
         let mut options = CheckOptions::default();
-        options.clock = crate::world::wall_clock;
         options.stop = nodes.clone();
         options.wait = wait;
         options.strict = self.scenario.strict;

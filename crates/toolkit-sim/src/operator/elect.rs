@@ -12,7 +12,6 @@ use super::{Exit, Operator};
 use crate::checker::{Check, Checker};
 use crate::fault::BadChange;
 use crate::scenario::ElectSpec;
-use crate::world::wall_clock;
 
 /// The pause between two scheduled runs.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -93,7 +92,6 @@ impl Operator {
         options.pace = self.scenario.pace;
         options.strict = self.scenario.strict;
         options.batch_size = self.scenario.batch_size;
-        options.clock = wall_clock;
         options
     }
 

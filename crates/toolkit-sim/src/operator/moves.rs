@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{Exit, Operator};
 use crate::checker::{Checker, ElectionRules};
-use crate::world::wall_clock;
 
 const RESTORE_WAIT: Duration = Duration::from_secs(60);
 
@@ -219,7 +218,6 @@ impl Operator {
         let mut options = ExecuteOptions::default();
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
         (options.wait, options.batch_size) = (wait, self.scenario.batch_size);
-        options.clock = wall_clock;
         let result = executor.run(options, drop).await;
         let execution = executor.finish();
         file.save(&execution.plan)?;

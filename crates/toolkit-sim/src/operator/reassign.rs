@@ -18,7 +18,6 @@ use crate::checker::{Checker, RelocationRules, Targets};
 use crate::fault::BadChange;
 use crate::report::Milestone;
 use crate::scenario::{Placement, Reaction};
-use crate::world::wall_clock;
 
 /// `--wait`. It outlasts every scheduled fault, and a short copy after it.
 const WAIT: Duration = Duration::from_secs(120);
@@ -120,7 +119,6 @@ impl Operator {
         let mut options = ReassignOptions::default();
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
         options.batch_size = Some(self.scenario.batch_size).filter(|&it| it < NonZeroUsize::MAX);
-        options.clock = wall_clock;
         // No offset shows that a compacted log has been copied again, so the operator says so.
         if let Some((id, BadChange::Compacts)) = self.scenario.cluster.defect
             && self.world.cluster().defective_broker().is_none()

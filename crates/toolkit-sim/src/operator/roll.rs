@@ -19,7 +19,6 @@ use crate::report::{Limit, Milestone};
 use crate::scenario::{
     Access, Change, Mistake, NEW_SETTING, Reaction, Restart, RollSpec, TUNNEL_END,
 };
-use crate::world::wall_clock;
 
 /// How long a roll with the default settling time waits for the clients' DNS caches.
 const ADDRESS_WAIT: Duration = Duration::from_secs(60);
@@ -59,7 +58,6 @@ impl Operator {
             };
             options.expect = [expectation].into_iter().collect();
         }
-        options.clock = wall_clock;
         self.world.checker().election_rules = ElectionRules {
             reads_view: true,
             is_careful: true,

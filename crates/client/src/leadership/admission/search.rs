@@ -18,9 +18,9 @@ use super::steady::{MAX_GAP, SteadyProof};
 use super::transactions::InspectedTopics;
 use super::untested::{NoTrial, Untested};
 use super::{Candidate, TrafficWatch, find};
-use crate::client::Route;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::forwarder;
+use crate::raw::Route;
 use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
 
 /// How a partition was written just before its election.

@@ -9,12 +9,13 @@ use klamm_plan::{Cluster, DrainReason, Partition};
 
 use super::trial::{Trial, TrialResult};
 use super::{Command, Progress, find};
-use crate::client::Route;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{evidence_timeout, forwarder};
 use crate::leadership::reorder::reorder;
-use crate::leadership::request::{Outcome, avoiding, elect};
+use crate::leadership::request::{Outcome, elect};
+use crate::leadership::session::avoiding;
 use crate::leadership::{LeadershipError, Poller};
+use crate::raw::Route;
 use crate::{Admin, BrokerId, ClientError, ElectionType, TopicPartition, TopicSelection};
 
 type Failure = Box<dyn Error + Send + Sync>;

@@ -11,9 +11,7 @@ use tokio::task::JoinSet;
 use super::find;
 use super::sample::{READ_TIMEOUT, Replica};
 use crate::ReplicaOffsetKind::{HighWatermark, LastStable};
-use crate::call::{Call, Effect};
-use crate::client::Route;
-use crate::error::is_authorization;
+use crate::raw::{Call, Effect, Route, is_authorization};
 use crate::{Admin, ClientError, TopicPartition};
 
 /// The number of topics in one inspection.

@@ -11,6 +11,7 @@ use crate::leadership::admission::{
     Comparison, Finding, Part, Policy, Role, compare, split_by_urgency, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
+use crate::leadership::simulation::wall_clock;
 use crate::{Admin, BrokerId};
 
 /// Adds the findings about the successors to `outcome`, and the overrides that would accept them.
@@ -24,7 +25,7 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             overrides: options.overrides.clone(),
             is_urgent,
         };
-        let mut policy = Policy::new(rules, options.clock);
+        let mut policy = Policy::new(rules, wall_clock);
         if options.reads_zookeeper_topic_configs() {
             policy.zookeeper_topic_configs = TopicConfigs::Always;
         }

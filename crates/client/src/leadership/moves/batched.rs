@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::slice::Chunks;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use klamm_plan::policy::{Overrides, Rules};
 use klamm_plan::{Cluster, Obstacle, PartitionId};
@@ -13,8 +13,9 @@ use super::health::{Gate, Stage};
 use crate::Admin;
 use crate::leadership::admission::Policy;
 use crate::leadership::read::view::{Focus, Reading};
+use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Event, LeadershipError};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// The options of an [`Election`](crate::leadership::Election) or a
 /// [`Recovery`](crate::leadership::Recovery). By default, a preferred election is paced, refuses a
@@ -50,8 +51,6 @@ pub struct WaveOptions {
     /// covers all, because a selection of the whole cluster omits those that an earlier run
     /// elected.
     pub checks_only_selected: bool,
-    /// The wall clock. This field is only for simulations.
-    pub clock: fn() -> SystemTime,
 }
 
 impl WaveOptions {
@@ -61,7 +60,7 @@ impl WaveOptions {
             overrides: self.overrides.clone(),
             is_urgent: false,
         };
-        Policy::new(rules, self.clock)
+        Policy::new(rules, wall_clock)
     }
 }
 
@@ -77,7 +76,6 @@ impl Default for WaveOptions {
             wait: Duration::ZERO,
             checks_only_selected: false,
             overrides: Overrides::default(),
-            clock: SystemTime::now,
         }
     }
 }

@@ -27,6 +27,7 @@ use crate::leadership::admission::{DrainRecord, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::request::{Outcome, elect};
+use crate::leadership::session;
 use crate::leadership::{
     Admission, AdmissionResult, Event, LeadershipError, PlanFile, Poller, ViewOptions,
     postcondition,
@@ -157,7 +158,7 @@ impl<'a> Election<'a> {
 
         // Responses are ordered, so a cancelled comparison must not share the election's
         // connections.
-        let client = self.admin.client.with_own_pool();
+        let client = session::with_own_pool(&self.admin.client);
         screen(
             &Admin { client },
             view,

@@ -18,6 +18,7 @@ use super::paced::PacedWork;
 use crate::leadership::admission::{
     DrainRecord, Incoming, Policy, Role, Terms, compare, incoming, logs,
 };
+use crate::leadership::session;
 use crate::leadership::{
     BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, ViewOptions, read_view,
 };
@@ -199,7 +200,7 @@ async fn find_deleting(
 
     // Responses are ordered, so an abandoned lookup must not share the drain's connections.
     let separate = Admin {
-        client: admin.client.with_own_pool(),
+        client: session::with_own_pool(&admin.client),
     };
     let gaps = logs::read_gaps(&separate, view, incoming, &policy);
     for (broker, report) in timeout(MAX_LOG_COMPARISON, gaps).await.unwrap_or_default() {

@@ -14,7 +14,7 @@ use super::batched::{Expiry, Work};
 use crate::leadership::read::view::{Coverage, Focus, Reading, Scope, partitions_where};
 use crate::leadership::request::abandon_connections;
 use crate::leadership::{Event, LeadershipError, Pacing, report_download};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// How long a run waits by default for brokers that may not lead yet.
 pub(super) const LEADER_WAIT: Duration = Duration::from_secs(30);

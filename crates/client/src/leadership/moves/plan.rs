@@ -23,16 +23,16 @@ use super::batched::{Expiry, Work, run_waves};
 use super::health::{Stage, keep_unverified};
 use super::paced::{PacedWork, Pacer, Speed, run_paced};
 use super::screening::{missing_successor, refused_of, require_admitted, ruled_out};
-use crate::client::Route;
 use crate::leadership::admission::{Terms, preview};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher};
 use crate::leadership::reorder::{Rejections, reorder};
-use crate::leadership::request::{Outcome, avoiding, elect};
+use crate::leadership::request::{Outcome, elect};
+use crate::leadership::session::avoiding;
 use crate::leadership::{
     Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition,
 };
-use crate::retry::Deadline;
+use crate::raw::{Deadline, Route};
 use crate::{
     Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicPartition, TopicSelection,
@@ -97,7 +97,7 @@ impl<'a> Executor<'a> {
             plan: Arc::new(plan),
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
-            refresher: Refresher::after(admin, &view, read_at.into()),
+            refresher: Refresher::after(&view, read_at.into()),
             view,
             read_at: Some(Instant::from_std(read_at)),
             is_verified: false,

@@ -18,7 +18,7 @@ use crate::leadership::admission::{
 };
 use crate::leadership::read::view::Scope;
 use crate::leadership::{Admission, Event, LeadershipError};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// Limits how long a run repeats the screenings whose refusal may not last.
 pub(super) struct Retries {

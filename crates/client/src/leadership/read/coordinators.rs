@@ -22,8 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::metadata::observe;
 use super::view::{Brokers, failure_reason, forwarder};
-use crate::call::{Call, Effect};
-use crate::client::Route;
+use crate::raw::{Call, Effect, Route};
 use crate::{Admin, ClientError, TopicSelection};
 
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -3,9 +3,9 @@
 use klamm_plan::{Cluster, Partition, Topic};
 use klamm_protocol::ErrorCode;
 
-use crate::admin::metadata_from;
-use crate::client::Route;
 use crate::leadership::LeadershipError;
+use crate::leadership::session;
+use crate::raw::{Route, metadata_from};
 use crate::{Admin, ClientError, ClusterMetadata, PartitionDescription, TopicSelection};
 
 /// Reads the live brokers and `topics` with one Metadata request, which needs no permission.
@@ -22,7 +22,7 @@ async fn observe_at(
     route: Route,
     topics: &TopicSelection,
 ) -> Result<Cluster, ClientError> {
-    let client = admin.client.clone().extending_timeouts();
+    let client = session::extending_timeouts(&admin.client);
     let metadata = metadata_from(&client, route, topics, admin.deadline(None)).await?;
     Ok(cluster_from(metadata))
 }

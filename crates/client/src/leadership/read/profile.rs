@@ -7,10 +7,8 @@ use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
 use super::view::{evidence_timeout, failure_reason, find_replica, forwarder, pinned};
-use crate::api::api_versions_request;
-use crate::call::{Call, Effect, Verdict};
-use crate::client::Route;
-use crate::error::is_authorization;
+use crate::leadership::session;
+use crate::raw::{Call, Effect, Route, Verdict, api_versions_request, is_authorization};
 use crate::{
     Admin, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ErrorCode, ItemError, QuorumDescription,
@@ -124,10 +122,7 @@ pub(crate) fn client_for(
     let voter = quorum?.voters.iter().find(|voter| voter.id == id)?;
 
     // A pooled connection to a controller would receive requests that only brokers serve.
-    let client = admin
-        .client
-        .with_own_pool()
-        .configured(|config| config.retries = 0);
+    let client = session::with_own_pool(&admin.client).configured(|config| config.retries = 0);
     let endpoint = voter.endpoints.values().next()?;
     Some(pinned(&Admin { client }, endpoint.clone(), timeout))
 }

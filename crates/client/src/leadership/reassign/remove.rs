@@ -16,7 +16,7 @@ use crate::leadership::moves::find;
 use crate::leadership::pacing::{LeaderChange, PROBE_DELAY, Rounds};
 use crate::leadership::read::view::wait_for_followers;
 use crate::leadership::{Pacing, topic_partition};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// The removals of partitions without writes in one round.
 const QUIET_ROUND: usize = 250;

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::Reassigner;
 use crate::leadership::read::view::{Brokers, evidence_timeout};
-use crate::leadership::request::sending_once;
+use crate::leadership::session::sending_once;
 use crate::leadership::{Poller, observe, topic_partition};
 use crate::{BrokerId, ClientError, MAX_ELECTIONS_PER_REQUEST, TopicSelection};
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, View};
 use tokio::time::{Instant, sleep};
 
-use super::{Cancellation, ReassignError, ReassignEvent, ReassignReport, Reassigner};
+use super::{Cancellation, ReassignError, ReassignEvent, Reassigner};
 use crate::ClientError;
+use crate::leadership::pending;
 use crate::leadership::read::view::{Refresher, evidence_timeout, reread_view};
 use crate::leadership::{
     LeadershipError, Poller, ViewOptions, postcondition, read_view, topic_partition,
 };
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// The pause between two rounds while copies keep finishing, or while none is running.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
@@ -205,7 +206,7 @@ impl Reassigner<'_> {
                 Err(error) => {
                     notify(ReassignEvent::Retrying(error));
                     sleep(LONG_PAUSE.min(deadline.left())).await;
-                    self.admin.client.pending_changes.wait_out().await;
+                    pending::wait_out(self.admin).await;
                     false
                 }
             };
@@ -299,7 +300,7 @@ impl Reassigner<'_> {
             .map_err(LeadershipError::Plan)?;
         journal.keep_min_isrs(&self.view.cluster, &mut view.cluster);
 
-        self.refresher = Refresher::after(self.admin, &view, Instant::now());
+        self.refresher = Refresher::after(&view, Instant::now());
         self.view = view;
         self.schedule
             .observe(&self.view, self.scheduled_at.elapsed());

@@ -10,12 +10,10 @@ use klamm_protocol::{BrokerId, Offset, SmallString};
 
 use super::groups::{OFFSETS_TOPIC, groups_beyond};
 use super::{GroupsBeyondEnd, Recovery, RecoveryOutcome, topic_partition};
-use crate::call::{Call, Effect};
-use crate::client::Route;
 use crate::leadership::read::view::evidence_timeout;
 use crate::leadership::reassign::configs;
 use crate::leadership::{LeadershipError, Poller, observe, read_min_isr};
-use crate::types::by_topic;
+use crate::raw::{Call, Effect, Route, by_topic};
 use crate::{ClientError, TopicSelection};
 
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";

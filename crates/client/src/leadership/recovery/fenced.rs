@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 
 use super::find_all;
 use crate::leadership::read::view::{failure_reason, forwarder, list_brokers, pinned};
-use crate::metadata::address;
+use crate::leadership::session;
+use crate::raw::address;
 use crate::{Admin, BrokerId, ClientError, ClusterDescription, DescribeClusterOptions};
 
 /// A host that is down delays each wave of a recovery by this much.
@@ -65,7 +66,7 @@ impl FencedBrokers {
             .filter_map(|broker| address(broker.id.0, &broker.host, broker.port))
             .map(|(id, address)| {
                 // Its outdated metadata must not direct any other request.
-                let client = admin.client.with_own_pool();
+                let client = session::with_own_pool(&admin.client);
                 let broker = pinned(&Admin { client }, address, TIMEOUT);
                 async move { (id, list_brokers(&broker).await) }
             })

@@ -9,9 +9,7 @@ use klamm_protocol::messages::offset_fetch::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, Offset, SmallString};
 
-use crate::call::{Call, Effect};
-use crate::client::Route;
-use crate::error::is_authorization;
+use crate::raw::{Call, Effect, Route, is_authorization};
 use crate::{Admin, ClientError};
 
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -10,14 +10,15 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
 use super::{PartitionRecovery, Recovery, RecoveryOutcome, find_all, topic_partition};
-use crate::client::Route;
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Stage;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::reorder::reorder;
-use crate::leadership::request::{Outcome, elect, sending_once};
+use crate::leadership::request::{Outcome, elect};
+use crate::leadership::session::sending_once;
 use crate::leadership::{LeadershipError, Poller};
+use crate::raw::Route;
 use crate::{
     Admin, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, ReplicaOffsetKind,
     TopicPartition, TopicSelection,

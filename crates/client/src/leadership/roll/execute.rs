@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 use super::run::{Run, first};
 use super::{Roll, RollEvent, RollWait, StopCause};
-use crate::error::is_authorization;
 use crate::leadership::admission::Terms;
 use crate::leadership::{
     Admission, AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError,
     Outcome, PlatformError,
 };
+use crate::raw::is_authorization;
 use crate::{ClientError, ElectLeadersError, TopicPartition};
 
 /// Why a plan is executed.

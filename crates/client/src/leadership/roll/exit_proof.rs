@@ -17,7 +17,7 @@ use self::controller::{Idle, POLL_INTERVAL};
 pub(super) use self::probe::{Mark, Probe};
 use super::RestartError;
 use crate::leadership::read::view::{failure_reason, forwarder, list_brokers};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 use crate::{Admin, ServerAddress};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -15,6 +15,7 @@ use super::run::Run;
 use super::{RollEvent, RollWait, StopCause, WaitReason};
 use crate::leadership::admission::DrainRecord;
 use crate::leadership::moves::evacuation::Evacuation;
+use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Admission, AdmissionResult, AdmissionStep, LeadershipError};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -219,7 +220,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             reason,
             is_urgent: is_not_replicating,
             lagging: self.failed_with(StopCause::Expired(WaitReason::NotInSync)),
-            clock: self.roll.options.clock,
+            clock: wall_clock,
         }
     }
 

@@ -24,7 +24,7 @@ use super::run::{Run, first};
 use super::{Roll, RollEvent, RollWait, StopCause, WaitReason, Waiver};
 use crate::leadership::LeadershipError;
 use crate::leadership::read::listeners::{LISTENER_TIMEOUT, Unlisted, probe_brokers};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if a listener of one of the restarted `brokers` has a new fault.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use klamm_plan::{Expectations, PlanError, RollPlan, View};
 use klamm_protocol::BrokerId;
@@ -53,8 +53,6 @@ pub struct RollOptions {
     /// The declared change. If there is one, a node that lacks it or has any other fails before it
     /// leads. Otherwise, only a node with a [risky change](klamm_plan::Hazard) does.
     pub expect: Expectations,
-    /// The wall clock. This field is only for simulations.
-    pub clock: fn() -> SystemTime,
 }
 
 /// Splits a step at the restart, for a caller that restarts nodes itself. Neither half calls the
@@ -88,7 +86,6 @@ impl Default for RollOptions {
             forced_brokers: BTreeSet::new(),
             drain: true,
             expect: Expectations::default(),
-            clock: SystemTime::now,
         }
     }
 }

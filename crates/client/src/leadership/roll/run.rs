@@ -12,8 +12,10 @@ use super::monitor::Monitor;
 use super::rivals::Rivals;
 use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
 use crate::leadership::admission::{DrainRecord, Replicas, TrafficWatch};
+use crate::leadership::pending;
+use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Event, LeadershipError, Poller, RollFile, report_download};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// The pause between the checks of a cluster that is settling.
 pub(super) const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -341,7 +343,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             return Err(self.expire(wait));
         }
 
-        self.roll.admin.client.pending_changes.wait_out().await;
+        pending::wait_out(self.roll.admin).await;
         Ok(())
     }
 
@@ -374,7 +376,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     }
 
     pub(super) fn unix_time_ms(&self) -> u64 {
-        let now = (self.roll.options.clock)().duration_since(SystemTime::UNIX_EPOCH);
+        let now = wall_clock().duration_since(SystemTime::UNIX_EPOCH);
         millis(now.unwrap_or_default())
     }
 }

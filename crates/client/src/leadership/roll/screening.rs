@@ -18,6 +18,7 @@ use crate::leadership::admission::{
     replicas_of, screen, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
+use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -280,7 +281,7 @@ impl Roll<'_> {
         };
         Policy {
             zookeeper_topic_configs: TopicConfigs::Always,
-            ..Policy::new(rules, self.options.clock)
+            ..Policy::new(rules, wall_clock)
         }
     }
 

@@ -11,7 +11,7 @@ use super::exit_proof::connect;
 use super::run::Run;
 use super::{RollEvent, WaitReason};
 use crate::leadership::{LeadershipError, Poller};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 /// How long clients may use a host's old addresses. Java caches them for 30 s, and so may the name
 /// server in front of it.

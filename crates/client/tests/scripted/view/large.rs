@@ -37,7 +37,8 @@ pub(super) async fn displaced(scale: usize) -> (Cluster, Admin) {
                 Reply::Answer(elected([("t", index, ErrorCode::NONE)]))
             });
     }
-    let admin = cluster.admin().await.simulating_scale(scale);
+    klamm_client::leadership::simulate(std::time::SystemTime::now, scale);
+    let admin = cluster.admin().await;
     (cluster, admin)
 }
 

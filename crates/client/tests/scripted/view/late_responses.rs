@@ -1,7 +1,7 @@
 //! A broker can repeat a forwarded request by itself, so a reorder is sent once and awaited.
 
 use klamm_client::leadership::plan::{self, Plan};
-use klamm_client::leadership::{ExecuteOptions, Executor, Outcome};
+use klamm_client::leadership::{ExecuteOptions, Executor, Outcome, pending_change};
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -84,7 +84,7 @@ async fn reorder_is_repeated_only_after_a_rejection() {
         let is_unknown = expected == Outcome::Unknown;
         assert_eq!(*requests.lock().unwrap(), expected_requests, "{case}");
         assert_eq!(result.is_err(), is_unknown, "{case}: {result:?}");
-        assert_eq!(admin.pending_change().is_some(), is_unknown, "{case}");
+        assert_eq!(pending_change(&admin).is_some(), is_unknown, "{case}");
         assert_eq!(executor.finish().outcomes, [expected], "{case}");
     }
 }
@@ -97,7 +97,7 @@ async fn silent_reorder_is_awaited_for_as_long_as_a_broker_can_repeat_it() {
 
     executor.run(Default::default(), |_| {}).await.unwrap_err();
 
-    let waited = admin.pending_change().unwrap().sent_at.elapsed();
+    let waited = pending_change(&admin).unwrap().sent_at.elapsed();
     assert_eq!(waited.as_secs(), 90);
 }
 
@@ -110,7 +110,7 @@ async fn cancelled_reorder_stays_pending() {
     let run = executor.run(Default::default(), |_| {});
     tokio::time::timeout(20 * SECOND, run).await.unwrap_err();
 
-    let pending = admin.pending_change().unwrap();
+    let pending = pending_change(&admin).unwrap();
     assert_eq!(pending.api, ApiKey::ALTER_PARTITION_REASSIGNMENTS);
     assert_eq!(executor.finish().outcomes, [Outcome::Unknown]);
 }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::{Finding, Pairs, Part, brokers_of};
 use crate::leadership::read::listeners::{LISTENER_TIMEOUT, probe_brokers};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 use crate::{Admin, BrokerId};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::Election;
 use crate::leadership::moves::find;
+use crate::leadership::session;
 use crate::leadership::{
     LeadershipError, Outcome, compare_replicas, observe_merged, observe_with_elr, topic_partition,
 };
@@ -109,7 +110,7 @@ async fn plan_recoveries(
     partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, String> {
     // Responses are ordered, so an abandoned read must not share the election's connections.
-    let client = admin.client.with_own_pool().configured(|config| {
+    let client = session::with_own_pool(&admin.client).configured(|config| {
         config.request_timeout = config.request_timeout.min(READ_TIMEOUT);
         config.default_api_timeout = config.default_api_timeout.min(READ_TIMEOUT);
     });

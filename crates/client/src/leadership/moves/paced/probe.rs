@@ -9,12 +9,11 @@ use klamm_plan::{Unverified, View};
 use klamm_protocol::{LeaderEpoch, Uuid};
 use tokio::time::Instant;
 
-use crate::client::Route;
-use crate::error::is_authorization;
 use crate::leadership::moves::find;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Brokers, failure_reason, forwarder};
 use crate::leadership::{LeadershipError, Outcome, Poller};
+use crate::raw::{Route, is_authorization};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, ReplicaOffsetKind, TopicPartition, TopicSelection,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use klamm_plan::policy::{Overrides, Rules};
 
@@ -10,6 +10,7 @@ use crate::BrokerId;
 use crate::leadership::admission::Policy;
 use crate::leadership::moves::health::RECOVERY_WAIT;
 use crate::leadership::read::retention::TopicConfigs;
+use crate::leadership::simulation::wall_clock;
 
 /// Options of [`Executor::run`](super::Executor::run). By default, a run is paced, refuses a
 /// harmful broker, and tests one that is not known to work.
@@ -44,8 +45,6 @@ pub struct ExecuteOptions {
     /// [`LeadershipError::Degraded`](crate::leadership::LeadershipError::Degraded). The default is
     /// 15 s.
     pub recovery_wait: Duration,
-    /// The wall clock. This field is only for simulations.
-    pub clock: fn() -> SystemTime,
 }
 
 impl ExecuteOptions {
@@ -57,7 +56,7 @@ impl ExecuteOptions {
         };
         Policy {
             zookeeper_topic_configs: TopicConfigs::OnSuspicion,
-            ..Policy::new(rules, self.clock)
+            ..Policy::new(rules, wall_clock)
         }
     }
 }
@@ -74,7 +73,6 @@ impl Default for ExecuteOptions {
             pace: true,
             leader_wait: None,
             recovery_wait: RECOVERY_WAIT,
-            clock: SystemTime::now,
         }
     }
 }

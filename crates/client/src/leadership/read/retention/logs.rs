@@ -13,12 +13,10 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::error::{Cause, LogError};
 use crate::ReplicaOffsetKind::LogStart;
-use crate::call::{Call, Effect, Verdict};
-use crate::client::Route;
 use crate::leadership::read::profile::read_settings;
 use crate::leadership::read::view::{describe_log_dirs, evidence_timeout, pinned};
 use crate::leadership::topic_partition;
-use crate::types::by_topic;
+use crate::raw::{Call, Effect, Route, Verdict, by_topic};
 use crate::{
     Admin, ConfigResource, ConfigSource, DescribeConfigsOptions, ErrorCode, ItemError,
     PartitionError, ReplicaOffset, TopicPartition,

@@ -9,6 +9,7 @@ use klamm_protocol::BrokerId;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use crate::leadership::session;
 use crate::{Admin, ServerAddress};
 
 /// Enough to replace a pooled connection that the broker has closed, without spending the whole
@@ -85,7 +86,7 @@ impl<'a> Brokers<'a> {
             config.default_api_timeout = config.default_api_timeout.min(2 * self.timeout);
             config.request_timeout = config.request_timeout.min(self.timeout);
         });
-        let client = client.extending_timeouts();
+        let client = session::extending_timeouts(&client);
         Admin { client }
     }
 
@@ -103,7 +104,7 @@ impl<'a> Brokers<'a> {
             .iter()
             .filter(|(_, response)| response.is_err())
             .map(|(id, _)| self.addresses[id].clone());
-        self.admin.client.avoid_forwarders(failed.collect());
+        session::avoid_forwarders(self.admin, failed.collect());
 
         responses.iter().any(|(_, response)| response.is_ok())
     }
@@ -117,7 +118,7 @@ pub(crate) fn pinned(admin: &Admin, address: ServerAddress, timeout: Duration) -
         config.request_timeout = timeout;
         config.retries = config.retries.min(RETRIES);
     });
-    let client = client.pinned_to(address).extending_timeouts();
+    let client = session::extending_timeouts(&client).pinned_to(address);
     Admin { client }
 }
 

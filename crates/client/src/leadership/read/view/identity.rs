@@ -11,7 +11,7 @@ use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::settings::Settings;
 use crate::leadership::read::profile::read_setting;
-use crate::pool::Peer;
+use crate::raw::Peer;
 use crate::{
     Admin, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, ServerAddress, TopicPartition,
 };

@@ -13,9 +13,8 @@ use tokio::sync::Semaphore;
 
 use super::brokers::{Brokers, large_read_permits};
 use super::liveness::Failure;
-use crate::call::{Call, Effect, Verdict};
-use crate::client::Route;
 use crate::leadership::observe;
+use crate::raw::{Call, Effect, Route, Verdict};
 use crate::{Admin, ClientError, TopicSelection};
 
 /// Before this version of DescribeLogDirs, a denied request gets an empty response without an

@@ -13,7 +13,7 @@ use super::liveness::{Failure, classify};
 use super::quorum::{describe, describe_through_any, fetch_age, find_replica, is_lagging};
 use super::round::{Method, Round};
 use crate::leadership::read::metadata::observe;
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 use crate::{Admin, ClientError, QuorumDescription, TopicSelection};
 
 /// How long [`observe_merged`] waits for a broker. Its result is only displayed.

@@ -21,8 +21,9 @@ use super::round::{discover, read_offset};
 use super::{ViewOptions, observers, platform, quorum};
 use crate::leadership::read::metadata::require_complete;
 use crate::leadership::read::profile::read_setting;
+use crate::leadership::session;
 use crate::leadership::{LeadershipError, Readiness, observe, topic_partition};
-use crate::metadata::Cluster as Listing;
+use crate::raw::Listing;
 use crate::{Admin, BrokerId, ClientError, DescribeClusterOptions, TopicPartition, TopicSelection};
 
 /// Tests the conditions of readiness once, the cheapest first.
@@ -115,7 +116,7 @@ async fn classify_unlisted(admin: &Admin, node: BrokerId) -> Result<Readiness, L
     for endpoint in voter.endpoints.into_values() {
         let controller = pinned(&admin, endpoint, evidence_timeout(&admin));
         // In the shared pool, this connection would receive requests that are meant for brokers.
-        let client = controller.client.with_own_pool();
+        let client = session::with_own_pool(&controller.client);
         match read_setting(&Admin { client }, node, "process.roles").await {
             Ok(Some(roles)) if roles.contains("broker") => return Ok(Readiness::Unlisted),
             Ok(Some(_)) => return Ok(Readiness::NotBroker { is_confirmed: true }),

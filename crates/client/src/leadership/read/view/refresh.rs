@@ -20,6 +20,7 @@ use super::scope::{Scope, partitions_where};
 use super::{Query, read_scope};
 use crate::Admin;
 use crate::leadership::LeadershipError;
+use crate::leadership::simulation;
 
 /// The number of partitions up to which every read is complete.
 const SMALL_CLUSTER: usize = 2_000;
@@ -109,8 +110,8 @@ pub(crate) struct Refresher {
 
 impl Refresher {
     /// Begins with a complete `view`.
-    pub(crate) fn after(admin: &Admin, view: &View, read_at: Instant) -> Self {
-        let partitions = view.cluster.partitions().count() * admin.client.scale;
+    pub(crate) fn after(view: &View, read_at: Instant) -> Self {
+        let partitions = view.cluster.partitions().count() * simulation::scale();
         let interval = INTERVAL_PER_PARTITION.mul_f64(partitions as f64);
         Self {
             partial_until: (partitions > SMALL_CLUSTER).then(|| read_at + interval),
@@ -146,7 +147,7 @@ impl Refresher {
         }
 
         let view = read_scope(admin, query, &Scope::Everything, previous, &focus.retested).await?;
-        *self = Self::after(admin, &view, Instant::now());
+        *self = Self::after(&view, Instant::now());
 
         let coverage = if self.is_large() {
             Coverage::Lengthy
@@ -255,14 +256,4 @@ fn changed_brokers(before: &View, after: &View) -> BTreeSet<BrokerId> {
     }
 
     changed
-}
-
-impl Admin {
-    /// Makes the toolkit read a cluster as if it had `factor` times its partitions. This method is
-    /// only for simulations.
-    #[must_use]
-    pub fn simulating_scale(mut self, factor: usize) -> Self {
-        self.client.scale = factor;
-        self
-    }
 }

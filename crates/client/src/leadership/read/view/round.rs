@@ -16,12 +16,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::brokers::{Brokers, addresses, large_read_permits};
 use super::liveness::{Failure, list_brokers};
 use super::platform::is_metadata_feature;
-use crate::api::api_versions_request;
-use crate::call::{Call, Effect, Verdict};
-use crate::client::Route;
 use crate::leadership::read::metadata::observe;
-use crate::metadata::Cluster as Listing;
-use crate::{Admin, ClientError, ServerAddress, TopicSelection, admin};
+use crate::leadership::session;
+use crate::raw::{Call, Effect, Listing, Route, Verdict, api_versions_request, metadata_from};
+use crate::{Admin, ClientError, ServerAddress, TopicSelection};
 
 /// How a round finds the brokers with current metadata.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,7 +86,7 @@ impl Round {
 
         // The bootstrap address may be the only one that this client can reach.
         if round.responded.is_empty() {
-            admin.client.prefer(vec![round.origin.clone()]);
+            session::prefer(admin, vec![round.origin.clone()]);
             round.snapshots.add(None, observe(admin, topics).await?);
         }
 
@@ -170,7 +168,7 @@ impl Round {
             // Another open connection may lead to the wrong cluster.
             preferred.push(self.origin.clone());
         }
-        admin.client.prefer(preferred);
+        session::prefer(admin, preferred);
 
         (cluster, differences)
     }
@@ -221,7 +219,7 @@ pub(super) async fn discover(admin: &Admin) -> Result<Arc<Listing>, ClientError>
         Err(error) if error.is_retriable() && !deadline.is_over() => {
             // Unlike discovery, this retries until the deadline.
             let none = TopicSelection::Named(Vec::new());
-            admin::metadata_from(&admin.client, Route::Discovery, &none, deadline).await?;
+            metadata_from(&admin.client, Route::Discovery, &none, deadline).await?;
             admin.client.discover(&deadline).await
         }
         result => result,

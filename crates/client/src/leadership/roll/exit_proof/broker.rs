@@ -18,8 +18,8 @@ use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use super::probe::{Mark, Probe};
-use crate::client::Route;
 use crate::leadership::read::metadata::read_metadata;
+use crate::raw::Route;
 use crate::{Admin, ServerAddress, TopicSelection};
 
 /// The number of the broker's topics whose metadata is polled.

@@ -7,10 +7,8 @@ use klamm_net::{Cause, NetError};
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use klamm_protocol::{BrokerId, ErrorCode, VersionRange};
 
-use crate::call::{Call, Effect};
-use crate::client::Route;
 use crate::leadership::read::view::{Identity, evidence_timeout, identify};
-use crate::pool::Peer;
+use crate::raw::{Call, Effect, Peer, Route};
 use crate::{Admin, ClientError, ServerAddress};
 
 /// The Fetch versions with both sessions and topic names.

@@ -13,7 +13,7 @@ use crate::ClientError;
 use crate::leadership::LeadershipError;
 use crate::leadership::read::view::forwarder;
 use crate::leadership::read::voters::{probe_voters, remaining_voters};
-use crate::retry::Deadline;
+use crate::raw::Deadline;
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if a controller listener of a restarted voter has a new fault.
