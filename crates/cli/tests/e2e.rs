@@ -24,6 +24,7 @@ mod leaders;
 mod leadership;
 mod librdkafka;
 mod logging;
+mod manual;
 mod misuse;
 mod quorum;
 mod server;

@@ -1,6 +1,6 @@
 //! Kafka's properties files and key tables: text in, typed values out.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! This crate does no I/O: the caller supplies the text, a file name for messages, and a [`Lookup`]
 //! for config providers. [`Properties`] parses the format of `java.util.Properties`, a [`KeyTable`]

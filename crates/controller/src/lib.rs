@@ -1,7 +1,7 @@
 //! The logic of a Kafka controller: leader election, ISR changes, replica placement and the admin
 //! APIs.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! This crate is pure: no clock, socket, file or randomness. Handlers read the cluster's
 //! [`Image`](klamm_metadata::Image) and return records; they never modify it.

@@ -1,6 +1,6 @@
 //! The runtime shared by the group and transaction coordinators.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! A [`Coordinator`] is the state stored in one partition of an internal topic. It lives on that
 //! partition's leader for one leader epoch: [`replay`] rebuilds it from the log, and a [`Runtime`]

@@ -1,6 +1,6 @@
 //! Explains Kafka messages, captures and logs byte by byte.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! [`decode`] interprets the message schemas, which are parsed on first use, and returns a [`Tree`]
 //! whose nodes cover every input byte. Malformed input yields a partial tree and a list of

@@ -1,6 +1,6 @@
 //! Kafka's group coordinator: classic groups, consumer groups (KIP-848) and committed offsets.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! A [`GroupCoordinator`] holds the groups of one `__consumer_offsets` partition, and reads and
 //! writes the same records as Apache Kafka. A [`klamm_coordinator::Runtime`] passes it each

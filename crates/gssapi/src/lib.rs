@@ -1,6 +1,6 @@
 //! The initiator side of Kerberos, through MIT's GSS-API library.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! The library is loaded on first use, so it is needed neither to build klamm nor to run it without
 //! Kerberos. This crate exists to confine the `unsafe` code that such calls need.

@@ -1,6 +1,6 @@
 //! The decisions of `klamm guard`, which runs beside a Kafka broker and shortens its failover.
 //!
-//! This crate is a building block of that command, and has no stable API. It is pure: no clock,
+//! This crate is internal to that command, and its API changes freely. It is pure: no clock,
 //! socket, file or randomness. A driver passes an `Observation` to `Guard::step` several times a
 //! second, and carries out the `Decision`.
 //!

@@ -1,7 +1,7 @@
 //! Kafka's on-disk storage: partition logs with their segments and indexes, metadata snapshots, and
 //! state files.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! The files are compatible with Apache Kafka in both directions. This crate uses blocking `pread`
 //! and `pwritev` calls and no memory mapping, so any call may wait for the disk. The broker appends

@@ -1,6 +1,6 @@
 //! An in-memory model of a Kafka cluster's metadata, built by replaying the metadata log.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! This crate is pure: no clock, socket, file or randomness.
 //!

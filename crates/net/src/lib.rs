@@ -1,6 +1,6 @@
 //! Connections for the Kafka protocol: addresses, framing, pipelined requests and deadlines.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! - [`ServerAddress`]: a parsed `host:port`.
 //! - [`Connector`]: opens streams. [`TcpConnector`] is plain TCP, and [`SecureConnector`] adds TLS

@@ -1,6 +1,7 @@
 //! The Kafka protocol of Apache Kafka 4.4.0: every message, record batches, frames and error codes.
 //!
-//! This crate is meant for applications that need raw messages; most need only `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`,
+//! which exports the ids, error codes and record types that they need.
 //!
 //! This crate is pure: bytes in, values out. It opens no socket or file, reads no clock and,
 //! without the `compression` feature, needs no `std`.

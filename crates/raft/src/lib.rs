@@ -1,6 +1,6 @@
 //! KRaft, the consensus protocol of Apache Kafka's controllers, as a state machine without I/O.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! [`Raft`] consumes requests, responses, ticks and flush notifications, and emits the messages to
 //! send and the writes to perform. Its documentation defines the caller's contract. A single-voter

@@ -1,6 +1,6 @@
 //! Partition replication: the leader and follower state machine, without I/O.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! [`Replica`] is the local replica of a partition. Its inputs are partition metadata, Produce and
 //! Fetch requests, and responses from the leader and the controller. Its outputs are log writes,

@@ -1,6 +1,6 @@
 //! Kafka's message schemas as data.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! An Apache Kafka schema file defines a message's fields, their versions and their encoding. This
 //! crate parses schemas ([`Schema::parse`]), generates Rust from them ([`rust`]), and provides a

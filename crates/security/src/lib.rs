@@ -1,6 +1,6 @@
 //! TLS and SASL for Kafka connections, configured with Kafka's own properties.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! [`ClientSecurity`] turns `security.protocol`, `ssl.*` and `sasl.*` into a [`TlsClient`] and a
 //! [`SaslClient`]. This crate never touches a Kafka connection: `klamm-net` drives both handshakes.
@@ -49,7 +49,7 @@ pub use sasl::{SaslClient, SaslExchange};
 pub use tls::TlsClient;
 
 /// Entry points for fuzz targets and differential tests.
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod internals {
     pub use crate::aws::{Credentials, Signer};
     pub use crate::http::parse_response as parse_http_response;

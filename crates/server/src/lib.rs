@@ -1,15 +1,13 @@
 //! Kafka nodes: the sockets, files and threads around klamm's pure Raft, controller and replica
 //! cores.
 //!
-//! Applications use this crate in their tests, through [`EmbeddedCluster`].
+//! Applications use this crate in their tests:
 //!
-//! - [`settings`] parses and validates `server.properties`.
-//! - [`mod@format`] prepares a node's data directories.
-//! - [`ControllerNode`] runs a controller, [`BrokerNode`] a broker, and [`ServerNode`] either or
-//!   both.
-//! - [`check_controller`] reports what would block or change in a migration from Apache Kafka.
-//! - [`EmbeddedCluster`] runs a controller and brokers in one process, for development and tests.
-//! - [`http`] is the small HTTP server behind the health checks and metrics.
+//! - [`EmbeddedCluster`] runs controllers and brokers in one process, and injects faults.
+//! - [`ServerNode`] runs one node with the [settings](settings::ServerSettings::read_secured) of a
+//!   `server.properties` file.
+//!
+//! The other items are internal to klamm, and change freely.
 //!
 //! # Layers
 //!

@@ -1,6 +1,6 @@
 //! The transaction coordinator for one partition of `__transaction_state`.
 //!
-//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//! This crate is internal to klamm, and its API changes freely. Applications use `klamm-client`.
 //!
 //! A transaction is a two-phase commit. Its outcome is decided when a PrepareCommit or PrepareAbort
 //! record commits. The coordinator then writes a marker to each of the transaction's partitions,
