@@ -230,10 +230,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// Fails if a move that the roll needs has not happened. Reports the missing evidence.
-    #[allow(
-        clippy::result_large_err,
-        reason = "released error types cannot be boxed"
-    )]
     fn require_complete(&mut self, execution: Execution, is_drain: bool) -> Result<(), Setback> {
         // These results are final, so a strict roll would gain no evidence by stopping.
         let mut notes = Vec::new();

@@ -179,10 +179,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.require_no_missing_follower(id)
     }
 
-    #[allow(
-        clippy::result_large_err,
-        reason = "released error types cannot be boxed"
-    )]
     fn require_no_missing_follower(&self, id: BrokerId) -> Result<(), Setback> {
         match self.roll.plan.missing_follower(id, &self.view) {
             Some(evidence) => Err(Setback::Retry(evidence)),
