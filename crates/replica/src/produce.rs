@@ -98,25 +98,15 @@ pub struct WaiterId(pub u64);
 impl Replica {
     /// Validates a produced batch without changing any state. The caller must have validated the
     /// records, and the header must be final except for its offset and leader epoch.
-    ///
-    /// Transactions are not verified; [`Replica::admit_from`] does that too.
-    pub fn admit(&self, batch: &BatchHeader, acks: Acks) -> Result<Admission, ProduceError> {
-        self.check_writable(acks)?;
-        match self.producers.check(batch)? {
-            Verdict::Duplicate(batch) => Ok(Admission::Duplicate(batch)),
-            Verdict::Append => self.prepare(batch, None),
-        }
-    }
-
-    /// Like [`Replica::admit`], with the transaction checks that apply to the batch's origin.
-    pub fn admit_from(
+    /// `origin` selects the transaction checks.
+    pub fn admit(
         &self,
         batch: &BatchHeader,
         acks: Acks,
         origin: AppendOrigin,
     ) -> Result<Admission, AppendError> {
         let (admission, guard) = match origin {
-            AppendOrigin::Client(guard) => (self.admit(batch, acks)?, guard),
+            AppendOrigin::Client(guard) => (self.admit_sequenced(batch, acks)?, guard),
             AppendOrigin::Coordinator(guard) => {
                 self.check_writable(acks)?;
                 (self.prepare(batch, None)?, guard)
@@ -133,6 +123,19 @@ impl Replica {
             self.check_verified(batch, guard)?;
         }
         Ok(admission)
+    }
+
+    /// Validates a client's batch, apart from its transaction.
+    pub(crate) fn admit_sequenced(
+        &self,
+        batch: &BatchHeader,
+        acks: Acks,
+    ) -> Result<Admission, ProduceError> {
+        self.check_writable(acks)?;
+        match self.producers.check(batch)? {
+            Verdict::Duplicate(batch) => Ok(Admission::Duplicate(batch)),
+            Verdict::Append => self.prepare(batch, None),
+        }
     }
 
     /// Returns the transaction index entry to write if `prepared` is a marker that aborts a

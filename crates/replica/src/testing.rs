@@ -101,7 +101,7 @@ impl MemoryLog {
         now: Duration,
         brokers: &dyn Brokers,
     ) -> Result<Offset, ProduceError> {
-        match replica.admit(batch.header(), acks)? {
+        match replica.admit_sequenced(batch.header(), acks)? {
             Admission::Duplicate(known) => Ok(Offset(known.last_offset.0 + 1)),
             Admission::Append(prepared) => {
                 let end = prepared.end();

@@ -70,7 +70,7 @@ impl Verifications {
 impl Replica {
     /// Starts verifying a transactional write. Returns `None` if the transaction is already open in
     /// this partition. Otherwise the caller must obtain the coordinator's confirmation and then pass
-    /// the guard to [`Replica::admit_from`]. `bumps_epoch` is true for transaction version 2.
+    /// the guard to [`Replica::admit`]. `bumps_epoch` is true for transaction version 2.
     pub fn begin_verification(
         &mut self,
         producer: ProducerId,

@@ -56,7 +56,7 @@ fn header() -> BatchHeader {
 }
 
 fn append(replica: &mut Replica) -> Offset {
-    let Ok(Admission::Append(prepared)) = replica.admit(&header(), Acks::Leader) else {
+    let Ok(Admission::Append(prepared)) = replica.admit_sequenced(&header(), Acks::Leader) else {
         panic!("the leader must accept the batch for append");
     };
     let end = prepared.end();
@@ -118,7 +118,7 @@ fn produce_is_acknowledged_once_the_whole_isr_has_replicated_it() {
 #[test]
 fn high_watermark_does_not_advance_while_the_isr_is_smaller_than_min_isr() {
     let mut replica = leader(&[0]);
-    let refused = replica.admit(&header(), Acks::All);
+    let refused = replica.admit_sequenced(&header(), Acks::All);
     let error = ProduceError::NotEnoughReplicas {
         in_sync: 1,
         needed: 2,

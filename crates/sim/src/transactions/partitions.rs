@@ -67,7 +67,7 @@ impl DataPartition {
 
     fn append(&mut self, batch: RecordBatch, origin: AppendOrigin) -> Result<Reply, ErrorCode> {
         if let Admission::Append(prepared) =
-            self.replica.admit_from(batch.header(), Acks::All, origin)?
+            self.replica.admit(batch.header(), Acks::All, origin)?
         {
             self.batches.push(batch.restamped(&prepared.stamp()));
             self.replica

@@ -4,7 +4,7 @@ use super::*;
 use crate::{AppendOrigin, ProducerId, TransactionMarker, VerificationGuard};
 
 fn submit(replica: &mut Replica, header: &BatchHeader, origin: AppendOrigin) -> ErrorCode {
-    match replica.admit_from(header, Acks::All, origin) {
+    match replica.admit(header, Acks::All, origin) {
         Ok(Admission::Append(prepared)) => replica.appended(prepared, NOW, &AllUp),
         Ok(Admission::Duplicate(_)) => {}
         Err(error) => return error.into(),

@@ -290,7 +290,7 @@ impl State {
         context: &ReplicaContext,
         hosted: &HostedReplica,
     ) -> Result<Result<Written, Refused>, LogError> {
-        let (base, end) = match self.replica.admit_from(batch.header(), acks, origin) {
+        let (base, end) = match self.replica.admit(batch.header(), acks, origin) {
             Err(refused) => return Ok(Err(Refused::Replica(refused))),
             Ok(Admission::Duplicate(known)) => {
                 (known.first_offset(), Offset(known.last_offset.0 + 1))
