@@ -124,7 +124,7 @@ impl Sessions {
 
     /// Returns the time since the broker last started or renewed its session. Returns `None` if
     /// there is no session for its current broker epoch.
-    pub fn unheard_for(&self, broker: &Broker, now: Now) -> Option<Duration> {
+    pub(crate) fn unheard_for(&self, broker: &Broker, now: Now) -> Option<Duration> {
         let session = self.brokers.get(&broker.id)?;
         let is_its = session.epoch == broker.epoch;
         is_its.then(|| now.0.saturating_sub(session.last_contact.0))

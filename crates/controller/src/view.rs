@@ -255,7 +255,7 @@ impl<'a> View<'a> {
     }
 
     /// The topic's effective `unclean.leader.election.enable`.
-    pub fn allows_unclean_elections(&self, topic: &Topic) -> bool {
+    pub(crate) fn allows_unclean_elections(&self, topic: &Topic) -> bool {
         let parse = |text: &str| text.to_ascii_lowercase().parse().ok();
         self.topic_value(topic, ElectionConfig::UncleanLeaderElection, parse)
             .unwrap_or(self.config.unclean_leader_election)

@@ -87,7 +87,7 @@ pub trait File: fmt::Debug + Send + Sync {
 impl dyn File + '_ {
     /// Reads `len` bytes at position `at` and appends them to `buf`. Returns the number read, which
     /// is less than `len` only at end of file.
-    pub fn read_full(&self, buf: &mut Vec<u8>, len: usize, at: u64) -> io::Result<usize> {
+    pub(crate) fn read_full(&self, buf: &mut Vec<u8>, len: usize, at: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < len {
             match self.read_at(buf, len - done, at + done as u64) {
@@ -154,7 +154,7 @@ impl dyn Dir + '_ {
     }
 
     /// Deletes a file if it exists.
-    pub fn remove_if_there(&self, name: &str) -> io::Result<()> {
+    pub(crate) fn remove_if_there(&self, name: &str) -> io::Result<()> {
         match self.remove(name) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,

@@ -172,7 +172,7 @@ impl Connection {
     /// Like [`Connection::call`], but with a custom response decoder. ApiVersions needs this,
     /// because its error response may be in version 0. `decode` takes the whole frame, including
     /// the header, and returns the response and its throttle time.
-    pub async fn call_decoding<R: Request, T: Send + 'static>(
+    pub(crate) async fn call_decoding<R: Request, T: Send + 'static>(
         &self,
         version: i16,
         request: &R,

@@ -50,7 +50,7 @@ impl ProducerBatch {
     }
 
     /// The first record's sequence number. Sequence numbers wrap from [`i32::MAX`] to 0.
-    pub fn first_sequence(&self) -> i32 {
+    pub(crate) fn first_sequence(&self) -> i32 {
         self.last_sequence.wrapping_sub(self.offset_delta) & i32::MAX
     }
 }
