@@ -78,6 +78,8 @@ enum Scenario {
     Remove,
     /// `reassignments --generate --replication-factor 4` on the same clusters
     Factor,
+    /// `reassignments --execute` for the followers of one broker, at 3,000 and 30,000 partitions
+    Execute,
     /// `check --ready` with `check` as its peer, at 30 brokers, with 10,000 and 100,000 partitions
     Ready,
     /// `leaders --traffic` at 30 brokers, with 10,000 and 100,000 growing logs
@@ -194,6 +196,8 @@ impl Scenario {
             // These elections run one at a time, with a pause after each.
             Self::ElectShort => (30, 30_000),
             Self::Generate => (31, 100_000),
+            // Each round of copies takes about two seconds.
+            Self::Execute => (31, 30_000),
             Self::Rebalance => (33, 100_000),
             Self::GenerateWide | Self::RebalanceWide => (200, 100_000),
             Self::Remove | Self::Factor => (30, 100_000),
@@ -204,7 +208,7 @@ impl Scenario {
         Spec {
             brokers,
             empty_brokers: match self {
-                Self::Generate => 1,
+                Self::Generate | Self::Execute => 1,
                 Self::Rebalance => 3,
                 Self::GenerateWide | Self::RebalanceWide => brokers / 2,
                 _ => 0,
@@ -230,6 +234,7 @@ impl Scenario {
             Self::Rebalance | Self::RebalanceWide => Command::Rebalance,
             Self::Remove => Command::Remove,
             Self::Factor => Command::Factor,
+            Self::Execute => Command::Execute,
             Self::Elect | Self::ElectShort => Command::Elect,
             Self::Roll => Command::Roll(Wait {
                 lead_in: Duration::ZERO,
@@ -271,6 +276,10 @@ impl Scenario {
             | Self::Factor => Limits {
                 cpu: Target::most(30_000.0),
                 memory: Target::most(300.0),
+                growth: Target::most(20.0),
+                ..Limits::default()
+            },
+            Self::Execute => Limits {
                 growth: Target::most(20.0),
                 ..Limits::default()
             },

@@ -15,7 +15,8 @@ use klamm_protocol::messages::{
     describe_log_dirs::DescribeLogDirsRequest, describe_producers::DescribeProducersRequest,
     describe_quorum::DescribeQuorumRequest,
     describe_topic_partitions::DescribeTopicPartitionsRequest, elect_leaders::ElectLeadersRequest,
-    fetch::FetchRequest, list_offsets::ListOffsetsRequest,
+    fetch::FetchRequest, incremental_alter_configs::IncrementalAlterConfigsRequest,
+    list_offsets::ListOffsetsRequest,
     list_partition_reassignments::ListPartitionReassignmentsRequest, metadata::MetadataRequest,
 };
 use klamm_protocol::{ApiKey, Bytes, ErrorCode, Listener, Request, frame};
@@ -52,6 +53,7 @@ pub(super) fn respond(cluster: &SharedCluster, broker: i32, request: &Bytes) -> 
         ApiKey::DESCRIBE_TOPIC_PARTITIONS => serve::<DescribeTopicPartitionsRequest>,
         ApiKey::ELECT_LEADERS => serve::<ElectLeadersRequest>,
         ApiKey::FETCH => serve::<FetchRequest>,
+        ApiKey::INCREMENTAL_ALTER_CONFIGS => serve::<IncrementalAlterConfigsRequest>,
         ApiKey::LIST_OFFSETS => serve::<ListOffsetsRequest>,
         ApiKey::LIST_PARTITION_REASSIGNMENTS => serve::<ListPartitionReassignmentsRequest>,
         ApiKey::METADATA => serve::<MetadataRequest>,

@@ -3,7 +3,7 @@
 //! Offsets are functions of time, and ISRs follow from the status of the brokers, so the mock does
 //! no work between requests.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -59,6 +59,8 @@ pub(super) struct Cluster {
     pub(super) elections: usize,
     /// The number of offsets that clients have looked up by timestamp.
     pub(super) lookups: AtomicUsize,
+    /// The values that clients have set, by resource type and name.
+    pub(super) dynamic_configs: HashMap<(i8, SmallString), BTreeMap<SmallString, SmallString>>,
     /// The number of metadata records, apart from no-op records.
     changes: i64,
     last_change_ms: i64,
@@ -172,6 +174,7 @@ impl Cluster {
             controller_port,
             elections: 0,
             lookups: 0.into(),
+            dynamic_configs: HashMap::new(),
             changes: spec.partitions.into(),
             last_change_ms: 0,
             started: Instant::now(),
@@ -286,18 +289,30 @@ impl Cluster {
         Ok(())
     }
 
-    /// Changes the order of a partition's replicas. The mock cannot move a replica.
-    pub(super) fn reorder(
+    /// Changes the order of a partition's replicas, or replaces its followers at once. The mock
+    /// cannot change their number.
+    pub(super) fn reassign(
         &mut self,
         topic: &SmallString,
         index: i32,
-        order: &[i32],
+        target: &[i32],
     ) -> Result<(), ErrorCode> {
-        let replicas = &mut self.partition_mut(topic, index)?.replicas;
-        if order.len() != RACKS || !replicas.iter().all(|id| order.contains(id)) {
+        let partition = self.partition_mut(topic, index)?;
+        if target.len() != RACKS || !target.contains(&partition.leader) {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
-        replicas.copy_from_slice(order);
+        let original = partition.replicas;
+        partition.replicas.copy_from_slice(target);
+
+        let replica = (self.position(topic).expect("the topic exists"), index);
+        for &id in original.iter().chain(target) {
+            let hosted = &mut self.broker_mut(id).hosted;
+            match (hosted.binary_search(&replica), target.contains(&id)) {
+                (Ok(position), false) => _ = hosted.remove(position),
+                (Err(position), true) => hosted.insert(position, replica),
+                _ => {}
+            }
+        }
         self.append(1);
         Ok(())
     }

@@ -32,6 +32,7 @@ pub(super) enum Command {
     Rebalance,
     Remove,
     Factor,
+    Execute,
     Traffic,
     Balance,
     Roll(Wait),
@@ -69,7 +70,9 @@ impl Command {
             Self::Check | Self::Ready => "check",
             Self::Drain => "drain",
             Self::Elect => "elect",
-            Self::Generate | Self::Rebalance | Self::Remove | Self::Factor => "reassignments",
+            Self::Generate | Self::Rebalance | Self::Remove | Self::Factor | Self::Execute => {
+                "reassignments"
+            }
             Self::Traffic => "leaders",
             Self::Balance => "balance",
             Self::Roll(_) => "roll",
@@ -97,6 +100,12 @@ impl Command {
         }
         let directory = tempfile::tempdir()?;
         let [plan, restarts] = ["plan.json", "restarts"].map(|it| directory.path().join(it));
+        if let Self::Execute = self {
+            fs::write(
+                &plan,
+                placement::follower_moves(&mock.cluster().read(), BROKER),
+            )?;
+        }
         let mut words = vec![binary.display().to_string(), self.name().to_owned()];
         words.extend(self.arguments(spec, &plan, &restarts));
         words.extend(["--bootstrap-server".to_owned(), mock.address(spec.brokers)]);
@@ -137,6 +146,7 @@ impl Command {
                 placement::require_moves(&words, hosted)?;
             }
             Self::Factor => placement::require_moves(&words, spec.partitions as usize)?,
+            Self::Execute => placement::require_executed(&mock.cluster().read(), BROKER, led)?,
             Self::Traffic => load::require_accuracy(&words, mock.cluster())?,
             _ => {}
         }
@@ -148,21 +158,28 @@ impl Command {
         let (broker, plan) = (&BROKER.to_string(), &plan.display().to_string());
         // The command returns at once, so that the roll itself must wait for the broker.
         let restart = &format!("echo $KLAMM_NODE_ID >>'{}'", restarts.display());
+        let journal = &format!("{plan}.journal");
         let new_brokers = spec.brokers - spec.empty_brokers + 1..=spec.brokers;
         let new_brokers: Vec<_> = new_brokers.map(|id| id.to_string()).collect();
         let words: &[&str] = match self {
             Self::Check => &["--strict"],
             Self::Ready => &["--ready", broker],
             Self::Drain => &[broker, "--plan", plan],
-            Self::Elect => &[
-                "--election-type=preferred",
-                "--all-topic-partitions",
-                "--pace",
-            ],
+            Self::Elect => &["--election-type=preferred", "--all-topic-partitions"],
             Self::Generate => &["--generate", "--add-broker", &new_brokers.join(",")],
             Self::Remove => &["--generate", "--remove-broker", broker],
             Self::Factor => &["--generate", "--replication-factor=4", "--all"],
             Self::Rebalance => &["--generate", "--rebalance"],
+            // 25 is also the default limit for partitions that are being written.
+            Self::Execute => &[
+                "--execute",
+                plan,
+                "--journal",
+                journal,
+                "--batch-size=25",
+                "--throttle=100GB",
+                "--yes",
+            ],
             Self::Traffic => &["--traffic"],
             Self::Balance => &["--weight", "bytes", "--sample=10s", "--plan", plan],
             Self::Roll(_) => &[broker, "--plan", plan, "--restart", restart, "--settle=1s"],
@@ -179,6 +196,7 @@ impl Command {
             | Self::Rebalance
             | Self::Remove
             | Self::Factor
+            | Self::Execute
             | Self::Traffic => (led, 0),
             Self::Balance => return load::require_even(cluster),
             Self::Drain => (0, led),
@@ -226,6 +244,7 @@ impl Command {
             | Self::Factor
             | Self::Traffic => false,
             Self::Drain | Self::Balance | Self::Elect | Self::Roll(_) => true,
+            Self::Execute => return Ok(()),
         };
 
         match (compares_logs, lookups) {

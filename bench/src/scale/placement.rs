@@ -1,8 +1,10 @@
-//! Verifies the files of `reassignments --generate`, by generating each once more.
+//! Verifies the files of `reassignments --generate`, by generating each once more, and the result
+//! of `--execute`.
 
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
+use serde_json::json;
 
 use super::cluster::{Cluster, RACKS, SharedCluster, Spec, rack};
 use crate::Result;
@@ -69,6 +71,39 @@ pub(super) fn require_rebalance(command: &[String], shared: &SharedCluster) -> R
     let fullest = stored.into_iter().max().unwrap_or_default() as f64 / mean;
     if fullest > MAX_FULLEST {
         return Err(format!("the fullest broker keeps {fullest:.2} times the mean").into());
+    }
+    Ok(())
+}
+
+/// Returns a file that gives the last broker all replicas that `follower` does not lead.
+pub(super) fn follower_moves(cluster: &Cluster, follower: i32) -> String {
+    let mut entries = Vec::new();
+    for topic in &cluster.topics {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            if partition.leader != follower && partition.replicas.contains(&follower) {
+                let replace = |id| {
+                    if id == follower {
+                        cluster.spec.brokers
+                    } else {
+                        id
+                    }
+                };
+                let replicas = partition.replicas.map(replace);
+                entries.push(
+                    json!({"topic": topic.name.as_str(), "partition": index, "replicas": replicas}),
+                );
+            }
+        }
+    }
+    json!({"version": 1, "partitions": entries}).to_string()
+}
+
+/// Checks that the [`follower_moves`] have finished, and have left no throttle.
+pub(super) fn require_executed(cluster: &Cluster, follower: i32, led: usize) -> Result<()> {
+    let left = cluster.broker(follower).hosted.len() - led;
+    let configs = cluster.dynamic_configs.values().flatten().count();
+    if left > 0 || configs > 0 {
+        return Err(format!("{left} replicas and {configs} throttle configs remain").into());
     }
     Ok(())
 }

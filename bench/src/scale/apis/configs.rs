@@ -1,9 +1,12 @@
-//! Describes the configuration keys that the toolkit reads. No topic overrides a value, and the
-//! min ISR is a cluster-wide default, as Kafka requires with eligible leader replicas.
+//! Describes and changes the configuration keys that the toolkit uses. At first, no topic overrides
+//! a value. The min ISR is a cluster-wide default, as Kafka requires with eligible leader replicas.
 
 use klamm_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use klamm_protocol::messages::incremental_alter_configs::{
+    AlterConfigsResourceResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use klamm_protocol::{ErrorCode, SmallString};
 
@@ -13,6 +16,11 @@ use crate::scale::cluster::{Cluster, DEFAULT_BACKOFF_MS, HOST, RETENTION_HOURS, 
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+/// The operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
 /// The number of settings that Apache Kafka 4.4.0 describes for a broker.
 const BROKER_KEYS: usize = 314;
 /// Kafka's default `log.segment.bytes`.
@@ -21,6 +29,8 @@ const SEGMENT_BYTES: &str = "1073741824";
 /// Kafka's `ConfigSource`.
 #[derive(Clone, Copy)]
 enum Source {
+    DynamicTopic = 1,
+    DynamicBroker = 2,
     DynamicDefaultBroker = 3,
     StaticBroker = 4,
     Default = 5,
@@ -51,7 +61,10 @@ impl Handler for DescribeConfigsRequest {
                 other => return Err(format!("resource type {other} is not modelled").into()),
             };
             let is_requested = |it: &&Config| keys.is_empty() || keys.contains(&it.key);
-            let requested = found.unwrap_or_default().iter().filter(is_requested);
+            let dynamic = dynamic_configs(&cluster, resource.resource_type, &name);
+            let is_in_effect = |it: &&Config| dynamic.iter().all(|other| other.key != it.key);
+            let inherited = found.unwrap_or_default().iter().filter(is_in_effect);
+            let requested = inherited.chain(&dynamic).filter(is_requested);
             let mut configs = Vec::with_capacity(keys.len());
             configs.extend(requested.map(|it| it.describe(self.include_synonyms)));
             if keys.is_empty() && !name.is_empty() && found.is_ok() {
@@ -74,6 +87,61 @@ impl Handler for DescribeConfigsRequest {
             ..Default::default()
         })
     }
+}
+
+impl Handler for IncrementalAlterConfigsRequest {
+    fn handle(self, cluster: &SharedCluster, _: i32) -> Result<IncrementalAlterConfigsResponse> {
+        let mut cluster = cluster.write();
+        let mut responses = Vec::new();
+        for resource in self.resources {
+            let id = (resource.resource_type, resource.resource_name.clone());
+            let configs = cluster.dynamic_configs.entry(id).or_default();
+            for change in resource.configs.into_iter().filter(|_| !self.validate_only) {
+                let old = configs.remove(&change.name).unwrap_or_default();
+                let operand = change.value.unwrap_or_default();
+                let new = altered(&old, change.config_operation, &operand)?;
+                configs.extend(new.map(|value| (change.name, value.as_str().into())));
+            }
+
+            responses.push(AlterConfigsResourceResponse {
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+                ..Default::default()
+            });
+        }
+        Ok(IncrementalAlterConfigsResponse {
+            responses,
+            ..Default::default()
+        })
+    }
+}
+
+/// Returns the value after an operation, unless that deletes it.
+fn altered(old: &str, operation: i8, operand: &str) -> Result<Option<String>> {
+    let operands: Vec<_> = operand.split(',').collect();
+    let mut items: Vec<_> = old.split(',').collect();
+    items.retain(|item| !item.is_empty() && !operands.contains(item));
+
+    match operation {
+        SET => Ok(Some(operand.to_owned())),
+        DELETE => Ok(None),
+        APPEND => Ok(Some([items, operands].concat().join(","))),
+        SUBTRACT => Ok(Some(items.join(","))),
+        other => Err(format!("config operation {other} is not modelled").into()),
+    }
+}
+
+fn dynamic_configs(cluster: &Cluster, resource_type: i8, name: &SmallString) -> Vec<Config> {
+    let source = match resource_type {
+        TOPIC => Source::DynamicTopic,
+        _ => Source::DynamicBroker,
+    };
+    let configs = cluster.dynamic_configs.get(&(resource_type, name.clone()));
+    configs
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| Config::new(key, value, source))
+        .collect()
 }
 
 impl Config {

@@ -54,7 +54,7 @@ impl Handler for AlterPartitionReassignmentsRequest {
         let responses = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| {
                 let result = match &it.replicas {
-                    Some(order) => cluster.reorder(&topic.name, it.partition_index, order),
+                    Some(target) => cluster.reassign(&topic.name, it.partition_index, target),
                     None => Err(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS),
                 };
                 ReassignablePartitionResponse {
@@ -78,7 +78,7 @@ impl Handler for AlterPartitionReassignmentsRequest {
     }
 }
 
-/// Lists nothing, because a change of order completes at once.
+/// Lists nothing, because every reassignment completes at once.
 impl Handler for ListPartitionReassignmentsRequest {
     fn handle(self, _: &SharedCluster, _: i32) -> Result<Self::Response> {
         Ok(Default::default())

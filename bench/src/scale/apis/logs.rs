@@ -45,6 +45,7 @@ impl Handler for ListOffsetsRequest {
             broker,
             needs_leader: self.replica_id != DEBUGGING_REPLICA,
             log_end: cluster.log_end(broker),
+            newest_record_ms: cluster.unix_ms() - HOUR_MS,
         };
         let topics = self.topics.into_iter().map(|requested| {
             let topic = cluster.topic(&requested.name);
@@ -93,6 +94,7 @@ struct OffsetLookup {
     needs_leader: bool,
     /// Also the high watermark, because in-sync followers have no lag.
     log_end: i64,
+    newest_record_ms: i64,
 }
 
 impl OffsetLookup {
@@ -118,6 +120,8 @@ impl OffsetLookup {
         } else if requested.timestamp == LATEST_TIMESTAMP {
             partition.mark_read(self.broker);
             Ok((self.log_end, partition.leader_epoch))
+        } else if requested.timestamp > self.newest_record_ms {
+            Ok((-1, NO_LEADER_EPOCH))
         } else if requested.timestamp >= 0 {
             Ok((FIRST_RETAINED, 0))
         } else {
