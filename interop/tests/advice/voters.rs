@@ -34,7 +34,9 @@ pub(crate) fn broken_listener(_: &mut Cluster) {
     }
 
     restart_101_at(&nodes.controller(101));
-    nodes.wait("the repair", || check(&nodes, &stop_102)["verdict"] == "safe");
+    nodes.wait("the repair", || {
+        check(&nodes, &stop_102)["verdict"] == "safe"
+    });
 }
 
 /// A combined node of a dynamic quorum returns from a disk replacement only as an observer.

@@ -22,6 +22,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
 
         preferred election: 1 elected, 0 not needed, 0 failed
         --- errors
+        warning: not verified: the new leaders: nothing is compared, because controllers serve no topic metadata; use --bootstrap-server with a broker
         Controllers serve no metadata: leaders before and after are not known.
         --- exit status 0
     "#]]
@@ -34,6 +35,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
 
         preferred election: 1 elected, 0 not needed, 0 failed
         --- errors
+        warning: not verified: the new leaders: nothing is compared, because controllers serve no topic metadata; use --bootstrap-server with a broker
         Controllers serve no metadata: leaders before and after are not known.
         --- exit status 0
     "#]]

@@ -73,6 +73,9 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
              3             3            2      -1  ██-
 
         dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 0 would fail
+        --- errors
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice
+        The paced elections would take about 2 s, apart from the admission of a new leader.
         --- exit status 0
     "#]].assert_eq(&planned.shown());
     let elected = klamm_on(cluster, all);
@@ -89,6 +92,11 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
              3             3            2      -1  ██-
 
         preferred election: 2 elected, 0 not needed, 0 failed
+        --- errors
+        checking broker 2 before it receives leadership
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice
+        paced elections: 0 of 2
+        note: broker 2 was not tested as a leader: its partitions are idle
         --- exit status 0
     "#]]
     .assert_eq(&elected.shown());
@@ -145,6 +153,9 @@ pub(crate) fn unknown(context: &mut Context) {
           and omit deleted topics.
 
         preferred election: 0 elected, 0 not needed, 1 failed
+        --- errors
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice
+        paced elections: 0 of 1
         --- exit status 1
     "#]].assert_eq(&topic.shown());
     let partition = klamm_on(cluster, &format!("{elect} --topic known --partition 7"));
@@ -167,6 +178,9 @@ pub(crate) fn unknown(context: &mut Context) {
           and omit deleted topics.
 
         preferred election: 0 elected, 0 not needed, 1 failed
+        --- errors
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice
+        paced elections: 0 of 1
         --- exit status 1
     "#]].assert_eq(&partition.shown());
     let file = cluster.dir().join("partitions.json");
@@ -187,6 +201,8 @@ pub(crate) fn unknown(context: &mut Context) {
         topic=known partition=7 result=failed error_code=3 error_name=UNKNOWN_TOPIC_OR_PARTITION leader_before=- leader_after=-
         topic=nowhere partition=0 result=failed error_code=3 error_name=UNKNOWN_TOPIC_OR_PARTITION leader_before=- leader_after=-
         --- errors
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice
+        paced elections: 0 of 2
         UNKNOWN_TOPIC_OR_PARTITION (3): 2 partitions
           known-7: No such partition as known-7
           nowhere-0: No such topic as nowhere
@@ -250,13 +266,15 @@ pub(crate) fn preferred_replica_down_is_reported(context: &mut Context) {
 
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           waiting-0: preferred broker 3 is down
-          Server message: The preferred leader was not available.
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
           broker if it is down, wait until the replica is in the ISR
           ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT,127.0.0.1:PORT,127.0.0.1:PORT'),
           then run the election again.
 
         preferred election: 0 elected, 0 not needed, 1 failed
+        --- errors
+        note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice
+        paced elections: 0 of 1
         --- exit status 1
     "#]].assert_eq(&ran.shown());
 }

@@ -98,6 +98,7 @@ pub(crate) fn ten_thousand(context: &mut Context) {
     let null_list = klamm(&format!("{elect} {controller} --all-topic-partitions"));
     expect![[r#"
         --- errors
+        warning: not verified: the new leaders: nothing is compared, because controllers serve no topic metadata; use --bootstrap-server with a broker
         error: no leader was elected
           cause: 127.0.0.1:PORT: too many partitions for one cluster-wide election; connect to a broker, or list the partitions
         --- exit status 1
