@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, SmallString, Uuid};
 
-use crate::{BrokerState, PlanError, StalledLink};
+use crate::{BrokerState, PartitionId, PlanError, StalledLink};
 
 /// A snapshot of a cluster's metadata.
 ///
@@ -31,6 +31,8 @@ pub struct Cluster {
     pub(crate) stalled_links: Vec<StalledLink>,
     /// The lagging brokers, which planners avoid as new leaders.
     pub(crate) lagging: BTreeSet<BrokerId>,
+    /// The replicas that are [marked as incomplete](Self::mark_incomplete).
+    pub(crate) incomplete: BTreeSet<(PartitionId, BrokerId)>,
 }
 
 /// A topic in a [`Cluster`].
@@ -91,6 +93,7 @@ impl Cluster {
             evidence: BTreeMap::new(),
             stalled_links: Vec::new(),
             lagging: BTreeSet::new(),
+            incomplete: BTreeSet::new(),
         }
     }
 

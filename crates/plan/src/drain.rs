@@ -10,7 +10,7 @@ use klamm_protocol::{BrokerId, SmallString};
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::assign::Problem;
 use crate::planners::{prefer, prefer_eligible, require_other_broker};
-use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State, Topic};
+use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
 
 /// A broker appears drained if it is last in at least this percentage of its replica lists. Even
 /// placement gives at most 50; the margin to 100 is for partitions created since the drain.
@@ -24,8 +24,10 @@ const MIN_LISTS: usize = 10;
 ///
 /// All other partitions keep their leader. Brokers in `avoided`, brokers that lag or have a
 /// [bad address](crate::View::may_lead), and brokers that [appear to be drained](drained_brokers)
-/// already, take over only as a last resort. If all followers lag, the most advanced one does. The
-/// plan also lists partitions that cannot move, and [`Plan::step`] gives the reason. `previous` is
+/// already, take over only as a last resort. If all followers lag, the most advanced one does.
+/// [Incomplete](Cluster::mark_incomplete) replicas come after all of these, and last in each list.
+///
+/// The plan also lists partitions that cannot move, and [`Plan::step`] gives the reason. `previous` is
 /// the plan that this one will [supersede](Plan::supersede), if any.
 pub fn drain(
     cluster: &Cluster,
@@ -57,6 +59,7 @@ pub fn drain_selected(
             candidates.extend(partition.in_sync().filter(|id| !brokers.contains(id)));
 
             // The strongest preference comes first.
+            prefer(candidates, |&id| cluster.is_complete(name, partition, id));
             prefer(candidates, |id| !avoided.contains(id));
             prefer_eligible(candidates, &cluster, name, partition);
             prefer(candidates, |id| !already_drained.contains(id));
@@ -65,10 +68,10 @@ pub fn drain_selected(
     let leaders = problem.even_out_counts(true, usize::MAX).leaders;
 
     let mut moves = Vec::new();
-    for ((name, topic, partition), leader) in cluster.partitions().zip(leaders) {
+    for ((name, _, partition), leader) in cluster.partitions().zip(leaders) {
         let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
         if is_hosted && is_selected(name, partition.index) {
-            moves.extend(demote(name, topic, partition, brokers, leader));
+            moves.extend(demote(&cluster, name, partition, brokers, leader));
         }
     }
 
@@ -107,13 +110,13 @@ fn selected_topics(
 /// Returns the move that puts the `drained` brokers last, and makes `successor` the leader if one
 /// of them leads or is preferred. Returns `None` if the partition needs no change.
 fn demote(
+    cluster: &Cluster,
     name: &SmallString,
-    topic: &Topic,
     partition: &Partition,
     drained: &BTreeSet<BrokerId>,
     successor: Option<BrokerId>,
 ) -> Option<Move> {
-    let mut change = Move::new(name, topic, partition);
+    let mut change = Move::new(name, &cluster.topics[name], partition);
 
     // A new order would replace the running reassignment. The plan only lists the partition.
     if partition.reassigning {
@@ -129,6 +132,9 @@ fn demote(
     {
         change = change.led_by(successor);
     }
+
+    // A failover should rather return to a drained broker than delete records.
+    change.target[1..].sort_by_key(|&id| !cluster.is_complete(name, partition, id));
 
     let is_needed = is_leader || change.reorders();
     is_needed.then_some(change)

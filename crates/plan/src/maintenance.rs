@@ -57,6 +57,8 @@ pub enum Correction {
         broker: BrokerId,
         /// Whether no preferred election can choose it.
         is_drained: bool,
+        /// Whether its cleanup policy differs, which may leave no gap.
+        is_cleanup_policy: bool,
     },
 }
 

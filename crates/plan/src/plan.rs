@@ -138,6 +138,8 @@ pub enum Obstacle {
     /// This broker's advertised address refuses connections or leads to another server, while the
     /// current leader responds at its own.
     BadAddress(BrokerId),
+    /// This broker's replica has a [`Gap`](crate::Gap), so its election would delete records.
+    Gap(BrokerId),
     /// A paced run has not admitted this broker as a leader.
     NotAdmitted(BrokerId),
     /// The election would make the partition depend on this [stalled link](crate::StalledLink).
@@ -729,6 +731,7 @@ impl Obstacle {
             Self::Offline => "offline",
             Self::Lagging(_) => "lagging",
             Self::BadAddress(_) => "bad_address",
+            Self::Gap(_) => "gap",
             Self::NotAdmitted(_) => "not_admitted",
             Self::LinkStalled { .. } => "link_stalled",
             Self::BetterLog { .. } => "better_log",
@@ -767,6 +770,7 @@ impl fmt::Display for Obstacle {
             Self::Faulty(id, status) => return write!(f, "broker {id} is {}", status.name()),
             Self::Offline => "the partition is offline",
             Self::Lagging(id) => return write!(f, "broker {id} is more than a second behind"),
+            Self::Gap(id) => return write!(f, "broker {id} lacks records that the leader has"),
             Self::NotAdmitted(id) => return write!(f, "broker {id} was not admitted as a leader"),
             Self::LinkStalled { leader, follower } => {
                 let follower = follower.map_or("a follower".into(), |id| format!("broker {id}"));

@@ -42,15 +42,10 @@ pub enum Evidence {
     HarmfulSetting,
     /// A listener that works on the present leaders is broken or missing.
     BrokenListener,
-    /// It has a wide [`Gap`](crate::Gap). That includes one under its defaults if the topic's configs
-    /// were not read: on a healthy broker, that ends within minutes, but a deletion is permanent.
-    WideGap,
-    /// Its gaps are narrow, or are in partitions that have a faulty leader or that it will not lead.
-    ExcusedGap,
-    /// It has a [recorded refusal](crate::Refusals), and its logs are not proven to be complete.
-    RecordedRefusal,
-    /// It has a wide gap after a failed or repeated restart, or any gap after an unobserved one.
-    GapAfterRestart,
+    /// One of its replicas has a [`Gap`](crate::Gap). This refuses only that replica.
+    Gap,
+    /// It has a [recorded compaction](crate::Refusals), and no copy has been confirmed.
+    RecordedCompaction,
     /// A request for settings or logs keeps failing on a broker that responds.
     Unreadable,
     /// The user may not read the brokers' settings.
@@ -63,15 +58,14 @@ impl Rules {
     /// Whether `evidence` refuses `broker`. Otherwise, it causes a warning.
     pub fn refuses(&self, evidence: Evidence, broker: BrokerId) -> bool {
         match evidence {
-            // These are the only refusals that hold during an outage, and for a forced broker.
-            Evidence::HarmfulSetting | Evidence::GapAfterRestart => true,
+            // This is the only refusal that holds during an outage.
+            Evidence::HarmfulSetting => true,
             _ if self.is_urgent => false,
             Evidence::BrokenListener => true,
-            Evidence::WideGap | Evidence::RecordedRefusal | Evidence::Unreadable => {
+            Evidence::Gap | Evidence::RecordedCompaction | Evidence::Unreadable => {
                 !self.overrides.brokers.contains(&broker)
             }
             Evidence::DeniedSettings | Evidence::RuledOut => self.strict,
-            Evidence::ExcusedGap => false,
         }
     }
 }

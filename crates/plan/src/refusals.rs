@@ -1,8 +1,7 @@
-//! The record of the brokers that a run has refused because they delete records too early.
+//! The record of the brokers that have run with an added compaction.
 //!
-//! Such a broker also deletes them as a follower, so correcting its settings is not enough. Its
-//! logs usually show that, but a narrow [`Gap`](crate::Gap) is evidence only together with this
-//! record, and no offset shows a compaction.
+//! Such a broker also compacts as a follower, so correcting its settings is not enough. Unlike a
+//! [`Gap`](crate::Gap), the loss does not show in its offsets.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +18,9 @@ pub struct Refusals(BTreeMap<i32, Refusal>);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a refusal object")]
 struct Refusal {
+    /// False in a stored refusal for a shorter retention.
     may_be_compacted: bool,
-    /// The result of the latest check, for the operator who copies these replicas again.
+    /// No longer read or filled, but part of a stored plan's checksum.
     incomplete_replicas: Vec<String>,
 }
 
@@ -30,7 +30,7 @@ impl Refusals {
         self.0.is_empty()
     }
 
-    /// Whether the logs of `broker` must be checked.
+    /// Whether `broker` is recorded, so that all its replicas must be compared.
     pub fn contains(&self, broker: BrokerId) -> bool {
         self.0.contains_key(&broker.0)
     }
@@ -45,26 +45,13 @@ impl Refusals {
 
 impl Refusals {
     /// Records the refusal of a broker with a shorter retention, or of one that `compacts`.
-    pub fn insert(&mut self, broker: BrokerId, compacts: bool) {
+    pub(crate) fn insert(&mut self, broker: BrokerId, compacts: bool) {
         self.0.entry(broker.0).or_default().may_be_compacted |= compacts;
     }
 
-    /// Records the partitions, as `topic-index`, of which `broker` lacks records.
-    pub fn set_incomplete_replicas(&mut self, broker: BrokerId, partitions: Vec<String>) {
-        self.0.entry(broker.0).or_default().incomplete_replicas = partitions;
-    }
-
-    /// Returns the partitions of which `broker` lacked records in the latest comparison.
-    pub fn incomplete_replicas(&self, broker: BrokerId) -> &[String] {
-        let refusal = self.0.get(&broker.0);
-        refusal.map_or(&[], |refusal| &refusal.incomplete_replicas)
-    }
-
-    /// Accepts that `broker` may have been compacted, which no check could rule out.
-    pub fn accept_compaction(&mut self, broker: BrokerId) {
-        if let Some(refusal) = self.0.get_mut(&broker.0) {
-            refusal.may_be_compacted = false;
-        }
+    /// Records that `broker` has compacted topics by default.
+    pub fn record_compaction(&mut self, broker: BrokerId) {
+        self.insert(broker, true);
     }
 
     /// Ends the record of `broker`.

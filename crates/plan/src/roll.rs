@@ -5,7 +5,6 @@ mod drain;
 mod external;
 mod listeners;
 mod node;
-mod observation;
 mod phase;
 mod progress;
 mod records;
@@ -49,7 +48,7 @@ pub struct RollPlan {
     drain: Option<Plan>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unverified: Vec<MissingEvidence>,
-    /// The brokers that the roll has refused because they delete records too early.
+    /// The brokers that may have compacted their replicas.
     #[serde(default, skip_serializing_if = "Refusals::is_empty")]
     #[serde(rename = "refused_brokers")]
     pub refusals: Refusals,

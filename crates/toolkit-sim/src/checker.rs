@@ -1,6 +1,6 @@
 //! Judges the toolkit's actions and results by the model's state, never by the toolkit's view.
 //!
-//! A violation has four excuses, and each is counted: its cause is more recent than
+//! A violation has four excuses, and each is counted once: its cause is more recent than
 //! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, another fault
 //! than the one under test coincided with an outage, or it is a documented [`Limit`]. A warning or
 //! a refusal is itself a violation unless the model has a reason for it.
@@ -77,7 +77,7 @@ impl Violation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Check {
-    /// Every leader has all committed records.
+    /// Every leader has all committed records that their retention keeps.
     Durability,
     /// A stop keeps every min ISR, and the quorum.
     Stop,
@@ -153,6 +153,8 @@ pub(crate) struct Checker {
     /// The violations that stand unless the command names some of this evidence as unverified.
     suspected: Vec<(Vec<(Evidence, BrokerId)>, Violation)>,
     unverified: Vec<Unverified>,
+    /// The findings that have been counted. An invariant finds a lasting one again at each tick.
+    excused: BTreeSet<(Milestone, String)>,
 }
 
 impl Checker {
@@ -187,7 +189,8 @@ impl Checker {
         for (witnesses, violation) in std::mem::take(&mut self.suspected) {
             let excuses = |warning| witnesses.iter().any(|(it, id)| it.is_named(*id, warning));
             if self.unverified.iter().any(excuses) {
-                cluster.reach(Milestone::Unverified(violation.check));
+                let excuse = Milestone::Unverified(violation.check);
+                self.count_excuse(cluster, excuse, violation.detail);
             } else {
                 self.record(violation);
             }
@@ -237,6 +240,12 @@ impl Checker {
         }
     }
 
+    fn count_excuse(&mut self, cluster: &mut Cluster, excuse: Milestone, detail: String) {
+        if self.excused.insert((excuse, detail)) {
+            cluster.reach(excuse);
+        }
+    }
+
     fn judge(&mut self, cluster: &mut Cluster, check: Check, findings: Vec<Finding>) {
         cluster.reach(Milestone::Checked(check));
         // The scenario's command may undo the rival's result at any time.
@@ -251,17 +260,19 @@ impl Checker {
         } in findings
         {
             cluster.trace(format_args!("check {check:?} finds that {detail}"));
-            if age <= OBSERVATION_TIME {
-                cluster.reach(Milestone::TooRecent(check));
+            let excuse = if age <= OBSERVATION_TIME {
+                Milestone::TooRecent(check)
             } else if has_other_cause || is_overtaken {
-                cluster.reach(Milestone::OtherFault(check));
+                Milestone::OtherFault(check)
             } else if let Some(limit) = limit {
-                cluster.reach(Milestone::Limit(limit));
+                Milestone::Limit(limit)
             } else {
                 let at = cluster.now;
                 self.suspected
                     .push((witnesses, Violation { check, at, detail }));
-            }
+                continue;
+            };
+            self.count_excuse(cluster, excuse, detail);
         }
     }
 }

@@ -322,6 +322,13 @@ impl Operator {
     fn note_admissions(&self, admissions: &[Admission]) {
         for admission in admissions {
             self.trace(admission);
+            for gap in &admission.gaps {
+                self.trace(format_args!(
+                    "broker {} lacks records of {}",
+                    gap.broker,
+                    gap.name()
+                ));
+            }
             self.world.checker().note_admission(admission);
             self.world
                 .check(|checker, cluster| checker.check_admission(cluster, admission));

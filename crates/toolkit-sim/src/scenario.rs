@@ -140,6 +140,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) defect_at: Option<Duration>,
     /// A broker whose short retention was corrected before the command.
     pub(crate) corrected: Option<BrokerId>,
+    /// Whether the topics have the cleanup policy `compact,delete`. Their keys are all distinct.
+    pub(crate) has_compacted_topics: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -347,6 +349,7 @@ impl Default for ClusterSpec {
             defect: None,
             defect_at: None,
             corrected: None,
+            has_compacted_topics: false,
         }
     }
 }

@@ -26,6 +26,8 @@
 //! `Offsets-Partition-3s-7` fails ListOffsets for one partition, for 3 s from read 7. No run
 //! may call a steady partition idle, or succeed with a leader that rejects its producers.
 //!
+//! In the bases `gap-COMMAND` and `gap-COMMAND-compacted`, a corrected broker lacks one segment.
+//!
 //! The cases `links/SET/VARIANT` cut each of the 64 sets of links among three brokers, with four
 //! kinds of traffic, two min ISRs, and before and after the ISRs shrink. The operator checks the
 //! stop of each broker, and then follows the advice of `check` until no fault is visible.
@@ -38,6 +40,7 @@
 
 mod bases;
 mod disruptions;
+mod gaps;
 mod incidents;
 mod links;
 mod pairs;

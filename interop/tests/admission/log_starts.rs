@@ -61,7 +61,7 @@ pub(crate) fn later_log_start(fixture: &mut Fixture) {
         matches!((size(3), size(2)), (Ok(own), Ok(leader)) if own < leader)
     });
 
-    // Even a recorded refusal must find these logs complete. This limit deletes nothing.
+    // This limit deletes nothing, so the logs are complete after its correction.
     let selection = topics.map(|it| format!("--topic {}", it.0)).join(" ");
     let drain = format!("drain 2 {selection} --pace --strict --plan starts.json");
     set_config(cluster, "--broker=3", "log.retention.bytes=1000000000000");
@@ -77,10 +77,9 @@ pub(crate) fn later_log_start(fixture: &mut Fixture) {
     set_config(cluster, "--topic=raised", THREE_DAYS);
     require_later_start("raised");
     set_config(cluster, "--topic=raised", "retention.ms=-1");
-    fixture.klamm(
-        "drain 2 --topic raised --pace --strict --plan starts.json",
-        0,
-    );
+    let drain = "drain 2 --topic raised --pace --strict --plan starts.json";
+    fixture.klamm(drain, 1);
+    fixture.klamm(&format!("{drain} --force-broker 3"), 0);
     for topic in topics.map(|it| it.0).into_iter().chain(["raised"]) {
         assert_eq!(cluster.partitions(topic)[0].leader, 3, "{topic}");
         let (status, output) = cluster.tool("TopicCommand", &["--delete", "--topic", topic]);

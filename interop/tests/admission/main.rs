@@ -151,7 +151,14 @@ fn shorter_retention(fixture: &mut Fixture) {
         let start = || log_starts::log_start(&fixture.cluster, 1, TOPIC);
         fixture.cluster.wait("the deletion", || start() > 0);
         fixture.restart_with(&[("log.retention.ms", "604800000")]);
-        fixture.require_refusal("deferred", "logs");
+        let admission = fixture.klamm(ELECT, 1);
+        let incomplete = admission["incomplete_replicas"].as_array().unwrap();
+        assert!(!incomplete.is_empty(), "{admission}");
+        for (index, partition) in fixture.cluster.partitions(TOPIC).iter().enumerate() {
+            let is_incomplete = incomplete.contains(&json!(format!("{TOPIC}-{index}")));
+            assert!(!is_incomplete || partition.leader != 1, "{admission}");
+        }
+        fixture.wait_for_records();
     }
     let audit = fixture
         .producer

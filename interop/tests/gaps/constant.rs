@@ -1,11 +1,11 @@
-//! Healthy histories in which no limit is raised. They must not even cause a warning.
+//! Healthy histories in which no limit is raised. Only one of them leaves a gap.
 
 use std::fs;
 
 use klamm_harness::{Cluster, Partition};
 
 use crate::configs::Entity;
-use crate::operator::{NARROW_GAP, Operator};
+use crate::operator::{GAP, Operator};
 use crate::topic::{Topic, age_of_day, batch, daily, now_ms, write_all};
 use crate::{Fixture, HOUR_MS, LONG_RETENTION_MS, RETENTION_MS};
 
@@ -47,11 +47,18 @@ pub(crate) fn histories(fixture: &mut Fixture) {
         topic.reassign(|_| vec![3, 2, 1]);
     }
 
+    // Offsets do not show that the missing record is superseded.
+    let operator = Operator::new(cluster);
+    let listed = operator.run("klamm check --gaps --output plain", 1);
+    let mut rows = listed.lines().filter(|line| line.starts_with("broker="));
+    assert!(rows.all(|row| row.contains("topic=superseded")), "{listed}");
+    operator.give_up_records();
+
     let complete = [&lowered, &trimmed, &compacted, &tiered];
     let retained = || complete.map(|topic| topic.count_younger_than(RETENTION_MS));
     let before = retained();
-    for output in Operator::new(cluster).check_and_elect() {
-        assert!(!output.contains(NARROW_GAP), "{output}");
+    for output in operator.check_and_elect() {
+        assert!(!output.contains(GAP), "{output}");
     }
     assert_eq!(retained(), before);
     Entity::Broker(1).delete(cluster, COMPACTION_LAG);

@@ -111,8 +111,10 @@ fn copy_replicas(cluster: &Cluster) {
     operator.run(printed(&refusal, "klamm drain "), 0);
     operator.run(printed(&refusal, "klamm check --stop "), 0);
 
-    let (_, list) = refusal.split_once("incomplete on broker 2: ").unwrap();
-    let directories: Vec<_> = list.lines().next().unwrap().split(' ').collect();
+    let list = operator.run(printed(&refusal, "klamm check --gaps "), 1);
+    let log_dir = format!("{}/", cluster.data_dir(2).display());
+    let rows = list.lines().filter_map(|line| line.split_once(&log_dir));
+    let directories: Vec<_> = rows.map(|(_, name)| name.trim()).collect();
     assert_eq!(directories, ["emptied-0", "emptied-1"]);
 
     cluster.stop(2);

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::operator::{NARROW_GAP, Operator};
+use crate::operator::{GAP, Operator};
 use crate::topic::{Topic, age_of_day};
 use crate::{Fixture, RETENTION_MS};
 
@@ -34,7 +34,7 @@ pub(crate) fn retention(fixture: &mut Fixture) {
                     *count += usize::from(topic.later_successors() > 0);
                 }
                 let output = operator.run("klamm check --stop 1 --strict", 0);
-                assert!(!output.contains(NARROW_GAP), "{output}");
+                assert!(!output.contains(GAP), "{output}");
                 samples.iter().all(|&count| count >= SAMPLES)
             });
         });
@@ -57,7 +57,7 @@ pub(crate) fn retention(fixture: &mut Fixture) {
     }
     let retained = by_time.count_younger_than(age_of_day(2));
     for output in operator.check_and_elect() {
-        assert!(!output.contains(NARROW_GAP), "{output}");
+        assert!(!output.contains(GAP), "{output}");
     }
     assert_eq!(by_time.count_younger_than(age_of_day(2)), retained);
 }

@@ -1,5 +1,5 @@
 //! The comparison of logs on Apache Kafka. Strict commands must accept healthy replicas that start
-//! later than their leaders, and refuse a broker that has deleted retained records.
+//! later than their leaders, and elect no replica that lacks retained records.
 //!
 //! A gap needs records that stay within the retention for ten more minutes, so the tests write
 //! records with timestamps in the past.
@@ -80,7 +80,7 @@ fn main() -> ExitCode {
     let tests = [
         Test("live_retention_leaves_no_gap", live::retention),
         Test("healthy_histories_leave_no_gap", constant::histories),
-        Test("raised_limits_only_warn", raised::limits),
+        Test("raised_limits_leave_gaps", raised::limits),
         Test("lost_bulk_load_is_refused", corrected::bulk_load),
         Test("corrected_broker_is_refused", corrected::broker),
         // From here on, the brokers' files have another retention.

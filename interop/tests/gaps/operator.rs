@@ -14,8 +14,8 @@ use tempfile::TempDir;
 pub(crate) const ELECT: &str =
     "klamm elect --all-topic-partitions --pace --strict --plan elect.json";
 
-/// A part of the warning about a narrow gap.
-pub(crate) const NARROW_GAP: &str = "narrow gap";
+/// A part of every message about a gap.
+pub(crate) const GAP: &str = "has deleted records";
 
 /// Hands the restart to the test, and waits for it.
 const RESTART: &str = r#"echo "restart $KLAMM_NODE_ID"
@@ -43,11 +43,20 @@ impl<'a> Operator<'a> {
 
     /// Runs a command line, requires its exit status, and returns its output.
     pub(crate) fn run(&self, line: &str, status: i32) -> String {
-        self.run_with(line, status, |_| {})
+        self.run_with(line, Some(status), |_| {})
     }
 
     /// Runs a roll whose restarts write `hours` as the retention into each broker's file.
     pub(crate) fn roll(&self, arguments: &str, hours: i64, status: i32) -> String {
+        self.roll_with(arguments, hours, Some(status))
+    }
+
+    /// Like [`Self::roll`], with any exit status.
+    pub(crate) fn try_roll(&self, arguments: &str, hours: i64) -> String {
+        self.roll_with(arguments, hours, None)
+    }
+
+    fn roll_with(&self, arguments: &str, hours: i64, status: Option<i32>) -> String {
         let line =
             format!("klamm roll {arguments} --plan roll.json --settle 1s --restart '{RESTART}'");
         self.run_with(&line, status, |output| {
@@ -66,7 +75,25 @@ impl<'a> Operator<'a> {
         outputs
     }
 
-    fn run_with(&self, line: &str, status: i32, mut on_output: impl FnMut(&str)) -> String {
+    /// Runs the printed deletions until no replica has a gap. Returns the number of gaps at first.
+    pub(crate) fn give_up_records(&self) -> usize {
+        let list = "klamm check --gaps --output plain";
+        let count = self.run(list, 1).matches("log_start=").count();
+
+        // One command lists at most 50 partitions of each broker.
+        self.cluster.wait("the deletions", || {
+            let output = self.run_with(list, None, |_| {});
+            for line in output.lines().map(str::trim) {
+                if line.starts_with("echo ") || line.starts_with("kafka-delete-records.sh ") {
+                    self.run(line, 0);
+                }
+            }
+            !output.contains("log_start=")
+        });
+        count
+    }
+
+    fn run_with(&self, line: &str, status: Option<i32>, mut on_output: impl FnMut(&str)) -> String {
         println!("$ {line}");
         let path = std::env::var("PATH").unwrap();
         let mut command = Process::command("sh");
@@ -92,7 +119,7 @@ impl<'a> Operator<'a> {
 
         let exit = process.0.wait().unwrap();
         println!("  ({exit} after {:.1?})", started.elapsed());
-        assert_eq!(exit.code(), Some(status), "{line}\n{text}");
+        assert!(status.is_none() || exit.code() == status, "{line}\n{text}");
         text
     }
 }

@@ -1,10 +1,10 @@
-//! A raised limit leaves narrow gaps on healthy brokers, which must only cause a warning.
+//! A raised limit leaves gaps on healthy brokers. Each is refused, until the printed deletion has run.
 
 use klamm_harness::Cluster;
 
 use crate::configs::Entity;
 use crate::constant::rolled_by_size;
-use crate::operator::{NARROW_GAP, Operator, wait_for_preferred_leaders};
+use crate::operator::{ELECT, GAP, Operator, wait_for_preferred_leaders};
 use crate::topic::{JITTER, Topic, UNEVEN_PARTITIONS, age_of_day, batch, daily, write_all};
 use crate::{BROKERS, DAY_MS, Fixture, HOUR_MS, LONG_RETENTION_MS, RETENTION_MS};
 
@@ -39,7 +39,7 @@ pub(crate) fn limits(fixture: &mut Fixture) {
 
     let mut topics = vec![own_time, own_size, busy, raced];
     topics.extend(inheriting);
-    require_only_warnings(cluster, &topics);
+    require_refusals(cluster, &topics);
     Entity::AllBrokers.delete(cluster, DEFAULT_RETENTION);
 }
 
@@ -53,14 +53,27 @@ pub(crate) fn roll(fixture: &mut Fixture) {
     Entity::AllBrokers.delete(cluster, DEFAULT_RETENTION);
     topic.wait_for_expiry(RETENTION_MS);
 
-    // Each broker is drained to the follower that lacks the most.
+    // The first follower is the one that lacks the most.
     topic.reassign(|partition| [vec![partition.leader], topic.followers(partition)].concat());
     topic.require_later_successors();
 
     let hours = LONG_RETENTION_MS / HOUR_MS;
     let arguments = format!("--expect log.retention.hours={hours} --strict");
-    let output = Operator::new(cluster).roll(&arguments, hours, 0);
-    assert!(output.contains(NARROW_GAP), "{output}");
+    let operator = Operator::new(cluster);
+
+    // Each restart raises the retention of one more broker, which can reveal further gaps.
+    let mut stops = 0;
+    while operator
+        .try_roll(&arguments, hours)
+        .contains("error: the roll stopped")
+    {
+        stops += 1;
+        assert!(
+            stops <= BROKERS.len(),
+            "the printed cure must complete the roll"
+        );
+        println!("stop {stops}: {} gaps", operator.give_up_records());
+    }
 
     wait_for_preferred_leaders(cluster);
     for broker in BROKERS {
@@ -70,14 +83,23 @@ pub(crate) fn roll(fixture: &mut Fixture) {
     assert_eq!(topic.count_younger_than(RETENTION_MS), 10 * replicas.len());
 }
 
-fn require_only_warnings(cluster: &Cluster, topics: &[Topic<'_>]) {
+fn require_refusals(cluster: &Cluster, topics: &[Topic<'_>]) {
     for topic in topics {
         topic.prefer_latest_follower();
         topic.require_later_successors();
     }
-    for output in Operator::new(cluster).check_and_elect() {
-        assert!(output.contains(NARROW_GAP), "{output}");
+
+    let operator = Operator::new(cluster);
+    let counts = || topics.iter().map(Topic::count).collect::<Vec<_>>();
+    let before = counts();
+    for line in ["klamm check --stop 1 --strict", ELECT] {
+        let output = operator.run(line, 1);
+        assert!(output.contains(GAP), "{output}");
     }
+    assert_eq!(counts(), before);
+
+    operator.give_up_records();
+    operator.check_and_elect();
 }
 
 fn own_time(cluster: &Cluster) -> Topic<'_> {

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
-use klamm_client::leadership::read_view;
+use klamm_client::leadership::{find_gaps, read_view};
 use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State, drained_brokers, plan_balance};
 
 use self::weigh::weigh;
 use crate::connect::read_problem;
 use crate::engines::leadership::{
-    CommonArgs, EPILOGUE, Planned, Session, Source, Weights, select, warn_about_kept_drains,
-    warn_if_unmatched,
+    CommonArgs, EPILOGUE, Planned, Session, Source, Weights, select, warn_about_gaps,
+    warn_about_kept_drains, warn_if_unmatched,
 };
 use crate::ui::duration;
 use crate::ui::errors::{Problem, plan_problem};
@@ -158,7 +158,14 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
                 notes::review_reassignment(view, out);
             }
         }
-        let cluster = &newer.as_ref().unwrap_or(view).cluster;
+        let latest = newer.as_ref().unwrap_or(view);
+        let cluster = &latest.cluster;
+
+        let may_move =
+            |topic: &str, _: &_| selected.topics.contains_key(topic) && is_movable(topic);
+        let gaps = find_gaps(admin, latest, may_move).await;
+        warn_about_gaps(&gaps, out);
+        selected.mark_incomplete(&gaps);
 
         let interrupted = stored.filter(|plan| plan.state() == State::Applying);
         let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));

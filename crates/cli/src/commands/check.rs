@@ -1,8 +1,9 @@
-//! `klamm check`: reports by exit status whether the cluster is healthy, whether nodes can stop, or
-//! whether a broker is ready.
+//! `klamm check`: reports by exit status whether the cluster is healthy, whether nodes can stop,
+//! whether a broker is ready, or whether replicas lack records.
 
 mod causes;
 mod effects;
+mod gaps;
 #[cfg(test)]
 mod incidents;
 mod metrics;
@@ -46,7 +47,10 @@ use crate::ui::unverified::{self, StrictArgs};
 /// steps follow. Risks, such as a slow follower or a topic that would block a roll, are listed too,
 /// but do not fail the check.
 #[derive(Debug, Args)]
-#[command(mut_group("OverrideArgs", |group| group.requires("stop").conflicts_with_all(["ready", "topic", "no_topic_configs"])))]
+#[command(mut_group("OverrideArgs", |group| {
+    let others = ["ready", "gaps", "topic", "no_topic_configs"];
+    group.requires("stop").conflicts_with_all(others)
+}))]
 #[command(after_long_help = "\
 Exit status:
   0         the check passed
@@ -72,6 +76,15 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "NODE", value_parser = node_id)]
     #[arg(conflicts_with_all = ["stop", "topic", "no_topic_configs", "settle"])]
     ready: Option<BrokerId>,
+
+    /// List instead the replicas that lack records, on these brokers or on all.
+    ///
+    /// Such a replica has deleted records that its retention covers, and its election would delete
+    /// them on all replicas. Fails if there are any, or if a replica cannot be compared. See
+    /// docs/guides/refused-broker.md.
+    #[arg(long, value_name = "BROKER", num_args = 0.., value_delimiter = ',', value_parser = node_id)]
+    #[arg(conflicts_with_all = ["stop", "ready", "no_topic_configs", "wait", "settle"])]
+    gaps: Option<Vec<BrokerId>>,
 
     /// Check only topics that match this name or pattern (* and ?); may be repeated.
     ///
@@ -126,13 +139,16 @@ enum Format {
     Json,
     /// Lines of key=value fields, for grep and awk.
     Plain,
-    /// Metrics for the node exporter's textfile collector; not with --stop or --ready.
+    /// Metrics for the node exporter's textfile collector; not with --stop, --ready or --gaps.
     Prometheus,
 }
 
 pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
     if let Some(node) = args.ready {
         return ready::run(args, node, out);
+    }
+    if let Some(brokers) = &args.gaps {
+        return gaps::run(args, brokers, out);
     }
 
     if args.output == Format::Prometheus && !args.stop.is_empty() {

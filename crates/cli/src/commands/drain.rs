@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use klamm_client::BrokerId;
-use klamm_client::leadership::Execution;
-use klamm_plan::{Cluster, Plan, drain_selected, drained_brokers};
+use klamm_client::leadership::{Execution, find_gaps};
+use klamm_plan::{Cluster, Partition, Plan, drain_selected, drained_brokers};
 
 use crate::connect::Target;
 use crate::engines::leadership::{
     BrokerSelection, CommonArgs, EPILOGUE, Location, Planned, Scope, Session, Source,
+    warn_about_gaps,
 };
 use crate::ui::command::flag;
 use crate::ui::duration::Shown;
@@ -91,7 +92,17 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
             scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
         }
         let is_selected = |topic: &str, index| scope.contains(topic, index);
-        let plan = drain_selected(&view.cluster, brokers, &avoided, stored, is_selected)
+
+        let is_drained = |topic: &str, partition: &Partition| {
+            let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
+            is_hosted && is_selected(topic, partition.index)
+        };
+        let gaps = find_gaps(admin, view, is_drained).await;
+        warn_about_gaps(&gaps, out);
+        let mut cluster = view.cluster.clone();
+        cluster.mark_incomplete(&gaps);
+
+        let plan = drain_selected(&cluster, brokers, &avoided, stored, is_selected)
             .map_err(plan_problem)?;
         warn_about_refills(&view.cluster, &plan, stored, out);
         let scope = Some(scope);

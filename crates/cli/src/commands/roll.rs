@@ -71,6 +71,7 @@ async fn roll(
     let planned = planning::plan(&advisor, file.as_ref(), &mut retries, out);
     let mut roll = interrupt.run(UNCHANGED, planned).await?;
     warnings::print(args, &roll, out);
+    warnings::print_needless_copies(args, file.as_ref().and_then(RollFile::plan), out);
 
     // Any broker may be down when a printed command is pasted.
     for &id in roll.view().brokers.keys() {

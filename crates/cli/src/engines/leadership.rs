@@ -22,7 +22,7 @@ use klamm_plan::Cluster;
 
 pub(crate) use admission::{
     AdmissionRow, Trials, caveats, harm, note_untested, proven_leaders, refusal_problem, repair,
-    untested, warn_about_preview, warnings,
+    untested, warn_about_gaps, warn_about_preview,
 };
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs};
 pub(crate) use journal::{Journal, open_problem, overwrite_problem, save_problem};
@@ -32,7 +32,7 @@ pub(crate) use obstacle::obstacle_advice;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
-pub(crate) use records::{Drain, Fault, Procedure};
+pub(crate) use records::{Drain, Fault, Procedure, deletion};
 pub(crate) use scope::{
     BrokerSelection, Scope, brokers_in_rack, require_matches, warn_if_unmatched,
 };

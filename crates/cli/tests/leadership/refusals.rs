@@ -46,13 +46,15 @@ async fn refusal_prints_the_repair_and_then_the_override() {
     let (_, advice) = refusal.stderr.split_once("  next step: ").unwrap();
     expect![[r#"
         decide which of these values is intended. If it is that of broker 2, give it to the other brokers, or to the topic. Otherwise, correcting broker 2 is not enough, because it also deletes records as a follower:
-            # 1. drain broker 2, because Kafka's rebalancer can elect it; the dry run records its retention in the drain's plan
+            # 1. drain broker 2, because Kafka's rebalancer can elect it
             klamm drain 2 --no-pace --bootstrap-server SERVERS
-            klamm restore 2 --dry-run --no-pace --bootstrap-server SERVERS
             # 2. correct the setting on broker 2
-            # 3. copy its incomplete replicas again, if this dry run lists any
-            klamm restore 2 --dry-run --no-pace --bootstrap-server SERVERS
-            # 4. restore it, and then repeat this command
+            # 3. list its incomplete replicas
+            klamm check --gaps 2 --bootstrap-server SERVERS
+            # 4. if this check passes, stop broker 2, and move any listed replicas out of its log.dirs
+            klamm check --stop 2 --bootstrap-server SERVERS
+            #    then start it, and wait until it is in sync
+            # 5. restore it, and then repeat this command
             klamm restore 2 --no-pace --bootstrap-server SERVERS
             # alternative: repeat this command with --expect log.retention.ms
             #    to accept that the differing settings delete or reject records
@@ -68,6 +70,12 @@ async fn refusal_prints_the_repair_and_then_the_override() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_confirmed_copy_ends_a_recorded_compaction() {
     let f = Fixture::with_differing_successor("log.cleanup.policy", "delete").await;
+    // An empty log cannot have been compacted.
+    let producer = Producer::connect(f.config.clone(), Default::default()).await;
+    let record = ProducerRecord::new("t").partition(1).value("x");
+    let producer = producer.unwrap();
+    producer.send(record).await.unwrap().await.unwrap();
+
     let before = f.partitions().await;
     f.run("drain 2").await;
     f.set_on_broker_2("log.cleanup.policy", "compact").await;

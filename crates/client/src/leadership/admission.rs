@@ -21,7 +21,7 @@
 //! | Step | Evidence against the broker | Module |
 //! | --- | --- | --- |
 //! | Settings | It would delete or reject records that the present leaders keep | `compare` |
-//! | Logs | It lacks records that the present leaders have | `compare` |
+//! | Logs | It may have compacted its logs. A gap refuses only its replica | `compare` |
 //! | Listeners | A listener that works on the present leaders stays broken | `compare` |
 //! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
 //! | Producers | Neither that partition nor a steady one receives a record | `examine`, `steady` |
@@ -60,14 +60,14 @@ pub(super) use self::compare::{
 };
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
-pub use self::result::{Admission, AdmissionResult, AdmissionStep, MissingRecords, PossibleLoss};
+pub use self::result::{Admission, AdmissionResult, AdmissionStep, Deferral};
 pub(super) use self::screen::{
-    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, preview, screen, split_by_urgency,
+    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, screen, split_by_urgency,
     successors,
 };
 use self::search::{Search, Traffic};
 pub(super) use self::steady::MAX_GAP;
-pub(super) use self::terms::{Policy, Replicas, Terms, replicas_of};
+pub(super) use self::terms::{Policy, Replicas, Terms, passed_replicas};
 pub(super) use self::trial::Trial;
 use self::untested::NoTrial;
 pub(super) use self::watch::TrafficWatch;

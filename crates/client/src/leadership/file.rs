@@ -123,7 +123,7 @@ impl PlanFile {
         let text = match &mut self.roll {
             Some(roll) => {
                 roll.set_drain(plan.clone());
-                roll.set_refusals(plan.refusals().clone());
+                roll.refusals.clone_from(plan.refusals());
                 roll.to_json()
             }
             None => plan.to_json(),

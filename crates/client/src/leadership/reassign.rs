@@ -26,7 +26,7 @@ use std::num::NonZeroUsize;
 
 use klamm_plan::policy::Overrides;
 use klamm_plan::{
-    Assignment, Change, ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle,
+    Assignment, Change, ConfigUpdates, ConfigValues, Gap, PartitionId, PlacementObstacle,
     ReassignmentGoal, ReassignmentPlan, ReassignmentSchedule, TemporaryConfig, UnrecordedMinIsr,
     Unverified, View,
 };
@@ -37,10 +37,7 @@ pub use cancel::{CancelResult, Cancellation};
 pub use report::ReassignReport;
 
 use super::admission::Replicas;
-use super::{
-    Admission, AdmissionStep, Event, LeadershipError, MissingRecords, ReassignmentJournalFile,
-    read_view,
-};
+use super::{Admission, AdmissionStep, Event, LeadershipError, ReassignmentJournalFile, read_view};
 use crate::leadership::read::view::Refresher;
 use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartition};
 
@@ -209,8 +206,10 @@ pub struct Incompatibility {
     pub name: String,
     /// The evidence.
     pub detail: String,
-    /// What the broker lacks, if the step is [`AdmissionStep::Logs`].
-    pub missing_records: Option<MissingRecords>,
+    /// The gaps of the replicas that are to lead.
+    pub gaps: Vec<Gap>,
+    /// The replicas that the broker may have compacted.
+    pub compacted: Vec<TopicPartition>,
     /// Whether the user may not read the brokers' settings.
     pub needs_broker_configs: bool,
 }

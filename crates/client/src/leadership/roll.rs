@@ -32,7 +32,9 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use klamm_plan::{Cluster, Controllers, Partition, RollNode, RollPhase, RollPlan, RollState, View};
+use klamm_plan::{
+    Cluster, Controllers, Gap, Partition, RollNode, RollPhase, RollPlan, RollState, View,
+};
 use klamm_protocol::BrokerId;
 
 pub use self::advice::{RollAdvice, RollChoice, Waiver};
@@ -40,8 +42,7 @@ pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
 pub use self::options::{RollOptions, RollPart};
 use self::run::Run;
 use super::{
-    LeadershipError, MissingRecords, RollFile, ViewOptions, ViewPoller, observe_with_elr,
-    read_view, require_alter,
+    LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view, require_alter,
 };
 use crate::{Admin, ServerAddress, TopicSelection};
 
@@ -99,8 +100,10 @@ pub struct Roll<'a> {
     stop_cause: Option<StopCause>,
     /// The waiver of the wait that has expired.
     expired_waiver: Option<Waiver>,
-    /// The evidence for [`StopCause::IncompleteReplicas`].
-    missing_records: Option<MissingRecords>,
+    /// See [`Self::gaps`].
+    gaps: Vec<Gap>,
+    /// The nodes whose restart an earlier run has begun, and has not verified.
+    resumed: BTreeSet<BrokerId>,
     /// See [`RollAdvice::not_restarted`].
     not_restarted: BTreeSet<BrokerId>,
 }
@@ -136,7 +139,7 @@ impl<'a> Roll<'a> {
 
         let mut plan = options.plan(&view, stored)?;
         for &id in &options.recopied {
-            plan.confirm_recopy(id);
+            plan.refusals.remove(id);
         }
 
         let mut checked = view.clone();
@@ -157,10 +160,12 @@ impl<'a> Roll<'a> {
             new_keys: Vec::new(),
             stop_cause: None,
             expired_waiver: None,
-            missing_records: None,
+            gaps: Vec::new(),
+            resumed: BTreeSet::new(),
             not_restarted: BTreeSet::new(),
         };
 
+        roll.resumed = roll.select(|node| node.is_touched() && node.phase() != RollPhase::Verified);
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners(|_| true).await?;
@@ -209,6 +214,12 @@ impl<'a> Roll<'a> {
     /// The brokers that the roll has drained. A later run restores them.
     pub fn drained(&self) -> BTreeSet<BrokerId> {
         self.plan.drained()
+    }
+
+    /// The gaps that have kept the latest run from a stop, or from returning a partition. They are
+    /// sorted by broker and partition.
+    pub fn gaps(&self) -> &[Gap] {
+        &self.gaps
     }
 
     /// The cause of the [`LeadershipError::Roll`] that the latest run has returned.
@@ -283,7 +294,7 @@ impl<'a> Roll<'a> {
     {
         self.stop_cause = None;
         self.expired_waiver = None;
-        self.missing_records = None;
+        self.gaps.clear();
         self.not_restarted.clear();
 
         // A user that may not return leadership must not find that out after a restart.

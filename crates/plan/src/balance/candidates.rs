@@ -80,6 +80,8 @@ impl<'a> Rules<'a> {
 
         // The strongest preference comes first.
         candidates.extend(partition.in_sync().filter(|id| !self.excluded.contains(id)));
+        let is_complete = |&id: &BrokerId| self.cluster.is_complete(topic, partition, id);
+        prefer(candidates, is_complete);
         prefer(candidates, |&id| {
             partition.leader == Some(id) || !self.kept_drains.contains(&id)
         });
@@ -89,6 +91,11 @@ impl<'a> Rules<'a> {
         let leader = partition.leader?;
         let preferred = partition.preferred_leader()?;
         if preferred == leader || !self.is_unready(partition, preferred, candidates) {
+            return None;
+        }
+
+        // A gap can last for a whole retention, and Kafka's rebalancer would not wait for its end.
+        if !is_complete(&preferred) {
             return None;
         }
 

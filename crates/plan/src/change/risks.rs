@@ -182,6 +182,7 @@ fn differing_setting(view: &View, brokers: &Profiles<'_>, key: &str) -> Option<M
         Some(broker) => Correction::AlignRetention {
             broker,
             is_drained: !view.cluster.prefers(broker),
+            is_cleanup_policy: key == "log.cleanup.policy",
         },
         None => Correction::FinishRoll,
     };

@@ -34,7 +34,7 @@ pub struct ReassignmentJournal {
     pub throttle: Option<u64>,
     /// The arguments of the command that continues the latest run, if that run has stated them.
     pub command: Vec<String>,
-    /// The brokers that a run has refused because they delete records. These outlast the run.
+    /// The brokers that may have compacted their replicas. These outlast the run.
     pub refusals: Refusals,
     cluster_id: String,
     entries: BTreeMap<TemporaryConfig, Entry>,

@@ -16,7 +16,6 @@ pub(super) struct Comparison {
     pub(super) may_lack_records: bool,
     #[serde(default, skip_serializing)]
     pub(super) may_be_compacted: bool,
-    /// This field now repeats the refusal's list, for [`RollNode::incomplete_replicas`].
     #[serde(default, skip_serializing)]
     pub(super) incomplete_replicas: Vec<String>,
     baseline: Option<Box<NodeProfile>>,
@@ -39,12 +38,6 @@ impl RollNode {
         changes
             .iter()
             .filter_map(|change| Some((change.hazard_on(self.is_broker)?, change)))
-    }
-
-    /// Returns the partitions, as `topic-index`, of which the broker has deleted, or may have
-    /// compacted, records that it is now configured to retain. Electing it would lose them.
-    pub fn incomplete_replicas(&self) -> &[String] {
-        &self.comparison.incomplete_replicas
     }
 }
 
@@ -105,11 +98,5 @@ impl RollNode {
             .filter(|(hazard, _)| *hazard == Hazard::ShorterRetention)
             .map(|(_, change)| change.clone())
             .collect()
-    }
-
-    /// Whether the node is a broker whose retention is not known to have changed.
-    pub fn has_original_retention(&self) -> bool {
-        let changes = self.changes().unwrap_or_default();
-        self.is_broker && !changes.iter().any(Change::concerns_retention)
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 
 use super::{RollNode, RollPlan, RollState};
-use crate::{Cluster, DrainReason, Move, Operation, Plan, PlanError, Refusals, State};
+use crate::{Cluster, DrainReason, Gap, Move, Operation, Plan, PlanError, Refusals, State};
 
 impl RollPlan {
     /// Returns the brokers that the roll has begun to drain, and has not restored.
@@ -119,8 +119,9 @@ impl RollPlan {
         Some(plan)
     }
 
-    /// Records that [`Self::plan_restore`] has been executed for all partitions of `brokers`.
-    pub fn finish_restore(&mut self, brokers: &BTreeSet<BrokerId>) {
+    /// Records that [`Self::plan_restore`] has been executed for all partitions of `brokers`. The
+    /// moves that `gaps` have prevented remain, and their brokers count as drained.
+    pub fn finish_restore(&mut self, brokers: &BTreeSet<BrokerId>, gaps: &[Gap]) {
         let drained = self.drained();
         if drained.is_disjoint(brokers) {
             return;
@@ -129,11 +130,20 @@ impl RollPlan {
             return;
         };
 
+        let incomplete: BTreeSet<_> = gaps
+            .iter()
+            .map(|gap| (gap.partition.clone(), gap.broker))
+            .collect();
         let staying = &drained - brokers;
-        plan.moves
-            .retain(|change| !is_due(change, brokers, &staying));
+        let mut waiting = BTreeSet::new();
+        plan.moves.retain(|change| {
+            let leader = change.original[0];
+            let has_gap = incomplete.contains(&((change.topic.clone(), change.partition), leader));
+            waiting.extend(has_gap.then_some(leader));
+            has_gap || !is_due(change, brokers, &staying)
+        });
         plan.reasons.retain(|id, _| staying.contains(id));
-        plan.operation = Operation::Drain(staying);
+        plan.operation = Operation::Drain(&staying | &waiting);
         self.set_drain(plan);
     }
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::observation::Observation;
 use super::{CheckResult, Comparison, ExternalRestart, Purpose, RollPhase};
 use crate::{BrokerStatus, Controllers, PartitionId, View};
 
@@ -73,8 +72,9 @@ pub struct RollNode {
     /// Whether the broker was neither a leader nor a preferred leader before its first restart.
     #[serde(default, skip_serializing_if = "is_default")]
     pub led_nothing: bool,
+    /// A stored plan may have this key, which nothing reads.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) observation: Observation,
+    pub(super) observation: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) comparison: Comparison,
 }
@@ -127,7 +127,7 @@ impl RollNode {
             old_addresses: BTreeSet::new(),
             is_firewalled: false,
             led_nothing: false,
-            observation: Observation::default(),
+            observation: None,
             comparison: Comparison::default(),
         }
     }

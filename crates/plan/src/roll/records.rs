@@ -1,12 +1,12 @@
-//! Keeps the [`Refusals`] of a roll. They include each broker whose retention the roll has
-//! shortened, once that change has been reverted or corrected.
+//! Keeps the [`Refusals`](crate::Refusals) of a roll. They include each broker to which the roll has
+//! added a compaction, once that change has been reverted or corrected.
 
 use std::mem::take;
 
 use klamm_protocol::BrokerId;
 
 use super::{RollNode, RollPlan};
-use crate::{NodeProfile, Refusals};
+use crate::NodeProfile;
 
 impl RollPlan {
     /// Records the current profile of node `id`, or that it is unknown. The first one before the
@@ -19,18 +19,11 @@ impl RollPlan {
         node.record_profile(profile);
         let after = node.shorter_retentions();
 
-        // The broker's settings no longer show what it may have deleted.
-        for undone in before.iter().filter(|change| !after.contains(change)) {
-            self.refusals.insert(id, undone.enables_compaction());
+        // The broker's settings no longer show what it may have compacted.
+        let mut undone = before.iter().filter(|change| !after.contains(change));
+        if undone.any(|change| change.enables_compaction()) {
+            self.refusals.record_compaction(id);
         }
-    }
-
-    /// Replaces the refusals, and with them the nodes' [lists](RollNode::incomplete_replicas).
-    pub fn set_refusals(&mut self, refusals: Refusals) {
-        for node in &mut self.nodes {
-            node.comparison.incomplete_replicas = refusals.incomplete_replicas(node.id).to_vec();
-        }
-        self.refusals = refusals;
     }
 
     /// Whether the roll has restarted `node`, and its election may delete records.
@@ -39,34 +32,24 @@ impl RollPlan {
         has_refusal || !node.shorter_retentions().is_empty()
     }
 
-    /// Iterates over the brokers that have failed their checks, and have incomplete replicas.
+    /// Iterates over the brokers that have failed their checks, and may have compacted replicas.
     pub fn awaiting_copy(&self) -> impl Iterator<Item = BrokerId> {
         self.nodes
             .iter()
-            .filter(|node| node.failure.is_some() && !node.incomplete_replicas().is_empty())
+            .filter(|node| node.failure.is_some() && self.refusals.may_be_compacted(node.id))
             .map(|node| node.id)
-    }
-
-    /// Accepts the caller's claim that node `id` has copied its listed replicas again.
-    pub fn confirm_recopy(&mut self, id: BrokerId) {
-        let node = self.node(id);
-        if node.is_some_and(|node| !node.incomplete_replicas().is_empty()) {
-            self.refusals.accept_compaction(id);
-        }
     }
 
     /// Turns the records that a plan stores in its nodes into refusals.
     pub(super) fn with_migrated_refusals(mut self) -> Self {
-        let mut refusals = take(&mut self.refusals);
         for node in &mut self.nodes {
             let old = &mut node.comparison;
             if take(&mut old.may_lack_records) {
-                refusals.insert(node.id, take(&mut old.may_be_compacted));
-                refusals.set_incomplete_replicas(node.id, take(&mut old.incomplete_replicas));
+                self.refusals
+                    .insert(node.id, take(&mut old.may_be_compacted));
             }
+            old.incomplete_replicas.clear();
         }
-
-        self.set_refusals(refusals);
         self
     }
 }

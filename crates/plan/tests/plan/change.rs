@@ -366,7 +366,10 @@ fn reverted_retention_blocks_other_stops_until_the_logs_are_complete() {
     for (settings, is_suspect) in [
         ("", false),
         ("log.retention.ms=1", false),
-        ("log.retention.ms=1", false),
+        // The logs show what this has deleted.
+        ("", false),
+        ("log.cleanup.policy=compact", false),
+        ("log.cleanup.policy=compact", false),
         ("", true),
     ] {
         plan.record_profile(BrokerId(1), Some(&profile(settings)));
@@ -375,15 +378,9 @@ fn reverted_retention_blocks_other_stops_until_the_logs_are_complete() {
         assert_eq!(plan.refusals.contains(BrokerId(1)), is_suspect);
     }
     plan.nodes[0].fail("it lacks records".to_owned());
-    for incomplete in [vec!["t-0".to_owned()], Vec::new()] {
-        let mut refusals = plan.refusals.clone();
-        refusals.set_incomplete_replicas(BrokerId(1), incomplete.clone());
-        plan.set_refusals(refusals);
-        assert_eq!(
-            plan.obstacle(&ids(&[2]), &view, &view).is_none(),
-            incomplete.is_empty()
-        );
-    }
+    assert!(plan.obstacle(&ids(&[2]), &view, &view).is_some());
+    plan.refusals.remove(BrokerId(1));
+    assert!(plan.obstacle(&ids(&[2]), &view, &view).is_none());
 }
 
 #[test]

@@ -410,7 +410,7 @@ fn automatic_drain_avoids_a_refused_broker() {
     let before = cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
     let mut election = klamm_plan::elect(&before, []).unwrap();
     let mut refusals = klamm_plan::Refusals::default();
-    refusals.insert(BrokerId(2), false);
+    refusals.record_compaction(BrokerId(2));
     election.set_refusals(refusals.clone());
     let stored = Plan::from_json(&election.to_json()).unwrap();
     let reason = klamm_plan::DrainReason::FailedTrial;

@@ -1,75 +1,64 @@
-//! The rule for gaps, on a leader whose log is a list of ages.
+//! The rule for gaps, on a leader whose log is a list of ages, and what planners do about them.
 
-use klamm_plan::{Gap, LogLimits, TimedOffset};
+use std::time::Duration;
+
+use klamm_plan::{BalanceOptions, BrokerId, Cluster, Gap, LogLimits, Plan, TimedOffset};
+
+use crate::{cluster, ids};
 
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;
 const NOW: i64 = 1_000 * DAY;
+const FOLLOWER: BrokerId = BrokerId(2);
 
-/// A retention of 30 days and segments of 7 days or 100 bytes, unless `own` sets other values.
+/// A retention of 30 days, unless `own` sets other values.
 fn limits(own: &str) -> LogLimits {
-    let defaults =
-        "cleanup.policy=delete retention.ms=2592000000 segment.ms=604800000 segment.bytes=100";
+    let defaults = "cleanup.policy=delete retention.ms=2592000000";
     LogLimits::of_topic(|key| {
         let mut entries = own.split(' ').chain(defaults.split(' '));
         entries.find_map(|entry| entry.strip_prefix(key)?.strip_prefix('='))
     })
 }
 
-fn gap(limits: LogLimits, ages: &[i64], start: i64, surplus_bytes: i64) -> Option<Gap> {
-    let look_up = |timestamp| {
-        let mut records = (0..).zip(ages).map(|(offset, age)| TimedOffset {
-            offset,
-            timestamp_ms: NOW - age,
-        });
-        records.find(|record| record.timestamp_ms >= timestamp)
-    };
-    let covered = limits.first_covered(0, look_up(limits.covered_since(NOW)), NOW)?;
-    let mut gap = Gap::find(("t".into(), 0), covered, start, NOW)?;
-
-    let later = look_up(limits.after_oldest_segment(look_up(0)?));
-    gap.measure(&limits, surplus_bytes, later, ages.len() as i64);
-    Some(gap)
+fn gap(limits: LogLimits, ages: &[i64], start: i64) -> Option<Gap> {
+    let mut records = (0..).zip(ages).map(|(offset, age)| TimedOffset {
+        offset,
+        timestamp_ms: NOW - age,
+    });
+    let found = records.find(|record| record.timestamp_ms >= limits.covered_since(NOW));
+    let covered = limits.first_covered(0, found, NOW)?;
+    Gap::find(FOLLOWER, ("t".into(), 0), covered, start, NOW)
 }
 
-#[test]
-fn gap_is_wide_only_beyond_the_oldest_segment() {
-    const NARROW: Option<bool> = Some(false);
-    const WIDE: Option<bool> = Some(true);
-    #[rustfmt::skip]
-    let cases: [(&str, &[i64], i64, i64, _); 9] = [
-        ("expired",                  &[31 * DAY, 0],                   1, 0,   None),
-        ("about to expire",          &[30 * DAY - 9 * MINUTE, 0],      1, 0,   None),
-        ("covered",                  &[30 * DAY - 11 * MINUTE, 0],     1, 0,   WIDE),
-        ("in one segment",           &[20 * DAY, 14 * DAY, 0],         1, 150, NARROW),
-        ("within a retention check", &[20 * DAY, 13 * DAY - MINUTE],   1, 0,   NARROW),
-        ("in the next segment",      &[20 * DAY, 14 * DAY, 12 * DAY],  2, 0,   WIDE),
-        ("rolled by size",           &[20 * DAY, 19 * DAY],            1, 151, WIDE),
-        ("emptied",                  &[DAY],                           1, 0,   WIDE),
-        ("out of order",             &[20 * DAY, DAY, 20 * DAY],       2, 0,   WIDE),
-    ];
-    for (name, ages, start, surplus, expected) in cases {
-        let found = gap(limits(""), ages, start, surplus);
-        assert_eq!(found.map(|gap| gap.is_wide), expected, "{name}");
+/// Returns a cluster in which broker 2 has a gap in each partition that it follows.
+fn with_gaps(lists: &[&[i32]]) -> Cluster {
+    let mut cluster = cluster(3, lists);
+    let mut gaps = Vec::new();
+    for (name, _, partition) in cluster.partitions() {
+        let mut gap = gap(limits(""), &[DAY], 1).unwrap();
+        gap.partition = (name.clone(), partition.index);
+        gaps.extend((partition.leader != Some(FOLLOWER)).then_some(gap));
     }
+    cluster.mark_incomplete(&gaps);
+    cluster
+}
+
+fn targets(plan: &Plan) -> Vec<Vec<i32>> {
+    let orders = plan.moves().iter().map(|change| &change.target);
+    orders
+        .map(|order| order.iter().map(|id| id.0).collect())
+        .collect()
 }
 
 #[test]
-fn two_lost_segments_are_wide_at_any_rate_of_writes() {
-    for interval in [0, 1, 1_000, MINUTE, 60 * MINUTE, DAY] {
-        let ages: Vec<_> = (0..10).map(|index| 20 * DAY - index * interval).collect();
-
-        // Each record fills a segment: by its size, or else by its time.
-        let mut forms = vec![(limits(""), 90)];
-        if interval > 1 {
-            forms.push((limits(&format!("segment.ms={}", interval - 1)), 1));
-        }
-        for (limits, bytes) in forms {
-            for lost in 1..10 {
-                let found = gap(limits, &ages, lost, lost * bytes).unwrap();
-                assert_eq!(found.is_wide, lost > 1, "{interval} ms, {limits:?}");
-            }
-        }
+fn one_covered_record_is_a_gap() {
+    for (age, has_gap) in [
+        (31 * DAY, false),
+        (30 * DAY - 9 * MINUTE, false),
+        (30 * DAY - 11 * MINUTE, true),
+        (0, true),
+    ] {
+        assert_eq!(gap(limits(""), &[age, 0], 1).is_some(), has_gap, "{age}");
     }
 }
 
@@ -78,15 +67,12 @@ fn gap_has_only_the_covered_records() {
     let ages = [40 * DAY, 20 * DAY, 10 * DAY, 0];
     for (own, offsets, days) in [
         ("", 1..3, 20),
+        ("cleanup.policy=compact,delete", 1..3, 20),
         ("retention.ms=-1", 0..3, 40),
-        (
-            "retention.ms=9223372036854775807 segment.ms=9223372036854775807",
-            0..3,
-            40,
-        ),
+        ("retention.ms=9223372036854775807", 0..3, 40),
         ("cleanup.policy=compact", 0..3, 40),
     ] {
-        let found = gap(limits(own), &ages, 3, 0).unwrap();
+        let found = gap(limits(own), &ages, 3).unwrap();
         assert_eq!(
             (found.offsets, found.age.as_secs()),
             (offsets, days * 86_400),
@@ -103,8 +89,9 @@ fn unlimited_retention_covers_records_without_timestamps() {
         "cleanup.policy=compact",
     ] {
         let covered = limits(own).first_covered(2, None, NOW).unwrap();
-        let found = Gap::find(("t".into(), 0), covered, 5, NOW).unwrap();
+        let found = Gap::find(FOLLOWER, ("t".into(), 0), covered, 5, NOW).unwrap();
         assert_eq!((found.offsets, found.age.as_secs()), (2..5, 0), "{own}");
+        assert_eq!(limits(own).time_to_expiry(NOW, NOW), None, "{own}");
     }
     assert_eq!(limits("").first_covered(2, None, NOW), None);
 }
@@ -117,7 +104,49 @@ fn size_limit_explains_only_a_full_log() {
 }
 
 #[test]
-fn compacted_topic_is_compared_only_after_a_refusal() {
-    let limits = limits("cleanup.policy=compact,delete");
-    assert!(limits.is_comparable(true) && !limits.is_comparable(false));
+fn only_tiered_topics_and_compacted_ones_with_a_size_limit_are_not_compared() {
+    for (own, is_comparable) in [
+        ("retention.bytes=500", true),
+        ("cleanup.policy=compact,delete", true),
+        ("cleanup.policy=compact retention.bytes=500", true),
+        ("cleanup.policy=compact,delete retention.bytes=500", false),
+        ("remote.storage.enable=true", false),
+    ] {
+        assert_eq!(limits(own).is_comparable(), is_comparable, "{own}");
+    }
+}
+
+#[test]
+fn description_says_when_the_gap_ends() {
+    let mut found = gap(limits(""), &[20 * DAY, 10 * DAY], 1).unwrap();
+    found.ends_in = limits("").time_to_expiry(NOW - 10 * DAY, NOW);
+    assert_eq!(found.ends_in, Some(Duration::from_secs(20 * 86_400)));
+    assert!(Gap::describe(&[found]).ends_with("they expire in about 20 days"));
+}
+
+#[test]
+fn drain_chooses_a_complete_replica_and_puts_the_others_last() {
+    let cluster = with_gaps(&[&[1, 2, 3], &[1, 2, 3], &[3, 2, 1], &[1, 2]]);
+    for avoided in [ids(&[]), ids(&[3])] {
+        let plan = klamm_plan::drain(&cluster, &ids(&[1]), &avoided, None).unwrap();
+
+        // The run skips the last move, unless the broker is forced.
+        let expected: [&[i32]; 4] = [&[3, 1, 2], &[3, 1, 2], &[3, 1, 2], &[2, 1]];
+        assert_eq!(targets(&plan), expected);
+    }
+}
+
+#[test]
+fn balance_chooses_only_complete_replicas() {
+    let cluster = with_gaps(&[&[1, 2, 3][..]; 6]);
+    let plan = crate::balance(&cluster, &BalanceOptions::default()).unwrap();
+    assert_eq!(targets(&plan), [[3, 1, 2]; 3]);
+}
+
+#[test]
+fn balance_does_not_wait_for_an_incomplete_preferred_replica() {
+    let mut cluster = with_gaps(&[&[1, 2]]);
+    cluster.partition_mut("t", 0).unwrap().replicas.reverse();
+    let plan = crate::balance(&cluster, &BalanceOptions::default()).unwrap();
+    assert_eq!(targets(&plan), [[1, 2]]);
 }

@@ -5,16 +5,14 @@ use klamm_plan::policy::{Evidence, Rules};
 
 const BROKER: BrokerId = BrokerId(2);
 
-const EVIDENCE: [Evidence; 9] = [
+const EVIDENCE: [Evidence; 7] = [
     Evidence::HarmfulSetting,
-    Evidence::GapAfterRestart,
     Evidence::BrokenListener,
-    Evidence::WideGap,
-    Evidence::RecordedRefusal,
+    Evidence::Gap,
+    Evidence::RecordedCompaction,
     Evidence::Unreadable,
     Evidence::DeniedSettings,
     Evidence::RuledOut,
-    Evidence::ExcusedGap,
 ];
 
 fn refused(rules: &Rules) -> Vec<Evidence> {
@@ -24,7 +22,7 @@ fn refused(rules: &Rules) -> Vec<Evidence> {
 
 #[test]
 fn default_refuses_harm_and_failed_reads() {
-    assert_eq!(refused(&Rules::default()), EVIDENCE[..6]);
+    assert_eq!(refused(&Rules::default()), EVIDENCE[..5]);
 }
 
 #[test]
@@ -33,17 +31,17 @@ fn strict_also_refuses_a_read_that_is_ruled_out() {
         strict: true,
         ..Default::default()
     };
-    assert_eq!(refused(&rules), EVIDENCE[..8]);
+    assert_eq!(refused(&rules), EVIDENCE);
 }
 
 #[test]
 fn forcing_covers_one_broker_but_neither_its_settings_nor_its_listeners() {
     let mut rules = Rules::default();
     rules.overrides.brokers.insert(BrokerId(3));
-    assert_eq!(refused(&rules), EVIDENCE[..6]);
+    assert_eq!(refused(&rules), EVIDENCE[..5]);
 
     rules.overrides.brokers.insert(BROKER);
-    assert_eq!(refused(&rules), EVIDENCE[..3]);
+    assert_eq!(refused(&rules), EVIDENCE[..2]);
 }
 
 #[test]
@@ -54,6 +52,6 @@ fn replacement_of_a_failed_leader_is_refused_only_for_proven_harm() {
             is_urgent: true,
             ..Default::default()
         };
-        assert_eq!(refused(&rules), EVIDENCE[..2]);
+        assert_eq!(refused(&rules), EVIDENCE[..1]);
     }
 }

@@ -48,15 +48,15 @@ fn shortened_retention_becomes_a_refusal() {
 
         let mut expected = without_node_records(SHORTENED);
         expected["refused_brokers"] =
-            json!({"2": {"may_be_compacted": compacts, "incomplete_replicas": ["t-0", "t-1"]}});
+            json!({"2": {"may_be_compacted": compacts, "incomplete_replicas": []}});
         assert_eq!(saved.parse::<Value>().unwrap(), expected);
 
         let plan = RollPlan::from_json(&saved).unwrap();
-        assert_eq!(plan.nodes[0].incomplete_replicas(), ["t-0", "t-1"]);
         assert_eq!(plan.drain_reason(REFUSED), Some(DrainReason::IncompleteLog));
 
         let view = View::new(cluster(3, &[&[1, 3, 2]]));
-        let (blocker, _) = plan.obstacle(&ids(&[1]), &view, &view).unwrap();
-        assert_eq!(blocker, REFUSED);
+        // A gap shows in the logs, so only a compaction holds up the other nodes.
+        let blocker = plan.obstacle(&ids(&[1]), &view, &view).map(|(id, _)| id);
+        assert_eq!(blocker, compacts.then_some(REFUSED));
     }
 }

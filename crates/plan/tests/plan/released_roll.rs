@@ -76,6 +76,6 @@ fn partial_roll_restores_its_drain() {
     let restore = plan.plan_restore(&drained, |_, _| true).unwrap();
     let restored = restore.forecast(&cluster(&[&[1, 3, 2], &[3, 1, 2], &[3, 1, 2]]));
     assert_eq!(restored, cluster(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]));
-    plan.finish_restore(&drained);
+    plan.finish_restore(&drained, &[]);
     assert_eq!(plan.drained(), [].into());
 }

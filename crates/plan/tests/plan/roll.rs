@@ -178,7 +178,7 @@ fn overlapping_drains_restore_in_any_order() {
             if let Some(restore) = roll.plan_restore(&ids(&[id]), |_, _| true) {
                 cluster = restore.forecast(&cluster);
             }
-            roll.finish_restore(&ids(&[id]));
+            roll.finish_restore(&ids(&[id]), &[]);
         }
         assert_eq!(cluster.topics, view.cluster.topics);
         assert_eq!(roll.drained(), [].into());
@@ -205,7 +205,7 @@ fn only_a_failed_broker_needs_a_trial() {
 
     roll.nodes[3].fail("crash".to_owned());
     assert_eq!(failed(&roll), ids(&[1, 4]));
-    roll.finish_restore(&ids(&[1]));
+    roll.finish_restore(&ids(&[1]), &[]);
     assert_eq!(failed(&roll), ids(&[4]));
 }
 

@@ -12,7 +12,7 @@ use klamm_protocol::messages::describe_configs::{
 use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::{Context, Handler};
-use crate::cluster::{Cluster, LISTENER, MIN_ISR};
+use crate::cluster::{LISTENER, MIN_ISR};
 use crate::fault::{BadChange, Read};
 use crate::scenario::{Change, DeniedApi, NEW_SETTING, SECRET, SECRET_KEY};
 use crate::steps::StepKind;
@@ -107,11 +107,15 @@ fn topic_configs(context: &Context<'_>, name: &str) -> Configs {
     if context.fails(Read::Configs, name, None) {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
+    let policy = if context.cluster.spec.has_compacted_topics {
+        "compact,delete"
+    } else {
+        context.node().cleanup_policy()
+    };
     Ok(vec![
         (MIN_ISR, context.node().default_min_isr().to_string()),
-        ("cleanup.policy", context.node().cleanup_policy().to_owned()),
+        ("cleanup.policy", policy.to_owned()),
         ("retention.ms", context.node().retention_ms().to_string()),
-        ("segment.ms", Cluster::SEGMENT_MS.to_string()),
     ])
 }
 
@@ -152,7 +156,6 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
         ("broker.id", name.to_owned()),
         (key, value.to_owned()),
         ("log.retention.ms", node.retention_ms().to_string()),
-        ("log.roll.ms", Cluster::SEGMENT_MS.to_string()),
         (SECRET_KEY, format!("{SECRET}-{}", node.incarnation)),
         ("node.id", name.to_owned()),
         ("process.roles", roles.to_owned()),

@@ -155,7 +155,6 @@ impl Checker {
                     .replicas
                     .iter()
                     .any(|replica| !it.is_trimmed_on(replica.broker))
-                && !self.stop_rules.excluded_topics.contains(&it.topic)
         });
         let findings = Vec::from_iter(trimmed.map(|it| {
             // A fault explains a failover, and a drain that it has kept from finishing.

@@ -60,10 +60,33 @@ impl Checker {
                 .obstacles(cluster, partition, change.to, sent_at);
             findings.extend(self.failing_trial(cluster, partition, change.to, sent_at));
             self.judge(cluster, Check::Election, findings);
+            self.check_complete(cluster, change);
         } else if self.election_rules.is_paced
             && let Some(finding) = stalled_successor(cluster, change)
         {
             self.judge(cluster, Check::Election, vec![finding]);
+        }
+    }
+
+    /// Without an override, a working leader is never replaced by a replica that lacks retained
+    /// records. No kind of gap or topic excuses that, but a warning that one of the two brokers is
+    /// out of the command's reach does.
+    fn check_complete(&mut self, cluster: &mut Cluster, change: &LeaderChange) {
+        let partition = &cluster.partitions[&change.place];
+        if self.election_rules.is_careful && partition.has_gap_on(change.to) {
+            let detail = format!(
+                "electing broker {} deletes records of {partition}",
+                change.to
+            );
+            let brokers = change.from.known().into_iter().chain([change.to]);
+            // A follower's fault can fail a trial, whose leader then counts as not working.
+            let is_take_back = partition.leader_since > self.started_at
+                && cluster.was_harmed_since(self.started_at);
+            let finding = Finding::new(detail)
+                .aged(cluster.now - works_since(cluster, partition))
+                .explained(is_take_back)
+                .witnessed_by(Evidence::Liveness, brokers);
+            self.judge(cluster, Check::Durability, vec![finding]);
         }
     }
 

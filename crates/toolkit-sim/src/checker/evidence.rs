@@ -77,7 +77,7 @@ impl Checker {
                 .values()
                 .any(|it| it.reassigned_at.is_some()),
             Some((Evidence::Restart, id)) if self.unwatched.contains(&id) => true,
-            Some((Evidence::Followers, id)) if self.leads_only_excluded(cluster, id) => true,
+            Some((Evidence::Followers, id)) if self.has_nothing_to_lead(cluster, id) => true,
             Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
             None => cluster.spec.denied.is_some() || cluster.was_disturbed_since(since),
         };
@@ -93,12 +93,12 @@ impl Checker {
         }
     }
 
-    fn leads_only_excluded(&self, cluster: &Cluster, id: BrokerId) -> bool {
+    fn has_nothing_to_lead(&self, cluster: &Cluster, id: BrokerId) -> bool {
         let mut own = cluster
             .partitions
             .values()
             .filter(|it| it.assignment[0] == id);
-        own.all(|it| self.stop_rules.excluded_topics.contains(&it.topic))
+        own.all(|it| self.stop_rules.excluded_topics.contains(&it.topic) || it.has_gap_on(id))
     }
 }
 

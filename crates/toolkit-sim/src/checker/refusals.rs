@@ -74,6 +74,16 @@ impl Checker {
 
     pub(crate) fn check_admission(&mut self, cluster: &mut Cluster, admission: &Admission) {
         let (id, since) = (admission.broker, self.started_at);
+        for gap in &admission.gaps {
+            let mut partitions = cluster.partitions.values();
+            let is_founded = partitions.any(|it| {
+                (it.topic.as_str(), it.index) == (&gap.partition.0, gap.partition.1)
+                    && it.is_trimmed_on(id)
+            });
+            let detail = format_args!("broker {id} has all retained records of {}", gap.name());
+            self.require(cluster, Check::Refusal, is_founded, detail);
+        }
+
         let was_faulty = |id| {
             cluster.nodes[id].installed.is_some()
                 || cluster.is_restarting(id)

@@ -109,7 +109,8 @@ impl Checker {
                 .count()
         };
         let findings = partitions.clone().filter_map(|it| {
-            let id = it.state.isr().iter().find(|&&id| {
+            let mut complete = it.state.isr().iter().filter(|&&id| !it.has_gap_on(id));
+            let id = complete.find(|&&id| {
                 let leader = it.state.leader();
                 count(id) + 1 < count(leader)
                     || id != leader && it.state.preferred_leader() == Some(id)
@@ -167,6 +168,7 @@ impl Checker {
         let withheld = cluster.partitions.values().filter(|it| {
             let is_due = it.assignment[0] == id
                 && cluster.is_stable(it)
+                && !it.has_gap_on(id)
                 && !self.stop_rules.excluded_topics.contains(&it.topic);
             is_due && it.state.leader() != id && it.state.isr().contains(&id) && !it.has_failed_over
         });

@@ -82,6 +82,7 @@ impl Cluster {
             || self.faults_since(time).next().is_some()
             || self.has_overlapped_since(time)
             || self.defective_broker().is_some()
+            || self.incomplete_broker().is_some()
             || self.spec.small_disk.is_some()
             || self.has_lost_journal
     }

@@ -15,6 +15,8 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const OLD_RECORDS: usize = 10;
 const RETENTION_DAYS: usize = 7;
 const SHORT_RETENTION_DAYS: usize = 1;
+/// The retention that a corrected broker has had. It has cost that broker at most one segment.
+const CORRECTED_RETENTION_DAYS: usize = 4;
 const SEGMENT_DAYS: usize = 3;
 /// How long a broker serves before it first deletes records.
 const INITIAL_DELAY: Duration = Duration::from_secs(2);
@@ -45,11 +47,15 @@ impl Partition {
         self.replica(id)
             .is_some_and(|it| it.is_compacted || it.log_start > OLD_RECORDS - RETENTION_DAYS)
     }
+
+    /// Whether the election of broker `id` would delete retained records that the leader has.
+    pub(crate) fn has_gap_on(&self, id: BrokerId) -> bool {
+        let start = |id| self.replica(id).map(|replica| replica.log_start);
+        self.is_trimmed_on(id) && start(id) > start(self.state.leader())
+    }
 }
 
 impl Cluster {
-    pub(crate) const SEGMENT_MS: i64 = SEGMENT_DAYS as i64 * DAY_MS;
-
     /// Returns the timestamp of the record at `offset`. No record is about to expire.
     pub(crate) fn timestamp_at(offset: usize) -> i64 {
         let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -64,7 +70,7 @@ impl Cluster {
                 replica.is_compacted |=
                     node.memory.defect == Some(BadChange::Compacts) && replica.high_watermark > 0;
                 let days = match self.spec.corrected == Some(node.id) && self.now < START {
-                    true => SHORT_RETENTION_DAYS,
+                    true => CORRECTED_RETENTION_DAYS,
                     false => node.retention_days(),
                 };
                 // Segment boundaries differ, so healthy replicas have different log starts too.
@@ -74,9 +80,16 @@ impl Cluster {
         }
     }
 
+    /// Returns the corrected broker, while it has a gap.
+    pub(crate) fn incomplete_broker(&self) -> Option<BrokerId> {
+        let id = self.spec.corrected?;
+        let mut partitions = self.partitions.values();
+        partitions.any(|it| it.has_gap_on(id)).then_some(id)
+    }
+
     /// Restarts a broker without its defect, and with the records that it has deleted.
     pub(crate) fn repair_defect(&mut self) {
-        let Some(id) = self.defective_broker() else {
+        let Some(id) = self.defective_broker().or(self.incomplete_broker()) else {
             return;
         };
         let partitions = self.partitions.values();

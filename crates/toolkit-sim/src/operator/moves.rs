@@ -7,9 +7,12 @@ use std::error::Error;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{
-    Move, PartitionId, Plan, State, View, drain_selected, plan_balance, transfer_partitions,
+    Cluster, Move, PartitionId, Plan, State, View, drain_selected, plan_balance,
+    transfer_partitions,
 };
-use klamm_client::leadership::{ExecuteOptions, Execution, Executor, PlanFile, read_view};
+use klamm_client::leadership::{
+    ExecuteOptions, Execution, Executor, PlanFile, find_gaps, read_view,
+};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::{Instant, sleep};
 
@@ -105,7 +108,7 @@ impl Operator {
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
         let plan = drain_selected(
-            &view.cluster,
+            &with_gaps(admin, &view).await,
             brokers,
             &[].into(),
             file.plan(),
@@ -137,7 +140,7 @@ impl Operator {
 
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
-        let plan = plan_balance(&view.cluster, None, &Default::default())?.plan;
+        let plan = plan_balance(&with_gaps(admin, &view).await, None, &Default::default())?.plan;
         self.apply_new(admin, file, plan, view).await?;
         self.world.check(Checker::check_balanced);
         Ok(())
@@ -236,4 +239,11 @@ impl Operator {
         self.world.check(Checker::check_not_degraded);
         Ok(())
     }
+}
+
+/// Returns the cluster for a planner that chooses the leaders.
+async fn with_gaps(admin: &Admin, view: &View) -> Cluster {
+    let mut cluster = view.cluster.clone();
+    cluster.mark_incomplete(&find_gaps(admin, view, |_, _| true).await);
+    cluster
 }

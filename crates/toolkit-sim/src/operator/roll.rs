@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_client::BrokerId;
 use klamm_client::leadership::plan::Expectation;
 use klamm_client::leadership::{RollChoice, RollOptions, Waiver};
+use klamm_client::{BrokerId, TopicPartition};
 
 use self::deployment::Deployment;
 use super::{Exit, Operator, RECOVERY_TIME, was_killed};
@@ -17,7 +17,7 @@ use crate::checker::{Check, Checker, ElectionRules};
 use crate::cluster::Cluster;
 use crate::report::{Limit, Milestone};
 use crate::scenario::{
-    Access, Change, Mistake, NEW_SETTING, Reaction, Restart, RollSpec, TUNNEL_END,
+    Access, Change, ElectSpec, Mistake, NEW_SETTING, Reaction, Restart, RollSpec, TUNNEL_END,
 };
 
 /// How long a roll with the default settling time waits for the clients' DNS caches.
@@ -120,7 +120,16 @@ impl Operator {
             };
             if let Some((id, partitions)) = deployment.incomplete_replicas() {
                 self.recopy(id, &partitions).await;
-                deployment.choose(|it| *it == RollChoice::Recopy(id));
+                // Without a drain, the plan has no record of the elections that it has skipped.
+                let is_finished = error.to_string().contains("all nodes have restarted");
+                if is_finished && deployment.restorable().is_none() {
+                    let spec = ElectSpec {
+                        runs: 1,
+                        has_plan: false,
+                    };
+                    self.elect_once(spec).await?;
+                }
+                deployment.choose(|it| matches!(it, RollChoice::Recopy(_) | RollChoice::Continue));
                 continue;
             } else if deployment.had_reason_to_stop() {
                 self.end_faults().await;
@@ -181,7 +190,15 @@ impl Operator {
         }
         self.world.check(|checker, cluster| {
             checker.check_replica_order(cluster);
-            checker.check_elected(cluster, |_, id| nodes.contains(&id));
+            // No way back elects an incomplete replica.
+            let partitions = cluster.partitions.values();
+            let incomplete: BTreeSet<_> = partitions
+                .filter(|it| it.has_gap_on(it.assignment[0]))
+                .map(|it| TopicPartition::new(it.topic.as_str(), it.index))
+                .collect();
+            checker.check_elected(cluster, |it, id| {
+                nodes.contains(&id) && !incomplete.contains(it)
+            });
         });
         Ok(())
     }

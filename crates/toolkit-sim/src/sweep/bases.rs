@@ -7,6 +7,7 @@ use klamm_client::leadership::RollOptions;
 use klamm_protocol::BrokerId;
 
 use super::disruptions::Family;
+use super::gaps::gap_bases;
 use super::unread::unread_bases;
 use crate::fault::{BadChange, CommandFailure, Fault};
 use crate::scenario::{
@@ -66,12 +67,18 @@ pub(crate) fn bases() -> Vec<Base> {
     }
     bases.extend(good_rolls());
     bases.extend(bad_rolls());
+    bases.extend(gap_bases());
     bases.extend(unread_bases());
     bases
 }
 
 /// Creates a base from a variant of `scenario`.
-fn base(name: &str, density: f32, scenario: &Scenario, vary: impl FnOnce(&mut Scenario)) -> Base {
+pub(super) fn base(
+    name: &str,
+    density: f32,
+    scenario: &Scenario,
+    vary: impl FnOnce(&mut Scenario),
+) -> Base {
     let mut scenario = scenario.clone();
     vary(&mut scenario);
     Base {
@@ -373,7 +380,7 @@ fn retirements() -> Vec<Base> {
     ]
 }
 
-fn roll(nodes: &[i32], vary: impl FnOnce(&mut RollSpec)) -> Scenario {
+pub(super) fn roll(nodes: &[i32], vary: impl FnOnce(&mut RollSpec)) -> Scenario {
     let mut spec = RollSpec {
         verifies: true,
         ..RollSpec::GOOD

@@ -1,12 +1,14 @@
 //! A broker that has, or had, a short retention does not become a leader.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
 use crate::fault::{BadChange, Fault};
+use crate::report::Milestone;
 use crate::scenario::{Command, ElectSpec, RollSpec, START, Scenario};
-use crate::{Report, simulate};
+use crate::{Campaign, Cases, Report, simulate};
 
 fn with_short_retention(command: Command, broker: i32) -> Scenario {
     let mut scenario = Scenario::new(command, &[1], &[3]);
@@ -72,10 +74,21 @@ fn corrected_broker_is_refused_without_a_file() {
 
         let run = next_run(&simulate(0, |_| elect));
         assert_eq!(
-            run.contains("broker 2 has deleted records"),
+            run.contains("broker 2 lacks records of"),
             corrected.is_some(),
             "{run}"
         );
         assert_eq!(run.contains("(leader 2,"), corrected.is_none(), "{run}");
     }
+}
+
+#[test]
+fn no_command_elects_an_incomplete_replica() {
+    let campaign = Campaign {
+        seeds: 0..0,
+        cases: Cases::Matching("gap-*".to_owned()),
+    };
+    let report = campaign.run(|_| ControlFlow::Continue(()));
+    assert!(report.has_passed(), "{report}");
+    assert!(report.count(Milestone::Recopy) > 0, "{report}");
 }

@@ -133,7 +133,10 @@ fn retention_procedure(action: &Action, view: &View) -> Option<Remedy> {
     };
     let [
         Correction::AlignRetention {
-            broker, is_drained, ..
+            broker,
+            is_drained,
+            is_cleanup_policy,
+            ..
         },
     ] = corrections[..]
     else {
@@ -141,8 +144,12 @@ fn retention_procedure(action: &Action, view: &View) -> Option<Remedy> {
     };
 
     add_fallback_server(view, &[broker].into());
-    let mut procedure =
-        Procedure::new(broker, Fault::Retention, is_drained).without_record(&view.cluster);
+    let fault = if is_cleanup_policy {
+        Fault::CleanupPolicy
+    } else {
+        Fault::Retention
+    };
+    let mut procedure = Procedure::new(broker, fault, is_drained);
     procedure.last_step = match is_drained {
         true => "return its leadership only with klamm, which compares its logs",
         false => "repeat this check",

@@ -5,7 +5,7 @@ use klamm_client::leadership::{AdmissionStep, CheckOutcome};
 use klamm_plan::advice::Action;
 
 use super::CheckArgs;
-use crate::engines::leadership::{self, Procedure, caveats};
+use crate::engines::leadership::{Procedure, caveats};
 use crate::engines::remedy::Remedy;
 use crate::ui::command;
 use crate::ui::overrides;
@@ -23,23 +23,27 @@ pub(super) fn remedy(outcome: &CheckOutcome, action: &Action) -> Option<Remedy> 
     if refusal.step == Some(AdmissionStep::Listeners) {
         return Some(format!("correct the listeners of broker {broker}, and restart it.").into());
     }
-    if refusal.is_transient {
-        let advice =
-            "repeat this check with --wait 10m. On a healthy broker, this ends in minutes.";
-        return Some(advice.to_owned().into());
-    }
 
-    let cluster = &outcome.unfiltered().cluster;
-    let procedure = Procedure::of(refusal, cluster)?.without_record(cluster);
+    let procedure = Procedure::of(refusal, &outcome.unfiltered().cluster)?;
+    let mut advice = procedure.advice();
+    if refusal.is_admitted() {
+        advice = format!(
+            "if the partitions have a complete follower, it is enough to drain the brokers that are \
+             to stop. Otherwise, {advice}"
+        );
+    }
     Some(Remedy {
-        advice: procedure.advice(),
+        advice,
         commands: procedure.lines(),
     })
 }
 
 pub(super) fn warnings(outcome: &CheckOutcome) -> Vec<String> {
     let accepted = outcome.assessment.accepted.iter().map(ToString::to_string);
-    let compared = outcome.successors.iter().flat_map(leadership::warnings);
+    let compared = outcome
+        .successors
+        .iter()
+        .flat_map(|successor| successor.warnings.clone());
     accepted.chain(compared).collect()
 }
 

@@ -152,6 +152,9 @@ pub(crate) fn recorded_problem(
     let path = &std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let problem = refusal_problem(refusal, cluster);
     let drained = plan.drained();
+    if refusal.is_admitted() {
+        return problem;
+    }
     if refusal.stranded.is_none() && drained.contains(&refusal.broker) {
         let next = format!(
             "the broker stays drained; {}. This command then tests it again, and restores its \
@@ -159,12 +162,6 @@ pub(crate) fn recorded_problem(
             repair(refusal)
         );
         return problem.next(next).commands(vec![command::restore(path)]);
-    }
-
-    if refusal.needs_topic_configs {
-        let apply = command::planned(&format!("apply {}", command::operand(path)));
-        let next = "apply this election's plan file instead, which reads those configs:";
-        return problem.next(next).commands(vec![apply]);
     }
 
     match Procedure::of(refusal, cluster) {

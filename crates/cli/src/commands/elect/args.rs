@@ -66,10 +66,10 @@ pub(crate) struct ElectArgs {
     #[arg(long, value_name = "PATTERN", help_heading = "Partitions")]
     pub(crate) exclude_topic: Vec<TopicArg>,
 
-    /// Skip partitions whose preferred replica is down or out of sync, instead of failing.
+    /// Skip partitions whose preferred replica is down, out of sync or lacks records, instead of failing.
     ///
     /// Use this for a scheduled election, which would otherwise fail throughout a repair or a
-    /// reassignment. 'klamm check' reports those replicas.
+    /// reassignment. 'klamm check' and 'klamm check --gaps' report those replicas.
     #[arg(long, help_heading = "Partitions")]
     pub(crate) skip_unavailable: bool,
 
@@ -79,7 +79,7 @@ pub(crate) struct ElectArgs {
     ///
     /// A broker that fails its trial is then drained, and the file has that drain. The command exits
     /// with 1 until 'klamm restore' has undone it. The file also records a broker that is refused
-    /// for its retention, so that later runs accept no gap in its logs.
+    /// because it compacts topics, which no offset would show later.
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
 

@@ -14,7 +14,7 @@ use super::{UNCHANGED, observe, render};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
     Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_drains,
-    warn_about_lag,
+    warn_about_gaps, warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -140,6 +140,11 @@ impl PlannedElection<'_> {
         unverified::warn(&self.election.unverified(), self.out);
         warn_about_lag(self.election.lagging_leaders(), self.out);
         note_untested(self.election.admissions(), self.out);
+        if self.request.skip_unavailable {
+            for admission in self.election.admissions() {
+                warn_about_gaps(&admission.gaps, self.out);
+            }
+        }
     }
 
     /// Says how far the election got before `error`. Returns `None` if it has nothing to report.
@@ -193,7 +198,7 @@ impl PlannedElection<'_> {
     /// The repair of a refused broker may stop the bootstrap server.
     async fn prepare_for_repairs(&self) {
         let admissions = self.election.admissions().iter();
-        let refusals = admissions.filter(|admission| !admission.is_admitted());
+        let refusals = admissions.filter(|admission| admission.has_objection());
         let refused: BTreeSet<_> = refusals.map(|refusal| refusal.broker).collect();
         if !refused.is_empty()
             && let Ok(view) = read_view(self.admin, ViewOptions::METADATA).await
@@ -202,13 +207,15 @@ impl PlannedElection<'_> {
         }
     }
 
-    /// Returns an error for each broker that was not admitted as a leader.
+    /// Returns an error for each broker that was not admitted as a leader, or has gaps that fail
+    /// the election.
     fn explain_refusals(&self, cluster: &Cluster) -> Vec<Problem> {
         let recorded = self.request.plan_file.as_ref().zip(self.election.plan());
         self.election
             .admissions()
             .iter()
-            .filter(|admission| !admission.is_admitted())
+            .filter(|admission| admission.has_objection())
+            .filter(|admission| !admission.is_admitted() || !self.request.skip_unavailable)
             .map(|refusal| match recorded {
                 Some((path, plan)) => recorded_problem(refusal, cluster, plan, path),
                 None => refusal_problem(refusal, cluster),

@@ -54,6 +54,7 @@ fn obstacle_name(obstacle: Obstacle) -> &'static str {
     match obstacle {
         Obstacle::Lagging(_) => "LAGGING",
         Obstacle::BadAddress(_) => "BAD_ADDRESS",
+        Obstacle::Gap(_) => "GAP",
         Obstacle::NotAdmitted(_) => "NOT_ADMITTED",
         Obstacle::LinkStalled { .. } => "LINK_STALLED",
         Obstacle::BetterLog { .. } => "BETTER_LOG",

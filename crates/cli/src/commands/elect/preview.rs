@@ -94,10 +94,10 @@ impl PlannedElection<'_> {
             return Some(obstacle);
         }
 
-        let is_refused = admissions
-            .iter()
-            .any(|admission| admission.broker == winner && admission.rules_out(view, partition));
-        is_refused.then_some(Obstacle::NotAdmitted(winner))
+        let mut admissions = admissions.iter();
+        admissions
+            .find(|admission| admission.broker == winner)?
+            .obstacle(view, name)
     }
 
     async fn forecast_unclean(&self, before: &Cluster) -> Report {

@@ -307,7 +307,7 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
     if skipped > 0 {
         let _ = write!(
             text,
-            ", {skipped} skipped (preferred replica down or out of sync)"
+            ", {skipped} skipped (preferred replica down, out of sync or incomplete)"
         );
     }
     if report.interrupted {

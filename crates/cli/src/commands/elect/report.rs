@@ -196,9 +196,12 @@ pub(crate) fn report(
     }
 }
 
-/// Whether the preferred replica is down or out of sync.
+/// Whether the preferred replica is down, out of sync or incomplete.
 fn is_unavailable(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Failed(it) if it.code == ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE)
+    match outcome {
+        Outcome::Failed(error) => error.code == ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
+        other => matches!(other, Outcome::Skipped(Obstacle::Gap(_))),
+    }
 }
 
 /// The report of what an election would do, if it skips the partitions for which `find_obstacle`

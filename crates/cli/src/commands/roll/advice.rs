@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_client::leadership::{
-    Roll, RollAdvice, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
+    Roll, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
 };
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
@@ -45,13 +45,10 @@ impl Advisor<'_> {
     pub(super) async fn stopped(&self, roll: &Roll<'_>, node: BrokerId, cause: &str) -> Problem {
         let advice = roll.advice();
         let mut commands = vec![command::klamm("check")];
-        let procedure = self.procedure(roll, &advice, node);
-        let next = if let Some(procedure) = &procedure {
+        let procedures = procedures(roll);
+        let next = if let Some(procedure) = procedures.first() {
             commands = procedure.steps();
-            match advice.missing_records {
-                Some(_) => format!("stop no other broker; {}", procedure.advice()),
-                None => procedure.advice(),
-            }
+            procedure.advice()
         } else if roll.stop_cause().is_some_and(is_unwanted_change) {
             commands.clear();
             format!(
@@ -85,7 +82,7 @@ impl Advisor<'_> {
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
         commands.extend(self.continuations(roll));
-        commands.extend(procedure.iter().flat_map(Procedure::alternatives));
+        commands.extend(procedures.iter().flat_map(Procedure::alternatives));
 
         let mut causes = vec![cause.to_owned()];
         causes.extend(roll.stop_cause().and_then(hint));
@@ -98,30 +95,6 @@ impl Advisor<'_> {
 
     fn has_failed_command(&self, roll: &Roll<'_>) -> bool {
         roll.stop_cause() == Some(&StopCause::Restart) && self.args.part() == RollPart::Whole
-    }
-
-    /// Returns the steps for a roll that has refused a broker for its settings or its logs.
-    fn procedure<'r>(
-        &self,
-        roll: &'r Roll<'_>,
-        advice: &'r RollAdvice,
-        node: BrokerId,
-    ) -> Option<Procedure<'r>> {
-        let cluster = &roll.view().cluster;
-        let (broker, mut procedure) = match (roll.stop_cause()?, &advice.missing_records) {
-            (StopCause::Refused(refusal), _) => (refusal.broker, Procedure::of(refusal, cluster)?),
-            (StopCause::IncompleteReplicas, Some(missing)) => (
-                node,
-                Procedure::new(node, Fault::Logs(missing), !cluster.prefers(node)),
-            ),
-            _ => return None,
-        };
-        procedure.last_step = "continue the roll";
-
-        if roll.drained().contains(&broker) {
-            procedure.drain = Drain::NotNeeded;
-        }
-        Some(procedure)
     }
 
     /// Returns the commands that finish node `id`, which keeps `--before` from starting another.
@@ -167,9 +140,7 @@ impl Advisor<'_> {
         let mut lines = Vec::new();
         for choice in &choices {
             lines.extend(self.lines(choice, cause, has_failed_command));
-            if let RollChoice::Recopy(id) = *choice
-                && roll.current_plan().refusals.may_be_compacted(id)
-            {
+            if let RollChoice::Recopy(id) = *choice {
                 let comment = format!(
                     "# klamm cannot verify that copy, so add --recopied {id} to this command"
                 );
@@ -213,6 +184,9 @@ impl Advisor<'_> {
     ) -> Vec<String> {
         let mut lines = Vec::new();
         let comment = match choice {
+            RollChoice::Continue if cause == Some(&StopCause::IncompleteReplicas) => {
+                "once the records are copied, deleted or expired, continue".to_owned()
+            }
             RollChoice::Continue if is_command_wrong => {
                 "correct --restart in this command before you run it".to_owned()
             }
@@ -283,6 +257,31 @@ impl Advisor<'_> {
         options.health = true;
         read_view(self.admin, options).await.ok()
     }
+}
+
+/// Returns the steps for each broker that a roll has refused for its settings or its logs.
+fn procedures<'r>(roll: &'r Roll<'_>) -> Vec<Procedure<'r>> {
+    let cluster = &roll.view().cluster;
+    let mut procedures = Vec::new();
+    match roll.stop_cause() {
+        Some(StopCause::Refused(refusal)) => procedures.extend(Procedure::of(refusal, cluster)),
+        Some(StopCause::IncompleteReplicas) => {
+            for gaps in roll.gaps().chunk_by(|a, b| a.broker == b.broker) {
+                let broker = gaps[0].broker;
+                let is_drained = !cluster.prefers(broker);
+                procedures.push(Procedure::new(broker, Fault::Gaps(gaps), is_drained));
+            }
+        }
+        _ => {}
+    }
+
+    for procedure in &mut procedures {
+        procedure.last_step = "continue the roll";
+        if roll.drained().contains(&procedure.broker) {
+            procedure.drain = Drain::NotNeeded;
+        }
+    }
+    procedures
 }
 
 /// Says where to look for the fault.

@@ -40,6 +40,7 @@ pub(super) async fn run(
 
     let mut report = Report::new(roll.current_plan(), &progress.steps, false);
     report.differing = progress.differing;
+    report.add_gaps(roll.gaps());
     report.interrupted = result.is_err();
     report.completed = matches!(result, Ok(Ok(()))).then(|| args.part());
     if matches!(report.completed, Some(RollPart::Whole | RollPart::After(_))) {

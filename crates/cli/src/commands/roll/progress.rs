@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use klamm_client::leadership::{Admission, RollEvent, RollWait, WaitReason, Waiver};
-use klamm_plan::{BrokerId, RollPhase, RollProgress};
+use klamm_plan::{BrokerId, Gap, RollPhase, RollProgress};
 
 use super::advice::named;
 use super::changes::Printed;
 use super::waiver;
-use crate::engines::leadership::{Trials, harm, warnings};
+use crate::engines::leadership::{Trials, harm, warn_about_gaps};
 use crate::ui::command::{self, flag};
 use crate::ui::output::Output;
 use crate::ui::progress::left_suffix;
@@ -158,10 +158,17 @@ impl<'a> Progress<'a> {
     }
 
     fn warn_about(&mut self, admission: Admission) {
-        for warning in warnings(&admission) {
+        for warning in &admission.warnings {
             if self.warned.insert(warning.clone()) {
-                self.out.warn(&warning);
+                self.out.warn(warning);
             }
+        }
+        let names: Vec<_> = admission.gaps.iter().map(Gap::name).collect();
+        if self
+            .warned
+            .insert(format!("{} {names:?}", admission.broker))
+        {
+            warn_about_gaps(&admission.gaps, self.out);
         }
         if harm(&admission).is_some() {
             self.differing.retain(|it| it.broker != admission.broker);

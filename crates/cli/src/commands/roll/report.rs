@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_client::leadership::{Admission, RollPart};
-use klamm_plan::{BrokerId, Change, RollPlan, RollState};
+use klamm_plan::{BrokerId, Change, Gap, RollPlan, RollState};
 use serde::{Serialize, Serializer};
 
 use super::changes;
@@ -53,7 +53,7 @@ struct Row<'a> {
     failure: Option<&'a str>,
     phase: &'static str,
     changes: Option<&'a [Change]>,
-    incomplete_replicas: &'a [String],
+    incomplete_replicas: Vec<String>,
 }
 
 impl<'a> Report<'a> {
@@ -68,7 +68,7 @@ impl<'a> Report<'a> {
             failure: node.failure.as_deref(),
             phase: node.phase().name(),
             changes: node.changes(),
-            incomplete_replicas: node.incomplete_replicas(),
+            incomplete_replicas: Vec::new(),
         }));
         // The nodes of earlier runs come first, and those that this run has not reached last.
         let is_pending = |row: &Row<'_>| row.state == RollState::Pending.name();
@@ -85,6 +85,14 @@ impl<'a> Report<'a> {
             differing: Vec::new(),
             untested: plan.untested_leaders().collect(),
             still_drained: BTreeSet::new(),
+        }
+    }
+
+    /// Lists each node's replicas among `gaps`.
+    pub(super) fn add_gaps(&mut self, gaps: &[Gap]) {
+        for row in &mut self.nodes {
+            let own = gaps.iter().filter(|gap| gap.broker.0 == row.node);
+            row.incomplete_replicas = own.map(Gap::name).collect();
         }
     }
 

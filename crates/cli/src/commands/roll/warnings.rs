@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use klamm_client::leadership::{Roll, RollOptions, RollPart};
-use klamm_plan::{BrokerStatus, Controllers, RollNode, RollState};
+use klamm_plan::{BrokerStatus, Controllers, RollNode, RollPlan, RollState};
 
 use super::advice::named;
 use super::args::RollArgs;
@@ -35,6 +35,17 @@ pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
         && let Some(warning) = first_wait(args, roll)
     {
         out.warn(&warning);
+    }
+}
+
+/// Warns of a `--recopied` for which the `stored` plan has recorded no compaction.
+pub(super) fn print_needless_copies(args: &RollArgs, stored: Option<&RollPlan>, out: &Output) {
+    for &id in &args.recopied {
+        if !stored.is_some_and(|plan| plan.refusals.may_be_compacted(id)) {
+            out.warn(&format!(
+                "--recopied {id} has no effect: the plan records no compaction of that node"
+            ));
+        }
     }
 }
 
@@ -92,15 +103,6 @@ fn print_unmatched_names(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
 fn print_ineffective_flags(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     if args.controllers && roll.view().controllers == Controllers::Unknown {
         out.warn("--controllers has no effect: the cluster has no KRaft quorum");
-    }
-
-    for &id in &args.recopied {
-        let node = roll.current_plan().node(id);
-        if node.is_none_or(|node| node.incomplete_replicas().is_empty()) {
-            out.warn(&format!(
-                "--recopied {id} has no effect: the plan lists no incomplete replica of that node"
-            ));
-        }
     }
 
     let is_unreachable =

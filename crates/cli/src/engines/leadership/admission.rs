@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Not;
 
-use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event, PossibleLoss};
+use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Deferral, Event};
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cluster, View};
+use klamm_plan::{Cluster, Gap, View};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -17,7 +17,7 @@ use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::Output;
 use crate::ui::pending::changing;
 use crate::ui::progress::Progress;
-use crate::ui::table::named_brokers;
+use crate::ui::table::{named_brokers, plural};
 use crate::ui::{command, saved_drains};
 
 /// An element of the JSON key `admissions`.
@@ -33,6 +33,8 @@ pub(crate) struct AdmissionRow {
     warnings: Vec<String>,
     #[serde(skip_serializing_if = "Not::not")]
     may_lose_records: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    incomplete_replicas: Vec<String>,
 }
 
 impl From<&Admission> for AdmissionRow {
@@ -44,8 +46,8 @@ impl From<&Admission> for AdmissionRow {
             stranded: admission.stranded.as_ref().map(ToString::to_string),
             step: admission.step.map(AdmissionStep::name),
             warnings: admission.warnings.clone(),
-            may_lose_records: admission.is_admitted()
-                && (admission.deletes_as_leader() || admission.possible_loss.is_some()),
+            may_lose_records: admission.accepts_loss && admission.is_admitted(),
+            incomplete_replicas: admission.gaps.iter().map(Gap::name).collect(),
         }
     }
 }
@@ -112,24 +114,24 @@ impl<'a> Trials<'a> {
     }
 }
 
-/// Iterates over the warnings about a broker, and then the repair of replicas that it only follows.
-pub(crate) fn warnings(admission: &Admission) -> impl Iterator<Item = String> {
-    let broker = admission.broker;
-    let repair = (admission.possible_loss == Some(PossibleLoss::Failover)).then(|| {
-        format!(
-            "to keep those records: if 'klamm check --stop {broker}' passes, stop broker {broker}, \
-             move the directories of its incomplete replicas out of its log.dirs, and \
-             start it"
-        )
-    });
-
-    admission.warnings.iter().cloned().chain(repair)
+/// Warns of the `gaps` that a command has avoided or skipped, which are sorted by broker.
+pub(crate) fn warn_about_gaps(gaps: &[Gap], out: &Output) {
+    for gaps in gaps.chunk_by(|a, b| a.broker == b.broker) {
+        out.warn(&format!(
+            "{}. Run 'klamm check --gaps {}' for the repair",
+            Gap::describe(gaps),
+            gaps[0].broker
+        ));
+    }
 }
 
 /// Names the brokers that have received their leaderships without a test, or despite a difference.
 pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
     for admission in admissions {
-        warnings(admission).for_each(|warning| out.warn(&warning));
+        admission
+            .warnings
+            .iter()
+            .for_each(|warning| out.warn(warning));
         if admission.result == AdmissionResult::Untested {
             out.note(&admission.to_string());
         }
@@ -139,10 +141,14 @@ pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
 /// Shows what the comparison of a dry run or a prompt has found.
 pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
     for admission in admissions {
-        warnings(admission).for_each(|warning| out.warn(&warning));
+        admission
+            .warnings
+            .iter()
+            .for_each(|warning| out.warn(warning));
+        warn_about_gaps(&admission.gaps, out);
         if !admission.is_admitted() {
             let Admission { broker, detail, .. } = admission;
-            let condition = if admission.is_transient {
+            let condition = if admission.deferral == Some(Deferral::FailedRead) {
                 " if this outlasts --wait"
             } else {
                 ""
@@ -213,24 +219,25 @@ pub(crate) fn harm(admission: &Admission) -> Option<String> {
             "broker {broker} deletes or rejects records ({keys})"
         ));
     }
-    if admission.missing_records.is_some() {
-        return Some(format!("electing broker {broker} deletes records"));
-    }
-
-    Some(match admission.possible_loss? {
-        PossibleLoss::Failover => format!("a failover to broker {broker} would delete records"),
-        _ => format!("broker {broker} lacks old records, which its election deletes"),
-    })
+    admission
+        .accepts_loss
+        .then(|| format!("electing broker {broker} deletes records"))
 }
 
-/// Explains why a broker was not admitted: first the repair, and then the override with which any
-/// command accepts it. `cluster` is the state after the run.
+/// Explains why a broker or its replicas were refused: first the repair, and then the override
+/// with which any command accepts it. `cluster` is the state after the run.
 pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Problem {
     let broker = admission.broker;
-    let problem = Problem::failure(format!("broker {broker} was not admitted as a leader"))
-        .because(&admission.detail);
+    let problem = if admission.is_admitted() {
+        let partitions = plural(admission.gaps.len(), "partition");
+        Problem::failure(format!("broker {broker} was not elected for {partitions}"))
+            .because(Gap::describe(&admission.gaps))
+    } else {
+        Problem::failure(format!("broker {broker} was not admitted as a leader"))
+            .because(&admission.detail)
+    };
     if let Some(procedure) = Procedure::of(admission, cluster) {
-        let procedure = procedure.without_record(cluster).with_override(admission);
+        let procedure = procedure.with_override(admission);
         return procedure.add_to(problem);
     }
 
@@ -273,14 +280,8 @@ fn advise(admission: &Admission, cluster: &Cluster) -> (String, Vec<String>) {
     }
 
     let next = match admission.step {
-        _ if admission.is_transient => {
-            "repeat this command with --wait 10m, because this ends within minutes on a healthy \
-             broker. If it persists, run 'klamm check --stop LEADER' for that partition's leader, \
-             with DESCRIBE_CONFIGS on the topic"
-                .to_owned()
-        }
         Some(AdmissionStep::Listeners) => format!("{repair}, and then repeat this command"),
-        None if admission.needs_broker_configs => {
+        None if admission.deferral == Some(Deferral::MissingPermission) => {
             format!("{GRANT}, remove any other cause above, and repeat this command")
         }
         _ => format!(

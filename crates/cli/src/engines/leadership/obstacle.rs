@@ -41,6 +41,10 @@ pub(crate) fn obstacle_advice(obstacle: Obstacle) -> &'static str {
              cannot reach it, add --force-broker with its id, which also skips its trial, and \
              accepts any gap, lag, stalled link or failed read"
         }
+        Obstacle::Gap(_) => {
+            "electing it would delete those records on all replicas, so copy that replica again, or \
+             give the records up; see docs/guides/refused-broker.md"
+        }
         Obstacle::NotAdmitted(_) => {
             "remove the cause, which is named separately, then repeat this command; drain \
              and balance can also avoid the broker with --exclude-broker"

@@ -1,11 +1,10 @@
-//! The one procedure for a broker that would delete or reject records: drain it, correct it, copy
-//! its incomplete replicas again, and restore it.
+//! The one procedure for a broker that would delete or reject records: drain it, correct it, list
+//! its incomplete replicas, copy them again, and restore it.
 
 use std::path::Path;
 
-use klamm_client::BrokerId;
-use klamm_client::leadership::{Admission, AdmissionStep, MissingRecords};
-use klamm_plan::advice::is_internal_topic;
+use klamm_client::leadership::{Admission, AdmissionStep, Deferral};
+use klamm_client::{BrokerId, TopicPartition};
 use klamm_plan::{Cluster, Gap};
 use serde_json::json;
 
@@ -18,18 +17,31 @@ pub(super) const GRANT: &str = "grant this user DESCRIBE_CONFIGS on the cluster"
 
 /// The number of partitions in a printed deletion, which must fit on a command line.
 const MAX_DELETIONS: usize = 50;
-/// More suspects are listed by a printed command, because `klamm check` must fit on a screen.
-const MAX_SUSPECTS: usize = 20;
 
 /// Why a broker must not lead.
 #[derive(Clone, Copy)]
 pub(crate) enum Fault<'a> {
     /// Its settings do harm only while it leads.
     Limits,
-    /// Its settings delete records even while it follows.
+    /// Its retention deletes records even while it follows.
     Retention,
-    /// Its logs lack records.
-    Logs(&'a MissingRecords),
+    /// So does its cleanup policy, which may leave no gap.
+    CleanupPolicy,
+    /// These of its replicas lack records.
+    Gaps(&'a [Gap]),
+    /// It may have compacted these replicas.
+    Compacted(&'a [TopicPartition]),
+}
+
+impl Fault<'_> {
+    /// Returns the fault of a broker whose values of `keys` delete records even while it follows.
+    pub(crate) fn of_deletion<'k>(keys: impl IntoIterator<Item = &'k str>) -> Self {
+        if keys.into_iter().any(|key| key == "log.cleanup.policy") {
+            Self::CleanupPolicy
+        } else {
+            Self::Retention
+        }
+    }
 }
 
 /// How the broker is kept from leading during its repair.
@@ -38,13 +50,13 @@ pub(crate) enum Drain<'a> {
     NotNeeded,
     /// With the default file of a drain.
     Separate,
-    /// With the file in which the refusal is recorded.
+    /// With the plan file of an election, which may have recorded a compaction.
     Recorded(&'a Path),
 }
 
 /// The next steps for a refused broker.
 pub(crate) struct Procedure<'a> {
-    broker: BrokerId,
+    pub(crate) broker: BrokerId,
     fault: Fault<'a>,
     pub(crate) drain: Drain<'a>,
     /// Whether the user must first be allowed to read the brokers' settings.
@@ -55,8 +67,6 @@ pub(crate) struct Procedure<'a> {
     is_restore: bool,
     /// The lines that offer to accept the broker as it is.
     override_lines: Vec<String>,
-    /// The replicas that may be incomplete, if no later command can list those that are.
-    suspects: Vec<String>,
 }
 
 impl<'a> Procedure<'a> {
@@ -75,40 +85,29 @@ impl<'a> Procedure<'a> {
             last_step: "repeat this command",
             is_restore: false,
             override_lines: Vec::new(),
-            suspects: Vec::new(),
         }
     }
 
     /// Returns the procedure for an admission that has found a fault in the settings or the logs.
     pub(crate) fn of(admission: &'a Admission, cluster: &Cluster) -> Option<Self> {
-        let fault = match (admission.step?, &admission.missing_records) {
-            (AdmissionStep::Settings, _) if admission.deletes_as_follower() => Fault::Retention,
-            (AdmissionStep::Settings | AdmissionStep::Logs, Some(missing)) => Fault::Logs(missing),
-            (AdmissionStep::Settings, None) => Fault::Limits,
+        let fault = match admission.step {
+            _ if !admission.compacted.is_empty() => Fault::Compacted(&admission.compacted),
+            Some(AdmissionStep::Settings) if admission.deletes_as_follower() => {
+                Fault::of_deletion(admission.settings.iter().copied())
+            }
+            Some(AdmissionStep::Settings) => Fault::Limits,
+            _ if admission.is_admitted() && !admission.gaps.is_empty() => {
+                Fault::Gaps(&admission.gaps)
+            }
             _ => return None,
         };
         Some(Self {
-            needs_broker_configs: admission.needs_broker_configs,
+            needs_broker_configs: admission.deferral == Some(Deferral::MissingPermission),
             ..Self::new(admission.broker, fault, !cluster.prefers(admission.broker))
         })
     }
 
-    /// Adapts the steps to a command that has recorded the refusal in no file. Without a drain, they
-    /// have no file either, and list every replica that the broker follows.
-    pub(crate) fn without_record(mut self, cluster: &Cluster) -> Self {
-        let broker = self.broker;
-        self.suspects = cluster
-            .partitions()
-            // Kafka's internal topics are compacted, whatever the broker's defaults are.
-            .filter(|(topic, ..)| !is_internal_topic(topic))
-            .filter(|(.., partition)| partition.replicas.contains(&broker))
-            .filter(|(.., partition)| partition.leader.is_some_and(|id| id != broker))
-            .map(|(topic, _, partition)| format!("{topic}-{}", partition.index))
-            .collect();
-        self
-    }
-
-    /// Adapts the steps to a command that has recorded the refusal in its plan.
+    /// Adapts the steps to a command that records a compaction in its plan.
     pub(super) fn with_record(mut self, is_restore: bool) -> Self {
         self.is_restore = is_restore;
         self
@@ -136,18 +135,19 @@ impl<'a> Procedure<'a> {
         );
         match self.fault {
             Fault::Limits => format!("{decision}. Otherwise:"),
-            Fault::Retention => format!(
+            Fault::Retention | Fault::CleanupPolicy => format!(
                 "{decision}. Otherwise, correcting broker {broker} is not enough, because it also \
                  deletes records as a follower:"
             ),
-            Fault::Logs(missing) if missing.may_be_compacted => {
+            Fault::Compacted(_) => {
                 format!("broker {broker} must copy these records again before it leads:")
             }
-            Fault::Logs(_) => format!(
-                "if you have raised a retention for the topic or the whole cluster, and do not \
-                 need the records that had expired by then, run only the kafka-delete-records.sh \
+            Fault::Gaps(_) => format!(
+                "a raised retention leaves such a gap on a healthy broker too, until the records \
+                 expire. If you have raised it for the topic or the whole cluster, and do not need \
+                 the records that had expired by then, run only the kafka-delete-records.sh \
                  alternative below. Otherwise, broker {broker} must copy these records again \
-                 before it leads:"
+                 before it leads them:"
             ),
         }
     }
@@ -172,7 +172,7 @@ impl<'a> Procedure<'a> {
             steps.push((comment, Vec::new()));
         }
         steps.extend(restore.as_deref().map(|restore| self.drain_step(restore)));
-        steps.extend(self.repair_steps(restore.as_deref()));
+        steps.extend(self.repair_steps());
         steps.push(self.final_step(restore.as_deref()));
         numbered(steps)
     }
@@ -187,19 +187,10 @@ impl<'a> Procedure<'a> {
         }
         let mut commands = vec![command::planned(&drain)];
 
-        // After the correction, only this record would reveal a narrow gap or a compaction.
-        if let (Fault::Retention, Drain::Separate) = (self.fault, self.drain) {
-            comment += "; the dry run records its retention in the drain's plan";
+        // After the correction, only this record would reveal a compaction.
+        if let (Fault::CleanupPolicy, Drain::Separate) = (self.fault, self.drain) {
+            comment += "; the dry run records a compaction in the drain's plan";
             commands.push(command::planned(&format!("{restore} --dry-run")));
-        }
-
-        // The other broker's own procedure would lead back to this one.
-        if let Fault::Logs(_) = self.fault {
-            commands.push(
-                "#    if it refuses another broker, do not drain that one: add --exclude-broker ID; \
-                 if no other replica can lead, only an alternative below remains"
-                    .to_owned(),
-            );
         }
         (comment, commands)
     }
@@ -225,72 +216,56 @@ impl<'a> Procedure<'a> {
     }
 
     fn may_be_compacted(&self) -> bool {
-        matches!(self.fault, Fault::Logs(missing) if missing.may_be_compacted)
+        matches!(self.fault, Fault::Compacted(_))
     }
 
-    /// `restore` undoes the broker's drain, if the steps have one.
-    fn repair_steps(&self, restore: Option<&str>) -> Vec<(String, Vec<String>)> {
+    fn repair_steps(&self) -> Vec<(String, Vec<String>)> {
         let broker = self.broker;
-        let correction = (
-            format!("correct the setting on broker {broker}"),
-            Vec::new(),
-        );
-        match self.fault {
-            Fault::Limits => vec![correction],
-            Fault::Retention => vec![correction, self.unlisted_copy_step(restore)],
-            Fault::Logs(missing) => {
-                let review = format!(
+        let correction = match self.fault {
+            Fault::Gaps(_) | Fault::Compacted(_) => {
+                format!(
                     "make sure that broker {broker} keeps the correct retention after a restart"
-                );
-                let names: Vec<_> = missing.replicas.iter().map(ToString::to_string).collect();
-                let list = format!("incomplete on broker {broker}: {}", names.join(" "));
-                vec![(review, Vec::new()), self.copy_step(&list)]
+                )
             }
-        }
-    }
+            _ => format!("correct the setting on broker {broker}"),
+        };
+        let correction = (correction, Vec::new());
 
-    /// Returns the copy for a broker whose logs can be compared only after its correction.
-    fn unlisted_copy_step(&self, restore: Option<&str>) -> (String, Vec<String>) {
-        let copy = "copy its incomplete replicas again";
-        if let Some(restore) = restore {
-            let dry_run = command::planned(&format!("{restore} --dry-run"));
-            return (format!("{copy}, if this dry run lists any"), vec![dry_run]);
-        }
-        if self.suspects.is_empty() {
-            let comment = format!("{copy}, if the next step lists any, even in a warning");
-            return (comment, Vec::new());
-        }
+        let (comment, listing) = match self.fault {
+            Fault::Limits => return vec![correction],
+            Fault::Retention | Fault::Gaps(_) => (
+                "list its incomplete replicas",
+                command::for_all_topics(&format!("check --gaps {broker}")),
+            ),
+            Fault::CleanupPolicy => (
+                "list its replicas: each one that another broker leads may be incomplete, unless \
+                 its topic sets its own cleanup policy and retention",
+                command::for_all_topics(&format!("leaders --partitions --broker {broker}")),
+            ),
+            Fault::Compacted(replicas) => {
+                let names: Vec<_> = replicas.iter().map(ToString::to_string).collect();
+                let list = format!("#    incomplete on broker {broker}: {}", names.join(" "));
+                ("note the replicas that it may have compacted", list)
+            }
+        };
 
-        let label = "may be incomplete, unless the topic sets its own value";
-        if self.suspects.len() <= MAX_SUSPECTS {
-            return self.copy_step(&format!("{label}: {}", self.suspects.join(" ")));
-        }
-
-        // A partial list would leave incomplete replicas behind.
-        let broker = self.broker;
-        let list = format!("{label}: every partition in this list that another broker leads");
-        let (comment, mut commands) = self.copy_step(&list);
-        let listing = format!("leaders --partitions --broker {broker}");
-        commands.push(command::for_all_topics(&listing));
-        (comment, commands)
-    }
-
-    fn copy_step(&self, list: &str) -> (String, Vec<String>) {
-        let comment = format!(
-            "if this check passes, stop broker {}, move the directories below out of its log.dirs, \
-             start it, and wait until it is in sync",
-            self.broker
+        let copy = format!(
+            "if this check passes, stop broker {broker}, and move any listed replicas out of its \
+             log.dirs"
         );
-        let check = command::planned(&format!("check --stop {}", self.broker));
-        (comment, vec![check, format!("#    {list}")])
+        let check = command::planned(&format!("check --stop {broker}"));
+        let start = "#    then start it, and wait until it is in sync";
+        vec![
+            correction,
+            (comment.to_owned(), vec![listing]),
+            (copy, vec![check, start.to_owned()]),
+        ]
     }
 
     /// Returns the commands that accept the loss, each below a comment that says so.
     pub(crate) fn alternatives(&self) -> Vec<String> {
         let mut lines = match self.fault {
-            Fault::Logs(missing) if !missing.may_be_compacted => {
-                deletion(self.broker, &missing.gaps)
-            }
+            Fault::Gaps(gaps) => deletion(self.broker, gaps),
             _ => Vec::new(),
         };
         lines.extend_from_slice(&self.override_lines);
@@ -318,13 +293,12 @@ pub(super) fn numbered(steps: Vec<(String, Vec<String>)>) -> Vec<String> {
     lines
 }
 
-/// Returns the commands that delete the records of `gaps` on every replica, which ends the refusal.
-fn deletion(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
+/// Returns the commands that delete the records of `gaps` on every replica, which ends the gaps.
+pub(crate) fn deletion(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
     let mut comment =
         "# alternative: to give up these records, delete them on all replicas".to_owned();
     if gaps.len() > MAX_DELETIONS {
-        comment +=
-            &format!(" (of the first {MAX_DELETIONS} partitions; the next refusal prints more)");
+        comment += &format!(" (of the first {MAX_DELETIONS} partitions; the next run prints more)");
     }
 
     let partitions: Vec<_> = gaps

@@ -410,7 +410,7 @@ impl<'a> Session<'a> {
         for refusal in execution
             .admissions
             .iter()
-            .filter(|admission| !admission.is_admitted())
+            .filter(|admission| admission.has_objection())
         {
             add_fallback_server(&execution.view, &[refusal.broker].into());
             let problem = refusal_problem(refusal, &execution.after);

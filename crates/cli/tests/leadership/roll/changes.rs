@@ -136,7 +136,11 @@ impl Campaign {
                 .brokers
                 .len();
             (live == 3).then_some(())?;
-            let topics = [NewTopic::new("t", 3, 3)];
+            let lists = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
+            let topics = [NewTopic {
+                placement: Placement::Assigned(lists.iter().map(|list| ids(list)).collect()),
+                ..NewTopic::new("t", 3, 3)
+            }];
             admin
                 .create_topics(&topics, Default::default())
                 .await

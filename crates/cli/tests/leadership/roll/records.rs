@@ -31,6 +31,7 @@ const FORCE: &str = "--force-broker 2";
 const RECORDS: i64 = 4;
 const DAY_MS: i64 = 86_400_000;
 const SHORTER: &str = "broker 2 would delete records of t: its log.retention.ms";
+const GAP: &str = "broker 2 has deleted records of";
 const INCOMPLETE: &str = "broker 2 has deleted records of 2 of its partitions";
 
 struct Case {
@@ -92,14 +93,6 @@ impl Case {
             (days * DAY_MS).to_string(),
         );
         self.f.set_config(broker, "log.retention.ms", &value).await;
-    }
-
-    /// Lets one segment span both records, so that the gaps are narrow.
-    async fn lengthen_segments(&self) {
-        let week = (7 * DAY_MS).to_string();
-        self.f
-            .set_config(ConfigResource::topic("t"), "segment.ms", &week)
-            .await;
     }
 
     async fn offset(&self, broker: i32, index: i32, kind: ReplicaOffsetKind) -> Option<i64> {
@@ -172,14 +165,15 @@ impl Case {
             fs::remove_dir_all(self.f.expand(&format!("@broker-2/t-{index}"))).unwrap();
         }
         self.f.start_node(BrokerId(2)).await;
-        (self
-            .f
-            .wait(|it| it.partitions().all(|(.., it)| it.isr.len() == 2)))
+        (self.f.wait(|it| {
+            it.partitions()
+                .all(|(.., it)| it.isr.len() == it.replicas.len())
+        }))
         .await;
     }
 
     fn has_refusal(&self) -> bool {
-        let plan = fs::read_to_string(self.f.expand("@p")).unwrap();
+        let plan = fs::read_to_string(self.f.expand("@p")).unwrap_or_default();
         plan.contains("refused_brokers")
     }
 }
@@ -202,26 +196,25 @@ async fn bare_command_keeps_the_records() {
         );
         case.keep(FORCE, 1, SHORTER).await;
         case.keep("", 1, SHORTER).await;
-        assert!(case.has_refusal());
+        assert!(!case.has_refusal());
 
         case.set_retention(7).await;
-        case.keep("--dry-run", 0, INCOMPLETE).await;
-        let refusal = case.keep("", 1, INCOMPLETE).await;
+        case.keep("--dry-run", 0, GAP).await;
+        if case.command.starts_with("balance") {
+            case.keep("", 0, INCOMPLETE).await;
+            return;
+        }
+        let refusal = case.keep("", 1, GAP).await;
 
         // Each command takes both of the printed ways out.
         if is_proven {
-            let mut lines = refusal.stderr.lines().map(str::trim);
-            let line = lines.find(|line| line.starts_with("klamm ") && line.contains(FORCE));
-            let line = line.unwrap_or_else(|| panic!("{refusal}"));
-
-            let accepted = case.serve(line.strip_prefix("klamm ").unwrap()).await;
-            assert_eq!(accepted.code, Some(0), "{accepted}");
+            assert!(refusal.stderr.contains(FORCE), "{refusal}");
+            let accepted = case.run(FORCE, 0, "").await;
             assert!(case.records().await < RECORDS, "{accepted}");
             case.run("", 0, "").await;
         } else {
             case.recopy().await;
             case.keep("", 0, "").await;
-            assert!(!case.has_refusal(), "{}", case.command);
         }
     })
     .await;
@@ -244,7 +237,7 @@ async fn expected_key_accepts_the_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refusal_outlasts_other_topics_and_plans() {
+async fn printed_steps_of_an_election_keep_the_records() {
     let mut case = Case::new("elect --plan @p", false).await;
     let refusal = case.keep("--all", 1, SHORTER).await;
     let f = &case.f;
@@ -262,12 +255,16 @@ async fn refusal_outlasts_other_topics_and_plans() {
     case.set_retention(7).await;
     let lines = refusal.stderr.lines();
     let mut printed = lines.filter_map(|it| it.trim().strip_prefix("klamm "));
-    for (verb, status) in [("drain 2", 0), ("restore", 0), ("restore", 1)] {
+    for (verb, status) in [("drain 2", 0), ("check --gaps 2", 1)] {
         let line = printed.next().unwrap();
         assert!(line.starts_with(verb), "{line}");
         assert_eq!(klamm(line).await.code, Some(status), "{line}");
-        assert_eq!(case.records().await, RECORDS);
     }
+    let restore = printed.find(|line| line.starts_with("restore")).unwrap();
+    assert_eq!(klamm(restore).await.code, Some(1));
+    case.recopy().await;
+    assert_eq!(klamm(restore).await.code, Some(0));
+    assert_eq!(case.records().await, RECORDS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -317,7 +314,7 @@ async fn reassignment_keeps_the_records() {
             "{listed}"
         );
         case.set_retention(7).await;
-        case.keep("", 1, INCOMPLETE).await;
+        case.keep("", 1, "1 of its partitions (t-0)").await;
         if is_proven {
             case.run(FORCE, 0, "").await;
             assert_eq!(case.records().await, RECORDS - 1);
@@ -349,7 +346,7 @@ async fn refused_reassignment_protects_from_elections() {
         .take_while(|line| !line.contains("# 2."))
     {
         if let Some(printed) = line.strip_prefix("    klamm ") {
-            let finished = klamm(&printed.replace("drain-2.json", &case.f.expand("@p"))).await;
+            let finished = klamm(&format!("{printed} --plan {}", case.f.expand("@p"))).await;
             assert_eq!(finished.code, Some(0), "{finished}");
         }
     }
@@ -360,14 +357,6 @@ async fn refused_reassignment_protects_from_elections() {
     case.recopy().await;
     case.keep("", 0, "").await;
     case.f.run(execute).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn preview_records_its_refusal() {
-    let mut case = Case::new("drain 1 --plan @p", true).await;
-    case.keep("--dry-run", 0, SHORTER).await;
-    case.set_retention(7).await;
-    case.keep("", 1, INCOMPLETE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

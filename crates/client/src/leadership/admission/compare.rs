@@ -10,14 +10,14 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{BrokerStatus, Cluster, ReassignmentPlan, Refusals, View};
+use klamm_plan::{BrokerStatus, ReassignmentPlan, Refusals, View};
 use klamm_protocol::SmallString;
 
 pub(crate) use self::finding::{Finding, Part};
 pub(crate) use self::settings::{is_deleting, is_retention, relaxes_limit};
-use super::{Admission, AdmissionResult, Incoming, Policy, find};
+use super::{Admission, AdmissionResult, AdmissionStep, Deferral, Incoming, Policy, find};
 use crate::leadership::boxed;
-use crate::{Admin, BrokerId, TopicPartition};
+use crate::{Admin, BrokerId};
 
 /// What the compared brokers are about to become.
 #[derive(Clone, Copy)]
@@ -47,7 +47,7 @@ pub(crate) async fn compare(
     policy: &Policy,
     role: Role<'_>,
 ) -> Comparison {
-    let pairs = find_pairs(view, &view.cluster, incoming);
+    let pairs = find_pairs(view, incoming);
     let mut findings = settings::compare(admin, view, &pairs, policy, role).await;
     if let Role::Replica(_) = role {
         let overrides = &policy.rules.overrides;
@@ -64,39 +64,18 @@ pub(super) async fn compare_listeners(
     overrides: &Overrides,
     tested: Option<&str>,
 ) -> Comparison {
-    let pairs = find_pairs(view, &view.cluster, incoming);
+    let pairs = find_pairs(view, incoming);
     let findings = listeners::compare(admin, view, &pairs, overrides, tested).await;
     Comparison { findings, pairs }
 }
 
-/// Compares the settings of `broker` for every partition of `cluster` that it follows.
-pub(super) async fn compare_hosted(
-    admin: &Admin,
-    view: &View,
-    cluster: &Cluster,
-    broker: BrokerId,
-    policy: &Policy,
-) -> Comparison {
-    let pairs = find_pairs(view, cluster, &[(broker, hosted(cluster, broker))].into());
-    let findings = settings::compare(admin, view, &pairs, policy, Role::Leader).await;
-    Comparison { findings, pairs }
-}
-
-fn hosted(cluster: &Cluster, broker: BrokerId) -> Vec<TopicPartition> {
-    cluster
-        .partitions()
-        .filter(|(.., partition)| partition.replicas.contains(&broker))
-        .map(|(name, _, partition)| TopicPartition::new(name.clone(), partition.index))
-        .collect()
-}
-
 /// An in-sync follower stands in for a leader that does not respond. Without one, the leader stays
 /// in the pair, and is reported as not verified.
-fn find_pairs(view: &View, cluster: &Cluster, incoming: &Incoming) -> Pairs {
+fn find_pairs(view: &View, incoming: &Incoming) -> Pairs {
     let mut pairs = Pairs::new();
     for (&broker, names) in incoming {
         for name in names {
-            let Some(partition) = find(cluster, name) else {
+            let Some(partition) = find(&view.cluster, name) else {
                 continue;
             };
             if partition.leader == Some(broker) {
@@ -131,8 +110,8 @@ fn brokers_of(pairs: &Pairs) -> BTreeSet<BrokerId> {
 }
 
 impl Comparison {
-    /// Records in `refusals` the brokers whose settings delete records, and compares the logs of
-    /// the others.
+    /// Records in `refusals` the brokers whose settings add a compaction, and compares the logs of
+    /// those whose settings delete no records.
     pub(crate) async fn add_logs(
         &mut self,
         admin: &Admin,
@@ -141,29 +120,18 @@ impl Comparison {
         policy: &Policy,
         refusals: &mut Refusals,
     ) {
-        let deleting = self.deleting();
-        let mut unrecorded = Incoming::new();
-        for (&broker, names) in incoming {
-            if let Some(&compacts) = deleting.get(&broker) {
-                refusals.insert(broker, compacts);
-            } else if refusals.contains(broker) {
-                let names: BTreeSet<_> = names.iter().collect();
-                let is_incoming = |name: &TopicPartition| names.contains(name);
-                let found =
-                    logs::compare_refused(admin, view, broker, is_incoming, policy, refusals);
-                for mut finding in boxed(found).await {
-                    // The record stands until the logs are proven to be complete.
-                    if let Finding::Unverified { evidence, .. } = &mut finding {
-                        *evidence = Evidence::RecordedRefusal;
-                    }
-                    self.findings.push(finding);
-                }
-            } else {
-                unrecorded.insert(broker, names.clone());
+        let mut remaining = incoming.clone();
+        for (broker, compacts) in self.deleting() {
+            // A reverted broker differs from the leaders that still compact, and must copy first.
+            if !compacts && refusals.may_be_compacted(broker) {
+                continue;
+            }
+            if remaining.remove(&broker).is_some() && compacts {
+                refusals.record_compaction(broker);
             }
         }
 
-        let found = logs::compare_incoming(admin, view, &unrecorded, policy);
+        let found = logs::compare(admin, view, &remaining, policy, refusals);
         self.findings.extend(boxed(found).await);
     }
 
@@ -178,24 +146,42 @@ impl Comparison {
         self.findings.extend(boxed(found).await);
     }
 
-    /// Defers `broker` if `rules` refuse one of its findings. The others become warnings.
+    /// Defers `broker` if `rules` refuse one of its findings, except that a gap refuses only its
+    /// replica. The other findings become warnings.
     pub(crate) fn decide(&self, broker: BrokerId, rules: &Rules) -> Admission {
-        let findings = self.findings_about(broker);
-        let (grounds, tolerated): (Vec<&Finding>, Vec<_>) = findings
-            .iter()
-            .partition(|finding| finding.refuses(broker, rules));
+        let mut admission = Admission::compared(broker);
+        let mut settings = Vec::new();
+        let mut grounds = Vec::new();
+        for finding in self.findings_about(broker) {
+            if let Finding::Setting { key, .. } = finding {
+                settings.push(*key);
+            }
 
-        let mut admission = summarize(broker, &findings);
-        admission.warnings = describe(&tolerated);
-        admission.needs_broker_configs = self.needs_broker_configs();
+            if !finding.refuses(broker, rules) {
+                admission.accepts_loss |= finding.step() == Some(AdmissionStep::Logs);
+                admission.warnings.push(finding.to_string());
+            } else if let Finding::Gaps { gaps, .. } = finding {
+                admission.gaps.clone_from(gaps);
+            } else {
+                if let Finding::Compacted { replicas, .. } = finding {
+                    admission.compacted.clone_from(replicas);
+                }
+                grounds.push(finding);
+            }
+        }
+        admission.settings = settings.into();
+
         if let Some(first) = grounds.first() {
+            let details: Vec<_> = grounds.iter().map(ToString::to_string).collect();
             admission.result = AdmissionResult::Deferred;
             admission.step = first.step();
-            admission.detail = describe(&grounds).join("; ");
-            admission.is_transient = grounds.iter().all(|ground| ground.is_transient());
-            admission.may_pass_later = grounds
-                .iter()
-                .all(|ground| ground.is_transient() || ground.is_failed_read());
+            admission.detail = details.join("; ");
+            admission.deferral = if grounds.iter().all(|ground| ground.is_failed_read()) {
+                Some(Deferral::FailedRead)
+            } else {
+                self.needs_broker_configs()
+                    .then_some(Deferral::MissingPermission)
+            };
 
             let lenient = Rules {
                 strict: false,
@@ -229,31 +215,6 @@ impl Comparison {
         })
     }
 
-    /// Whether every compared broker is known to retain records for as long as its leaders do.
-    fn proves_retention(&self) -> bool {
-        self.findings.iter().all(|finding| match finding {
-            Finding::Unverified { part, .. } => *part != Part::Settings,
-            finding => finding.deleting_broker().is_none(),
-        })
-    }
-
-    /// Returns the warning about a `broker` that deletes records of partitions that it follows, and
-    /// records it in `refusals`.
-    pub(super) fn record_follower(
-        &self,
-        broker: BrokerId,
-        refusals: &mut Refusals,
-    ) -> Option<Admission> {
-        refusals.insert(broker, *self.deleting().get(&broker)?);
-
-        let mut findings = self.findings_about(broker);
-        findings.retain(|finding| finding.deleting_broker().is_some());
-        Some(Admission {
-            warnings: describe(&findings),
-            ..summarize(broker, &findings)
-        })
-    }
-
     /// Returns the findings that concern `broker`. Those that prove a fault come first.
     pub(crate) fn findings_about(&self, id: BrokerId) -> Vec<&Finding> {
         let leaders = self.pairs.get(&id);
@@ -263,9 +224,10 @@ impl Comparison {
             Finding::Setting { broker, .. }
             | Finding::Listener { broker, .. }
             | Finding::Gaps { broker, .. }
-            | Finding::ExcusedGaps { broker, .. } => *broker == id,
+            | Finding::FollowerGaps { broker, .. }
+            | Finding::Compacted { broker, .. } => *broker == id,
             Finding::Unverified { part, item, .. } => match part {
-                Part::Logs { .. } => item.broker == Some(id),
+                Part::Logs => item.broker == Some(id),
                 _ => item.broker.is_none_or(is_compared),
             },
             Finding::Inconclusive(_) => true,
@@ -284,34 +246,4 @@ impl Comparison {
         findings.sort_by_key(|finding| finding.step().is_none());
         findings
     }
-}
-
-/// Returns an admission that has the data of `findings`, but no decision and no text.
-fn summarize(broker: BrokerId, findings: &[&Finding]) -> Admission {
-    let mut admission = Admission::compared(broker);
-    let mut settings = Vec::new();
-    for finding in findings {
-        match finding {
-            Finding::Setting { key, .. } => settings.push(*key),
-            Finding::Gaps { missing, .. } => {
-                admission.missing_records = Some(missing.clone().into());
-            }
-            Finding::ExcusedGaps { loss, .. } => admission.possible_loss = Some(*loss),
-            Finding::Unverified {
-                part:
-                    Part::Logs {
-                        needs_topic_configs,
-                        ..
-                    },
-                ..
-            } => admission.needs_topic_configs = *needs_topic_configs,
-            Finding::Listener { .. } | Finding::Unverified { .. } | Finding::Inconclusive(_) => {}
-        }
-    }
-    admission.settings = settings.into();
-    admission
-}
-
-fn describe(findings: &[&Finding]) -> Vec<String> {
-    findings.iter().map(ToString::to_string).collect()
 }

@@ -22,7 +22,7 @@ impl DrainRecord<'_> {
         }
     }
 
-    /// Whether `broker` has been refused because it deletes records.
+    /// Whether `broker` has a recorded refusal.
     pub(crate) fn has_refusal(&self, broker: BrokerId) -> bool {
         match self {
             Self::Election(file) => file

@@ -110,7 +110,7 @@ fn interrupted(candidate: &Candidate, detail: &str) -> Admission {
     let id = candidate.broker;
     let detail = format!("broker {id} {detail}");
     Admission {
-        is_interrupted: true,
+        deferral: Some(super::Deferral::Interrupted),
         ..Admission::new(id, AdmissionResult::Deferred, detail)
     }
 }

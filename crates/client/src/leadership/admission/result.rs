@@ -1,12 +1,12 @@
 //! The result of an admission.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use klamm_plan::policy::Overrides;
-use klamm_plan::{Gap, Partition, View};
+use klamm_plan::{Gap, Obstacle, View};
 
 use super::compare::{is_deleting, is_retention};
+use super::find;
 use crate::{BrokerId, TopicPartition};
 
 /// What a run has found out about a new leader. A proven broker without a finding has none.
@@ -32,50 +32,30 @@ pub struct Admission {
     /// Whether the broker has appended an application's records in its trial. The growth of an
     /// internal or a transactional topic does not show that.
     pub has_accepted_records: bool,
-    /// The evidence in the broker's logs, if that refuses a broker which is not forced.
-    pub missing_records: Option<Box<MissingRecords>>,
-    /// Set if the broker lacks records, but no run refuses it for that.
-    /// [`Self::warnings`] names the partitions.
-    pub possible_loss: Option<PossibleLoss>,
-    /// Whether the broker's recorded refusal can only be ended by a command that reads topic
-    /// configs.
-    pub needs_topic_configs: bool,
-    /// Whether the user may not read the brokers' settings, which a strict run requires.
-    pub needs_broker_configs: bool,
-    /// Whether the broker is refused only for a state of its logs that ends by itself if it is
-    /// healthy.
-    pub is_transient: bool,
-    /// Whether another comparison may admit the broker, because it is refused only for a failed
-    /// read or a [transient](Self::is_transient) state.
-    pub(crate) may_pass_later: bool,
+    /// The gaps that keep the broker from leading their partitions, sorted by partition. It can
+    /// still be admitted to the others.
+    pub gaps: Vec<Gap>,
+    /// The replicas that a refused broker must copy again, because of a recorded compaction.
+    pub compacted: Vec<TopicPartition>,
+    /// Whether the broker lacks records and may lead anyway, because it is forced or replaces a
+    /// leader that does not work. [`Self::warnings`] names the partitions.
+    pub accepts_loss: bool,
+    /// What is missing, if that contributes to a refusal.
+    pub deferral: Option<Deferral>,
     /// What a run that is not strict needs to accept the findings of a comparison.
     pub(crate) overrides: Option<Overrides>,
-    /// Whether the broker is deferred only because a read has failed before its trial.
-    pub(crate) is_interrupted: bool,
 }
 
-/// The records that a broker lacks, although it is configured to retain them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why the evidence about a refused broker is incomplete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct MissingRecords {
-    /// The gaps for which the broker is refused. Deleting their records ends that refusal.
-    pub gaps: Vec<Gap>,
-    /// The replicas that the broker must copy again. After a refusal, this includes those that it
-    /// was not to lead.
-    pub replicas: BTreeSet<TopicPartition>,
-    /// Whether the broker has compacted topics by default. No offset shows that, or its repair.
-    pub may_be_compacted: bool,
-}
-
-/// What would make the other replicas delete the records that an admitted broker lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum PossibleLoss {
-    /// A later failover. The broker only follows those partitions, and can still copy them again.
-    Failover,
-    /// The election for which the broker was compared. Its [`Gap`]s are narrow, so that a raised
-    /// retention may explain them, or the present leader is faulty.
-    Election,
+pub enum Deferral {
+    /// The user may not read the brokers' settings.
+    MissingPermission,
+    /// A failed read is the only reason, so another comparison may admit the broker.
+    FailedRead,
+    /// A read has failed before the broker's trial.
+    Interrupted,
 }
 
 /// A step of an [`Admission`].
@@ -90,8 +70,8 @@ pub enum AdmissionStep {
     Replication,
     /// A partition that was written steadily must still receive records under the broker.
     Producers,
-    /// The broker must have no wide [`Gap`], and after a
-    /// [recorded refusal](klamm_plan::Refusals) none at all.
+    /// The broker must have no [recorded compaction](klamm_plan::Refusals), and its replica no
+    /// [`Gap`].
     Logs,
 }
 
@@ -126,13 +106,10 @@ impl Admission {
             settings: Box::default(),
             overrides: None,
             has_accepted_records: false,
-            missing_records: None,
-            possible_loss: None,
-            needs_topic_configs: false,
-            needs_broker_configs: false,
-            is_transient: false,
-            may_pass_later: false,
-            is_interrupted: false,
+            gaps: Vec::new(),
+            compacted: Vec::new(),
+            accepts_loss: false,
+            deferral: None,
         }
     }
 
@@ -162,8 +139,10 @@ impl Admission {
 
         // The findings of the other decision are kept.
         let mut other = self;
-        known.missing_records = known.missing_records.take().or(other.missing_records);
-        known.possible_loss = known.possible_loss.max(other.possible_loss);
+        known.accepts_loss |= other.accepts_loss;
+        known.gaps.append(&mut other.gaps);
+        known.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
+        known.gaps.dedup_by(|a, b| a.partition == b.partition);
         other
             .warnings
             .retain(|warning| !known.warnings.contains(warning));
@@ -183,29 +162,46 @@ impl Admission {
 
     /// Whether the broker's election would delete records, which only an override accepts.
     pub fn deletes_as_leader(&self) -> bool {
-        self.missing_records.is_some() || self.settings.iter().copied().any(is_deleting)
+        let lacks_records = !self.gaps.is_empty() || !self.compacted.is_empty();
+        lacks_records || self.settings.iter().copied().any(is_deleting)
     }
 
-    /// Whether this comparison keeps the broker from leading `partition`. Only a harmful setting
-    /// keeps it from replacing a leader that [has failed](View::needs_new_leader).
-    pub fn rules_out(&self, view: &View, partition: &Partition) -> bool {
+    /// Returns why this comparison keeps the broker from leading partition `name`. Only a harmful
+    /// setting keeps it from replacing a leader that [has failed](View::needs_new_leader).
+    pub fn obstacle(&self, view: &View, name: &TopicPartition) -> Option<Obstacle> {
+        let is_urgent = view.needs_new_leader(find(&view.cluster, name)?);
         let is_harmful = self.step == Some(AdmissionStep::Settings);
-        !self.is_admitted() && (is_harmful || !view.needs_new_leader(partition))
-    }
-
-    /// Returns the narrowest overrides that accept this refusal. There are none if the broker is
-    /// admitted, or is refused only because the run is strict.
-    pub fn needed_overrides(&self) -> Option<Overrides> {
-        if self.is_admitted() {
-            return None;
+        if !self.is_admitted() && (is_harmful || !is_urgent) {
+            return Some(Obstacle::NotAdmitted(self.broker));
         }
 
-        // Any other refusal comes from a trial, which a forced broker does not have.
-        let Some(overrides) = self.overrides.clone() else {
-            let mut forced = Overrides::default();
-            forced.brokers.insert(self.broker);
-            return Some(forced);
-        };
+        let partition = (name.topic.clone(), name.partition.0);
+        let gap = self
+            .gaps
+            .binary_search_by(|gap| gap.partition.cmp(&partition));
+        gap.is_ok().then_some(Obstacle::Gap(self.broker))
+    }
+
+    /// Whether the broker is refused, or one of its replicas is.
+    pub fn has_objection(&self) -> bool {
+        !self.is_admitted() || !self.gaps.is_empty()
+    }
+
+    /// Whether another comparison may admit this refused broker.
+    pub(crate) fn may_pass_later(&self) -> bool {
+        self.deferral == Some(Deferral::FailedRead)
+    }
+
+    /// Returns the narrowest overrides that accept this refusal. There are none without an
+    /// objection, or if the broker is refused only because the run is strict.
+    pub fn needed_overrides(&self) -> Option<Overrides> {
+        // A refusal without overrides comes from a trial, which a forced broker does not have.
+        let has_failed_trial = !self.is_admitted() && self.overrides.is_none();
+
+        let mut overrides = self.overrides.clone().unwrap_or_default();
+        if has_failed_trial || !self.gaps.is_empty() {
+            overrides.brokers.insert(self.broker);
+        }
         (overrides != Overrides::default()).then_some(overrides)
     }
 

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Effect, Move, Obstacle, Plan, Refusals, Step, View};
+use klamm_plan::{Effect, Move, Obstacle, Plan, Refusals, Step, View};
 
-use super::compare::{Role, compare, compare_hosted, find_peer};
+use super::compare::{Role, compare, find_peer};
 use super::{Admission, Policy, find};
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -38,7 +38,7 @@ pub(crate) async fn screen(
 
         for &broker in incoming.keys() {
             let decision = comparison.decide(broker, &policy.rules);
-            if !decision.is_admitted() || !decision.warnings.is_empty() {
+            if decision.has_objection() || !decision.warnings.is_empty() {
                 decision.merge_into(&mut admissions);
             }
         }
@@ -58,7 +58,7 @@ pub(crate) fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incomin
     for (&broker, names) in incoming {
         let (failing, working): (Vec<_>, _) = names.iter().cloned().partition(is_urgent);
 
-        // A preview also compares a broker that receives no partition.
+        // A broker with a recorded compaction is compared even if it receives no partition.
         if !working.is_empty() || failing.is_empty() {
             planned.insert(broker, working);
         }
@@ -70,43 +70,6 @@ pub(crate) fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incomin
     let mut groups = vec![(planned, false), (urgent, true)];
     groups.retain(|(incoming, _)| !incoming.is_empty());
     groups
-}
-
-/// Like [`screen`], for the preview of `plan`.
-///
-/// The preview of a restore also covers the partitions that the drained brokers only follow,
-/// because it guides their repair. Until the correction, it warns of a broker that
-/// deletes their records, and records it. That record makes any preview list the incomplete
-/// replicas.
-pub(crate) async fn preview(
-    admin: &Admin,
-    view: &View,
-    plan: &Plan,
-    policy: &Policy,
-    refusals: &mut Refusals,
-) -> Vec<Admission> {
-    let mut restored = plan.drained();
-    restored.retain(|&id| plan.is_restore() && view.status(id) == Some(BrokerStatus::Responding));
-
-    let mut incoming = incoming_of(plan, view);
-    for &broker in &restored {
-        incoming.entry(broker).or_default();
-    }
-    let mut admissions = screen(admin, view, &incoming, policy, refusals).await;
-
-    // A recorded broker is compared again, because its correction may not have taken effect.
-    let is_named = |id| {
-        let mut decisions = admissions.iter();
-        decisions.any(|admission| admission.broker == id && admission.deletes_as_follower())
-    };
-    restored.retain(|&id| !is_named(id));
-    for broker in restored {
-        let comparison = compare_hosted(admin, view, &view.cluster, broker, policy).await;
-        if let Some(warning) = comparison.record_follower(broker, refusals) {
-            warning.merge_into(&mut admissions);
-        }
-    }
-    admissions
 }
 
 /// Whether `broker` can be compared with the leader of a partition, or with a follower in place of

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use klamm_plan::View;
-use klamm_plan::policy::{Evidence, Rules};
+use klamm_plan::policy::Rules;
 
-use super::Incoming;
+use super::{Admission, Incoming};
 use crate::leadership::read::retention::TopicConfigs;
+use crate::leadership::topic_partition;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// Everything in which the admissions of two commands differ.
@@ -48,11 +49,17 @@ pub(crate) struct Policy {
 
 pub(crate) type Replicas = BTreeSet<(BrokerId, TopicPartition)>;
 
-pub(crate) fn replicas_of(incoming: &Incoming) -> Replicas {
-    incoming
+/// Returns the `incoming` replicas, except those for which one of `admissions` has a gap.
+pub(crate) fn passed_replicas(incoming: &Incoming, admissions: &[Admission]) -> Replicas {
+    let mut replicas: Replicas = incoming
         .iter()
         .flat_map(|(&broker, names)| names.iter().map(move |name| (broker, name.clone())))
-        .collect()
+        .collect();
+
+    for gap in admissions.iter().flat_map(|admission| &admission.gaps) {
+        replicas.remove(&(gap.broker, topic_partition(&gap.partition)));
+    }
+    replicas
 }
 
 impl Default for Terms {
@@ -76,13 +83,9 @@ impl Policy {
         Self {
             rules,
             clock,
-            zookeeper_topic_configs: TopicConfigs::Never,
+            zookeeper_topic_configs: TopicConfigs::AfterProbe,
             compared: Replicas::new(),
         }
-    }
-
-    pub(crate) fn refuses(&self, evidence: Evidence, broker: BrokerId) -> bool {
-        self.rules.refuses(evidence, broker)
     }
 
     pub(super) fn now_ms(&self) -> i64 {

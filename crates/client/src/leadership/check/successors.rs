@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Assessment, Cause, FindingKind, Refusals, Verdict};
+use klamm_plan::{Assessment, Cause, FindingKind, Gap, Refusals, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
-use crate::leadership::AdmissionStep;
 use crate::leadership::admission::{
     Comparison, Finding, Part, Policy, Role, compare, split_by_urgency, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::simulation::wall_clock;
+use crate::leadership::{AdmissionStep, Deferral};
 use crate::{Admin, BrokerId};
 
 /// Adds the findings about the successors to `outcome`, and the overrides that would accept them.
@@ -26,9 +26,11 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             is_urgent,
         };
         let mut policy = Policy::new(rules, wall_clock);
-        if options.reads_zookeeper_topic_configs() {
-            policy.zookeeper_topic_configs = TopicConfigs::Always;
-        }
+        policy.zookeeper_topic_configs = if options.reads_zookeeper_topic_configs() {
+            TopicConfigs::Always
+        } else {
+            TopicConfigs::Never
+        };
 
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
         if !is_urgent {
@@ -70,9 +72,10 @@ pub(super) fn may_pass_later(outcome: &CheckOutcome) -> bool {
     let mut refusals = outcome
         .successors
         .iter()
-        .filter(|admission| !admission.is_admitted())
+        .filter(|admission| admission.has_objection())
         .peekable();
-    refusals.peek().is_some() && refusals.all(|refusal| refusal.may_pass_later)
+    refusals.peek().is_some()
+        && refusals.all(|refusal| refusal.may_pass_later() && refusal.gaps.is_empty())
 }
 
 /// Moves the reads that were ruled out to `outcome`. They make the verdict "unverified" if a strict
@@ -109,7 +112,7 @@ fn take_missing_evidence(comparison: &mut Comparison, rules: &Rules, outcome: &m
 
         // The view already names a broker that cannot be read at all.
         let unverified = &mut outcome.assessment.unverified;
-        let is_reported = !matches!(part, Part::Logs { .. })
+        let is_reported = *part != Part::Logs
             && item.broker.is_some()
             && unverified.iter().any(|other| other.broker == item.broker);
         if is_reported || rules.is_urgent {
@@ -129,8 +132,17 @@ fn add_decision(
     outcome: &mut CheckOutcome,
 ) {
     let mut admission = comparison.decide(broker, rules);
-    admission.needs_broker_configs = needs_broker_configs;
+    if needs_broker_configs && !admission.is_admitted() {
+        admission
+            .deferral
+            .get_or_insert(Deferral::MissingPermission);
+    }
 
+    if !admission.gaps.is_empty() {
+        let detail = Gap::describe(&admission.gaps);
+        let assessment = &mut outcome.assessment;
+        assessment.refuse_successor(broker, FindingKind::RecordLoss, detail);
+    }
     if !admission.is_admitted() {
         let kind = match admission.step {
             Some(AdmissionStep::Listeners) => FindingKind::BrokerUnreachable,
@@ -139,7 +151,7 @@ fn add_decision(
         };
         let detail = admission.detail.clone();
         outcome.assessment.refuse_successor(broker, kind, detail);
-    } else if admission.warnings.is_empty() {
+    } else if admission.warnings.is_empty() && admission.gaps.is_empty() {
         return;
     }
     admission.merge_into(&mut outcome.successors);

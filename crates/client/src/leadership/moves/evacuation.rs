@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use klamm_plan::policy::Rules;
 use klamm_plan::{
-    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, View,
+    BrokerStatus, Cluster, DrainReason, Gap, Partition, PartitionId, Plan, PlanError, View,
 };
 use tokio::time::{Instant, timeout};
 
@@ -62,13 +62,22 @@ impl Evacuation {
         failed.extend(view.brokers.keys().filter(|&&id| record.has_refusal(id)));
         let cluster = &with_fit_successors(admin, &view, &brokers, &failed, self.clock).await;
 
+        // Only the replacement of a leader that does not work justifies the loss of records.
+        let would_delete = |topic: &str, partition: &Partition| {
+            let is_unfit = |id| !cluster.is_complete(&topic.into(), partition, id);
+            let may_lose =
+                self.reason == DrainReason::FailedTrial || view.needs_new_leader(partition);
+            !may_lose && has_only_successors(partition, &brokers, is_unfit)
+        };
+
         let kept = self.kept(latest);
         let plan = record.begin(cluster, &brokers, self.reason, |topic, index| {
             let Some(partition) = cluster.partition(topic, index) else {
                 return false;
             };
             is_selected(topic, partition)
-                && !has_only_failed_successors(partition, &brokers, &failed)
+                && !has_only_successors(partition, &brokers, |id| failed.contains(&id))
+                && !would_delete(topic, partition)
                 && !kept.contains(&(topic.into(), index))
         })?;
 
@@ -144,7 +153,8 @@ impl Evacuation {
 }
 
 /// Returns the cluster for which the drain of `brokers` is planned. Where a partition has a better
-/// successor, its ISR lacks the followers that have `failed`, and those that would delete records.
+/// successor, its ISR lacks the followers that have `failed`, and those whose settings would delete
+/// records. The replicas with gaps are marked.
 async fn with_fit_successors(
     admin: &Admin,
     view: &View,
@@ -152,11 +162,10 @@ async fn with_fit_successors(
     failed: &BTreeSet<BrokerId>,
     clock: fn() -> SystemTime,
 ) -> Cluster {
-    // Only an ISR with two followers leaves a choice.
     let led: Vec<_> = view
         .cluster
         .partitions()
-        .filter(|(.., partition)| is_led_by(partition, brokers) && partition.isr.len() > 2)
+        .filter(|(.., partition)| is_led_by(partition, brokers))
         .collect();
 
     let mut elections = Vec::new();
@@ -166,9 +175,10 @@ async fn with_fit_successors(
             elections.push((name, follower));
         }
     }
-    let deleting = find_deleting(admin, view, &incoming(view, elections), clock).await;
+    let (deleting, gaps) = find_deleting(admin, view, &incoming(view, elections), clock).await;
 
     let mut cluster = view.cluster.clone();
+    cluster.mark_incomplete(&gaps);
     for (topic, _, partition) in led {
         let copy = cluster.partition_mut(topic, partition.index);
         let isr = &mut copy.expect("the copy has the same partitions").isr;
@@ -186,45 +196,41 @@ async fn with_fit_successors(
     cluster
 }
 
-/// Returns the brokers whose settings or logs show that they would delete records as the leaders of
-/// their `incoming` partitions.
+/// Returns the brokers whose settings would delete records of their `incoming` partitions, and the
+/// gaps in those.
 async fn find_deleting(
     admin: &Admin,
     view: &View,
     incoming: &Incoming,
     clock: fn() -> SystemTime,
-) -> BTreeSet<BrokerId> {
+) -> (BTreeSet<BrokerId>, Vec<Gap>) {
     let policy = Policy::new(Rules::default(), clock);
     let comparison = Box::pin(compare(admin, view, incoming, &policy, Role::Leader)).await;
-    let mut deleting: BTreeSet<_> = comparison.deleting().into_keys().collect();
+    let deleting = comparison.deleting().into_keys().collect();
 
     // Responses are ordered, so an abandoned lookup must not share the drain's connections.
     let separate = Admin {
         client: session::with_own_pool(&admin.client),
     };
-    let gaps = logs::read_gaps(&separate, view, incoming, &policy);
-    for (broker, report) in timeout(MAX_LOG_COMPARISON, gaps).await.unwrap_or_default() {
-        if report.gaps.iter().any(|gap| gap.is_wide) {
-            deleting.insert(broker);
-        }
-    }
-    deleting
+    let reports = logs::read_gaps(&separate, view, incoming, &policy);
+    let reports = timeout(MAX_LOG_COMPARISON, reports).await;
+    let reports = reports.unwrap_or_default().into_values();
+    (deleting, reports.flat_map(|report| report.gaps).collect())
 }
 
-/// Whether the drain of `brokers` could give `partition` only to a broker that has `failed`.
-fn has_only_failed_successors(
+/// Whether the drain of `brokers` could give `partition` only to a broker that `is_unfit`.
+fn has_only_successors(
     partition: &Partition,
     brokers: &BTreeSet<BrokerId>,
-    failed: &BTreeSet<BrokerId>,
+    is_unfit: impl Fn(BrokerId) -> bool,
 ) -> bool {
     let mut successors = partition
         .isr
         .iter()
+        .copied()
         .filter(|id| !brokers.contains(id))
         .peekable();
-    is_led_by(partition, brokers)
-        && successors.peek().is_some()
-        && successors.all(|id| failed.contains(id))
+    is_led_by(partition, brokers) && successors.peek().is_some() && successors.all(is_unfit)
 }
 
 fn is_led_by(partition: &Partition, brokers: &BTreeSet<BrokerId>) -> bool {

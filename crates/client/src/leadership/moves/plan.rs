@@ -22,8 +22,8 @@ use self::start::Start;
 use super::batched::{Expiry, Work, run_waves};
 use super::health::{Stage, keep_unverified};
 use super::paced::{PacedWork, Pacer, Speed, run_paced};
-use super::screening::{missing_successor, refused_of, require_admitted, ruled_out};
-use crate::leadership::admission::{Terms, preview};
+use super::screening::{missing_successor, objections_of, require_admitted, ruled_out};
+use crate::leadership::admission::{Terms, incoming_of, screen};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher};
 use crate::leadership::reorder::{Rejections, reorder};
@@ -114,7 +114,7 @@ impl<'a> Executor<'a> {
     /// Predicts the result of a run with `options`, without sending any request. The partitions for
     /// which that run would wait are shown as skipped.
     pub fn forecast(&self, options: &ExecuteOptions) -> Execution {
-        let refused = refused_of(&self.admissions);
+        let objections = objections_of(&self.admissions);
 
         let cluster = &self.view.cluster;
         let mut after = self.view.clone();
@@ -127,7 +127,7 @@ impl<'a> Executor<'a> {
                 continue;
             };
             let failure = missing_successor(self, change)
-                .or_else(|| ruled_out(self, &refused, change))
+                .or_else(|| ruled_out(self, &objections, change))
                 .map(Outcome::Skipped)
                 .or_else(|| self.predict_failure(change, reorder, options));
             if let Some(outcome) = failure
@@ -185,16 +185,17 @@ impl<'a> Executor<'a> {
         let mut recopied = options.recopied.clone();
         recopied.retain(|&broker| self.refusals.may_be_compacted(broker));
         for &broker in &recopied {
-            self.refusals.accept_compaction(broker);
+            self.refusals.remove(broker);
         }
 
         let policy = options.policy();
         let refusals = &mut self.refusals;
-        self.admissions = preview(self.admin, &self.view, &self.plan, &policy, refusals).await;
+        let incoming = incoming_of(&self.plan, &self.view);
+        self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
 
         // Only a run ends the record of a compaction.
         for broker in recopied {
-            self.refusals.insert(broker, true);
+            self.refusals.record_compaction(broker);
         }
     }
 
@@ -204,6 +205,7 @@ impl<'a> Executor<'a> {
     ///
     /// The run first compares every broker that it makes a leader or a preferred leader. If it
     /// refuses one, a plan of replica orders moves only the partitions that have no working leader.
+    /// A [gap](Obstacle::Gap) skips only its own partition.
     /// A broker that is not known to work as a leader is tested with one partition; see
     /// [`Admission`]. The run fails with [`LeadershipError::NotServing`] if a new leader fails.
     pub async fn run(
@@ -256,7 +258,7 @@ impl<'a> Executor<'a> {
         for change in open {
             let leader = self.plan.goal(change)[0];
             if self.forced.contains(&leader) && self.has_new_leader(change) {
-                self.refusals.accept_compaction(leader);
+                self.refusals.remove(leader);
             }
         }
         require_admitted(&self.admissions)?;

@@ -9,12 +9,11 @@ use std::time::Duration;
 use klamm_plan::{BrokerState, BrokerStatus, Effect, Obstacle};
 use tokio::time::sleep;
 
-use super::find;
 use super::health::{Gate, Stage};
 use super::paced::{PacedWork, name_of};
 use crate::BrokerId;
 use crate::leadership::admission::{
-    Policy, RETRY_PAUSE, Replicas, incoming, is_comparable, replicas_of, screen,
+    Policy, RETRY_PAUSE, Replicas, incoming, is_comparable, passed_replicas, screen,
 };
 use crate::leadership::read::view::Scope;
 use crate::leadership::{Admission, Event, LeadershipError};
@@ -27,13 +26,13 @@ pub(super) struct Retries {
     deadline: Option<Deadline>,
 }
 
-/// The refused brokers, each with its refusal.
-pub(super) type Refused = BTreeMap<BrokerId, Admission>;
+/// The brokers that are refused or have gaps, each with its admission.
+pub(super) type Objections = BTreeMap<BrokerId, Admission>;
 
 /// The result of [`screen_changes`].
 pub(super) struct Screening {
-    pub(super) refused: Refused,
-    /// The compared replicas of the other brokers.
+    pub(super) objections: Objections,
+    /// The other compared replicas.
     passed: Replicas,
     /// Whether the run has paused, and must screen the other brokers again on a new view.
     pub(super) must_repeat: bool,
@@ -86,7 +85,7 @@ pub(super) async fn screen_run<W: PacedWork>(
 
         let screening = screen_changes(work, policy, retries, &brokers, changes, notify).await?;
         skip_changes(work, changes, |work, change| {
-            ruled_out(work, &screening.refused, change)
+            ruled_out(work, &screening.objections, change)
         });
         if !screening.must_repeat {
             return Ok(screening.passed);
@@ -113,24 +112,24 @@ pub(super) fn missing_successor<W: PacedWork>(work: &W, change: &W::Change) -> O
     }
 }
 
-/// Returns the obstacle of `change` after a comparison has `refused` these brokers.
+/// Returns the obstacle of `change` after a comparison with these `objections`.
 pub(super) fn ruled_out<W: PacedWork>(
     work: &W,
-    refused: &Refused,
+    objections: &Objections,
     change: &W::Change,
 ) -> Option<Obstacle> {
-    let &first = refused.keys().next()?;
     if let Some(broker) = work.new_leader(change)
-        && let Some(refusal) = refused.get(&broker)
+        && let Some(objection) = objections.get(&broker)
         && is_screened(work, change)
-        && let Some(partition) = find(&work.view().cluster, &name_of::<W>(change))
-        && refusal.rules_out(work.view(), partition)
+        && let Some(obstacle) = objection.obstacle(work.view(), &name_of::<W>(change))
     {
-        return Some(Obstacle::NotAdmitted(broker));
+        return Some(obstacle);
     }
 
     // Any other new order could make a refused broker the next in line for a failover.
-    (work.plans_orders() && !is_urgent(work, change)).then_some(Obstacle::NotAdmitted(first))
+    let refusal = objections.values().find(|found| !found.is_admitted())?;
+    let is_skipped = work.plans_orders() && !is_urgent(work, change);
+    is_skipped.then_some(Obstacle::NotAdmitted(refusal.broker))
 }
 
 /// Whether `change` elects a leader for a partition that has no working one.
@@ -185,13 +184,19 @@ pub(super) async fn screen_changes<W: PacedWork>(
     let screening = screen(work.admin(), work.view(), &incoming, policy, &mut refusals);
     let mut results = Box::pin(screening).await;
 
-    let transient = results.iter().find(|admission| admission.may_pass_later);
+    let transient = results.iter().find(|admission| admission.may_pass_later());
     let retry = transient.and_then(|admission| Some((admission.broker, retries?.next_pause()?)));
     if retry.is_some() {
-        results.retain(|admission| !admission.is_admitted() && !admission.may_pass_later);
+        results.retain(|admission| !admission.is_admitted() && !admission.may_pass_later());
     }
 
-    let refused = refused_of(&results);
+    // A broker that does not respond has not been compared, and may respond before its election.
+    let objections = objections_of(&results);
+    let responds = |id| work.view().status(id).is_some_and(BrokerStatus::responds);
+    incoming
+        .retain(|&id, _| responds(id) && objections.get(&id).is_none_or(Admission::is_admitted));
+    let passed = passed_replicas(&incoming, &results);
+
     for admission in results {
         admission.merge_into(work.admissions());
     }
@@ -205,12 +210,9 @@ pub(super) async fn screen_changes<W: PacedWork>(
         sleep(pause).await;
     }
 
-    // A broker that does not respond has not been compared, and may respond before its election.
-    let responds = |id| work.view().status(id).is_some_and(BrokerStatus::responds);
-    incoming.retain(|&id, _| !refused.contains_key(&id) && responds(id));
     Ok(Screening {
-        refused,
-        passed: replicas_of(&incoming),
+        objections,
+        passed,
         must_repeat: retry.is_some(),
     })
 }
@@ -238,11 +240,10 @@ pub(super) fn require_admitted(admissions: &[Admission]) -> Result<(), Leadershi
     }
 }
 
-/// Returns the brokers that `admissions` have refused.
-pub(super) fn refused_of(admissions: &[Admission]) -> Refused {
+pub(super) fn objections_of(admissions: &[Admission]) -> Objections {
     admissions
         .iter()
-        .filter(|admission| !admission.is_admitted())
+        .filter(|admission| admission.has_objection())
         .map(|admission| (admission.broker, admission.clone()))
         .collect()
 }

@@ -127,7 +127,7 @@ pub(crate) fn client_for(
     Some(pinned(&Admin { client }, endpoint.clone(), timeout))
 }
 
-pub(super) async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProfile, ProfileError> {
+async fn read_settings(node: &Admin, id: BrokerId) -> Result<NodeProfile, ProfileError> {
     let options = DescribeConfigsOptions {
         synonyms: true,
         ..Default::default()

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Rules};
-use klamm_plan::{PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
+use klamm_plan::{Partition, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
 
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
-use crate::leadership::admission::logs::{has_healthy_leader, read_gaps};
 use crate::leadership::admission::{
-    Finding, Incoming, Policy, Replicas, Role, compare, incoming, is_retention, replicas_of,
+    Finding, Incoming, Policy, Replicas, Role, compare, incoming, is_retention, passed_replicas,
     split_by_urgency,
 };
 use crate::leadership::moves::find;
@@ -68,7 +67,8 @@ impl Reassigner<'_> {
         Box::pin(self.screen(incoming, Role::Replica(plan))).await
     }
 
-    /// Fails if a partition would lose a complete replica, and keep a follower that must not lead.
+    /// Fails if a partition would lose a complete replica, and keep a follower whose settings delete
+    /// records. A gap needs no such rule: the leader is complete, and so must be its successor.
     pub(super) async fn compare_kept(
         &mut self,
         schedule: &ReassignmentSchedule,
@@ -79,7 +79,10 @@ impl Reassigner<'_> {
         for (id, target) in schedule.open_targets() {
             // The replacement of a faulty broker is a repair, which must not be blocked.
             let partition = view.cluster.partition(&id.0, id.1);
-            let Some(partition) = partition.filter(|now| has_healthy_leader(view, now)) else {
+            let has_healthy_leader = |now: &&Partition| {
+                view.has_working_leader(now) && now.leader.is_some_and(|id| view.is_usable(id))
+            };
+            let Some(partition) = partition.filter(has_healthy_leader) else {
                 continue;
             };
 
@@ -106,18 +109,13 @@ impl Reassigner<'_> {
             let leader = find(&view.cluster, name).and_then(|partition| partition.leader);
             leader == Some(*broker) || !deleting.contains_key(broker)
         });
-        for (broker, report) in read_gaps(self.admin, view, &followers, &policy).await {
-            for gap in report.wide_gaps() {
-                complete.remove(&(topic_partition(&gap.partition), broker));
-            }
-        }
 
         let shrinking: BTreeSet<_> = complete.into_iter().map(|(name, _)| name).collect();
         kept.retain(|(name, _)| shrinking.contains(name));
         self.screen(incoming(view, kept), Role::Leader).await
     }
 
-    /// Compares the brokers, and journals those that delete records.
+    /// Compares the brokers, and journals those that add a compaction.
     async fn screen(&mut self, incoming: Incoming, role: Role<'_>) -> Result<(), ReassignError> {
         let mut grounds = Grounds::default();
         let mut compared = Replicas::new();
@@ -136,11 +134,15 @@ impl Reassigner<'_> {
                 journal.refusals.contains(*id)
                     || partitions.any(|(.., partition)| partition.replicas.contains(id))
             });
+            // A follower that a partition keeps is not about to lead it.
+            if let Role::Leader = role {
+                hosts.values_mut().for_each(Vec::clear);
+            }
             comparison
                 .add_logs(self.admin, view, &hosts, &policy, &mut journal.refusals)
                 .await;
             self.save(journal)?;
-            compared.extend(replicas_of(&hosts));
+            compared.extend(passed_replicas(&hosts, &[]));
 
             grounds.needs_broker_configs |=
                 self.options.strict && comparison.needs_broker_configs();
@@ -159,18 +161,26 @@ impl Reassigner<'_> {
     /// Adds `finding` to `grounds` if it refuses `broker`, and otherwise records it.
     fn judge(&mut self, broker: BrokerId, finding: Finding, rules: &Rules, grounds: &mut Grounds) {
         let is_refused = finding.refuses(broker, rules);
-        let detail = finding.to_string();
 
-        let (step, name, missing_records) = match finding {
-            Finding::Setting { key, .. } => (AdmissionStep::Settings, key.to_owned(), None),
-            Finding::Listener { name, .. } => (AdmissionStep::Listeners, name, None),
-            Finding::Gaps { missing, .. } => (AdmissionStep::Logs, String::new(), Some(missing)),
-            Finding::ExcusedGaps { loss, .. } => {
-                let mut admission = Admission::compared(broker);
-                admission.possible_loss = Some(loss);
-                admission.merge_into(&mut self.admissions);
-                return self.warn(detail);
+        let mut found = Incompatibility {
+            broker,
+            step: AdmissionStep::Logs,
+            name: String::new(),
+            detail: finding.to_string(),
+            gaps: Vec::new(),
+            compacted: Vec::new(),
+            needs_broker_configs: grounds.needs_broker_configs,
+        };
+        match finding {
+            Finding::Setting { key, .. } => {
+                (found.step, found.name) = (AdmissionStep::Settings, key.to_owned());
             }
+            Finding::Listener { name, .. } => {
+                (found.step, found.name) = (AdmissionStep::Listeners, name);
+            }
+            Finding::Gaps { gaps, .. } => found.gaps = gaps,
+            Finding::Compacted { replicas, .. } => found.compacted = replicas,
+            Finding::FollowerGaps { .. } => return self.warn(found.detail),
             // A strict run fails for these when it starts.
             Finding::Unverified {
                 evidence: Evidence::DeniedSettings | Evidence::RuledOut,
@@ -188,19 +198,17 @@ impl Reassigner<'_> {
                 }
                 return;
             }
-        };
-
-        if !is_refused {
-            return self.warn(detail);
         }
-        grounds.differences.push(Incompatibility {
-            broker,
-            step,
-            name,
-            detail,
-            missing_records,
-            needs_broker_configs: grounds.needs_broker_configs,
-        });
+
+        if is_refused {
+            return grounds.differences.push(found);
+        }
+        if found.step == AdmissionStep::Logs {
+            let mut admission = Admission::compared(broker);
+            admission.accepts_loss = true;
+            admission.merge_into(&mut self.admissions);
+        }
+        self.warn(found.detail);
     }
 
     fn warn(&mut self, warning: String) {

@@ -6,7 +6,7 @@ use klamm_plan::{Expectation, Expectations, PlanError, RollNode, RollPhase};
 use klamm_protocol::BrokerId;
 
 use super::{Roll, RollOptions, RollPart, StopCause, WaitReason};
-use crate::leadership::{Admission, AdmissionStep, MissingRecords};
+use crate::leadership::{Admission, AdmissionStep};
 
 /// What an operator can do after a run has failed, or was cancelled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,8 +21,6 @@ pub struct RollAdvice {
     pub choices: Vec<RollChoice>,
     /// How to accept the cause of the stop, if it may be intended.
     pub waiver: Option<Waiver>,
-    /// What the broker lacks, after [`StopCause::IncompleteReplicas`].
-    pub missing_records: Option<MissingRecords>,
 }
 
 /// A way to continue with the same plan file.
@@ -38,9 +36,8 @@ pub enum RollChoice {
     /// Once the drained brokers work: only restore them, by opening the plan as a
     /// [`PlanFile`](crate::leadership::PlanFile).
     Restore,
-    /// After stopping this broker, deleting its
-    /// [incomplete replicas](RollNode::incomplete_replicas) and starting it: wait until it has
-    /// copied them, and continue. After compaction, the caller must also set
+    /// After stopping this broker, deleting its [compacted](Admission::compacted) replicas and
+    /// starting it: wait until it has copied them, and continue. The caller must also set
     /// [`RollOptions::recopied`].
     Recopy(BrokerId),
     /// Replaces [`Self::Continue`] if this node has failed during [`RollPart::Before`] of another.
@@ -103,13 +100,13 @@ impl Roll<'_> {
         let failed =
             self.select(|node| node.failure.is_some() && node.phase() != RollPhase::Waiting);
 
-        let mut choices = if self.stop_cause() == Some(&StopCause::IncompleteReplicas) {
-            // No restart brings the records back.
-            self.plan.awaiting_copy().map(RollChoice::Recopy).collect()
-        } else {
-            let mut choices = vec![self.continuation()];
-            choices.extend(self.further_restarts(&failed));
-            choices
+        // No restart brings records back.
+        let mut choices = match self.stop_cause() {
+            Some(StopCause::IncompleteReplicas) => vec![self.continuation()],
+            Some(StopCause::Refused(refusal)) if !refusal.compacted.is_empty() => {
+                vec![RollChoice::Recopy(refusal.broker)]
+            }
+            _ => [vec![self.continuation()], self.further_restarts(&failed)].concat(),
         };
 
         // A broker that may have the change must pass the roll's checks before it leads.
@@ -128,7 +125,6 @@ impl Roll<'_> {
             not_restarted: self.not_restarted.clone(),
             choices,
             waiver: self.waiver(),
-            missing_records: self.missing_records.clone(),
         }
     }
 
@@ -189,6 +185,7 @@ impl Roll<'_> {
                 Some(Waiver::ExcludeListener(name.clone()))
             }
             StopCause::Refused(refusal) => self.waive_refusal(refusal),
+            StopCause::IncompleteReplicas => self.waive_gaps(),
             StopCause::NotAdmitted(id) => self.waive_broker(*id),
             StopCause::Mismatch(mismatch) => self.waive_changes(mismatch.accepted_by.clone()?),
             StopCause::DrainRejected => Some(Waiver::NoDrain),
@@ -219,6 +216,12 @@ impl Roll<'_> {
             expect = expect.allowing(harmless, node.is_broker)?;
         }
         Some(Waiver::Expect(expect))
+    }
+
+    /// Forces the first broker with gaps. The next run no longer counts it as resumed.
+    fn waive_gaps(&self) -> Option<Waiver> {
+        let id = self.gaps.first()?.broker;
+        (!self.is_restarted_before(id, RollPhase::Verified)).then_some(Waiver::ForceBroker(id))
     }
 
     /// Forces broker `id`, unless it is forced already, or its restart may be the cause.

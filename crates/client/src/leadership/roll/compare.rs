@@ -34,8 +34,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     self.note(id, format!("what the restart changed on node {id}"), reason);
                 }
             }
-
-            self.screen_repaired(id).await?;
         }
         Ok(())
     }
@@ -105,7 +103,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     fn record(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
         self.roll.plan.record_profile(id, Some(profile));
-        self.node_mut(id).complete_observation();
         self.save()?;
 
         let changes = self.node(id).changes().unwrap_or_default().to_vec();
@@ -147,7 +144,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// Pauses before another attempt at a comparison, and checks the cluster meanwhile.
-    pub(super) async fn retry_comparison(
+    async fn retry_comparison(
         &mut self,
         poller: &mut Poller,
         id: BrokerId,

@@ -47,7 +47,8 @@ pub enum RollEvent {
     Compared(BrokerId, Vec<Change>),
     /// The expected duration of the remaining paced elections. This precedes [`Self::Electing`].
     ElectionTimeLeft(Duration),
-    /// A broker is about to receive leadership despite these warnings. This can be repeated.
+    /// A broker is about to receive leadership despite these warnings, or except for its gaps.
+    /// This can be repeated.
     Screened(Admission),
     /// The broker is tested as a leader. A run that is cancelled before [`Self::TrialEnded`] can
     /// leave partitions with a broken leader. If the broker fails, the run drains it and returns
@@ -88,7 +89,8 @@ pub enum StopCause {
     Mismatch(Mismatch),
     /// The controller rejects the replica orders of a drain, as for a cordoned broker.
     DrainRejected,
-    /// A broker has [incomplete replicas](klamm_plan::RollNode::incomplete_replicas).
+    /// A partition has no complete successor, or [gaps](super::Roll::gaps) have kept a finished
+    /// roll from returning partitions.
     IncompleteReplicas,
     /// A broker was to receive leadership, but would delete or reject records that the present
     /// leaders keep or accept.
@@ -153,6 +155,13 @@ pub enum WaitReason {
     Coordinator,
     /// The settings or the logs of a restarted node could not be read.
     Comparison,
+}
+
+impl StopCause {
+    /// Whether a broker is refused until it has copied the replicas that it may have compacted.
+    pub(super) fn needs_copy(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if !refusal.compacted.is_empty())
+    }
 }
 
 impl WaitReason {

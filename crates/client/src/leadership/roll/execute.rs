@@ -256,6 +256,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 {
                     unrestored.push(change);
                 }
+                // The roll continues, and its plan keeps this move for a later restore.
+                Outcome::Skipped(Obstacle::Gap(_)) if !is_drain => {}
                 Outcome::Skipped(Obstacle::UnknownPartition) => {}
                 _ if execution.is_settled(change, outcome) => {}
                 Outcome::Failed(error) => {

@@ -178,7 +178,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
 
         // The broker must not copy its replicas from a leader that has the same change.
-        if self.failed.get(&stopped_at) == Some(&StopCause::IncompleteReplicas) {
+        if self
+            .failed
+            .get(&stopped_at)
+            .is_some_and(StopCause::needs_copy)
+        {
             let has_same_change =
                 |node: &RollNode| node.is_repeat_pending() && plan.endangers_records(node);
             brokers.extend(self.roll.select(has_same_change));

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use super::execute::{Purpose, Setback};
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
-use crate::leadership::{LeadershipError, Poller, postcondition, read_view};
+use crate::leadership::{LeadershipError, Poller, find_gaps, postcondition, read_view};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
     pub(super) async fn drain(&mut self, step: &BTreeSet<BrokerId>) -> Result<(), Setback> {
-        let view = read_view(self.roll.admin, Default::default())
+        let mut view = read_view(self.roll.admin, Default::default())
             .await?
             .for_moves();
         let brokers = step & &view.cluster.broker_ids();
@@ -23,6 +23,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         }
         self.roll.plan.verify_cluster(&view)?;
+
+        let is_hosted = |_: &str, partition: &Partition| {
+            partition.replicas.iter().any(|id| brokers.contains(id))
+        };
+        let gaps = find_gaps(self.roll.admin, &view, is_hosted).await;
+        view.cluster.mark_incomplete(&gaps);
 
         let is_selected = |topic: &str, index| {
             let partition = view.cluster.partition(topic, index);
@@ -42,27 +48,32 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let result = self.execute(plan, view.clone(), Purpose::Move).await;
 
         // Nothing has moved if a successor was refused, so the drain is discarded.
-        if let Some(StopCause::Refused(_)) = self.roll.stop_cause() {
+        if let Some(StopCause::Refused(_) | StopCause::IncompleteReplicas) = self.roll.stop_cause()
+        {
             self.drain_record().reset(earlier, &view.cluster)?;
         }
 
         result
     }
 
-    /// Restores the brokers that were drained for a restart that is no longer planned.
+    /// Restores what is still drained: the brokers whose restart is no longer planned, and the
+    /// partitions that waited for a broker with gaps.
     pub(super) async fn restore_remaining(&mut self) -> Result<(), LeadershipError> {
         let brokers = self.roll.drained();
+        let id = first(&brokers);
         let mut poller = Poller::new(self.roll.options.wait);
 
-        while let Some(&id) = self.roll.drained().first() {
-            if let Err(setback) = self.restore(&brokers).await {
-                let wait = setback.into_wait(self.roll, |cause| {
-                    WaitReason::Election.at(id, format!("failed to restore broker {id}: {cause}"))
-                })?;
-                self.retry(&mut poller, wait).await?;
-            }
+        loop {
+            let setback = match self.restore(&brokers).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => Setback::Retry("some partitions lack their followers".to_owned()),
+                Err(setback) => setback,
+            };
+            let wait = setback.into_wait(self.roll, |cause| {
+                WaitReason::Election.at(id, format!("failed to restore broker {id}: {cause}"))
+            })?;
+            self.retry(&mut poller, wait).await?;
         }
-        Ok(())
     }
 
     /// Takes `step` to [`RollPhase::Tested`](klamm_plan::RollPhase::Tested).
@@ -178,14 +189,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.check_listeners(brokers.clone()).await
     }
 
-    /// Returns the original replica orders and their leadership to the drained `brokers`.
-    async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
+    /// Returns the original replica orders and their leadership to the drained `brokers`. Returns
+    /// whether that is done, apart from the partitions of [`Roll::gaps`].
+    async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<bool, Setback> {
         // The drain also covers excluded topics, which the run's own view lacks.
         let all_topics = self.roll.views.view().unwrap_or(&self.view);
         let stranded = self.roll.plan.stranded_partitions(all_topics);
         let is_selected = |topic: &str, index| !stranded.contains(&(topic.into(), index));
         let Some(plan) = self.roll.plan.plan_restore(brokers, is_selected) else {
-            return Ok(());
+            return Ok(true);
         };
 
         let view = self.roll.view_for_return().await?;
@@ -193,10 +205,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         // The brokers count as drained until they could also join the stranded partitions.
         if stranded.is_empty() {
-            self.roll.plan.finish_restore(brokers);
+            self.roll.plan.finish_restore(brokers, &self.roll.gaps);
             self.save()?;
         }
-        Ok(())
+        Ok(stranded.is_empty())
     }
 }
 

@@ -37,8 +37,7 @@ pub struct RollOptions {
     /// Whether the run is a correction, even if it selects only the nodes of [`Self::again`].
     pub verify_each: bool,
     /// The brokers that have copied their
-    /// [incomplete replicas](klamm_plan::RollNode::incomplete_replicas) again. Only a broker that
-    /// may have compacted them needs this, because no offset shows it.
+    /// [compacted replicas](crate::leadership::Admission::compacted) again, which no offset shows.
     pub recopied: BTreeSet<BrokerId>,
     /// The part of the roll to run. Half a step replaces the selection of nodes.
     pub part: RollPart,

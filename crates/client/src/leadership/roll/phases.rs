@@ -29,7 +29,7 @@
 //!
 //! The next run also drains a broker in `Starting` to `Leading` that leads and serves no follower,
 //! as after an interrupted trial. That takes one stalled follower before `Tested`, and two from
-//! then on. If a restarted broker was not compared yet, any gap in its logs stops the roll.
+//! then on.
 //!
 //! The options of the next run can change a saved phase before any of this applies. `again` and
 //! [`RollPart::Before`] return a node to `Waiting`, for a correction or a revert.
@@ -59,7 +59,7 @@ enum Action {
     Restart,
     /// Waits until the new processes are in sync, and the cluster has settled.
     AwaitSync(Nodes),
-    /// Compares the nodes' settings with their baselines, and the logs of a repaired broker.
+    /// Compares the nodes' settings with their baselines.
     Compare(Nodes),
     /// Probes the listeners, and gives each broker its trial as a leader.
     Test(Nodes),
@@ -67,7 +67,7 @@ enum Action {
     Elect(Nodes),
     /// Probes the listeners again, and runs the caller's verification.
     Verify(Nodes),
-    /// Restores the brokers that are still drained at the end.
+    /// Restores the brokers that are still drained at the end. This ends the run.
     Restore,
 }
 
@@ -148,6 +148,8 @@ enum Effect {
     /// The nodes have reached this phase, which has yet to be saved.
     Reached(Nodes, RollPhase),
     NoNewPhase,
+    /// The run has restored everything that it can.
+    Restored,
 }
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -177,6 +179,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 Effect::MayStop(watches) => self.restart(watches, restart).await,
                 Effect::Reached(nodes, phase) => self.advance(&nodes, phase),
                 Effect::NoNewPhase => Ok(()),
+                Effect::Restored => break,
             };
 
             // A node's failure is recorded even if another error ends the run.
@@ -185,7 +188,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             monitored?;
         }
 
-        Ok(())
+        // The caller of half a step must be able to continue with its next node.
+        match self.roll.gaps.first() {
+            Some(gap) if self.roll.options.part == RollPart::Whole => {
+                let what = "all nodes have restarted, but some partitions were not restored";
+                Err(self.stop_for_gaps(gap.broker, what))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn perform<V>(
@@ -224,7 +234,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             Action::Restore => {
                 self.restore_remaining().await?;
-                Effect::NoNewPhase
+                Effect::Restored
             }
         })
     }

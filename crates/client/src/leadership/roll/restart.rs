@@ -133,13 +133,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         });
 
         // The caller has accepted what these brokers lack so far. Any later record is the restart's.
-        let mut refusals = roll.plan.refusals.clone();
         for &id in step.intersection(&roll.options.forced_brokers) {
             if !roll.is_touched(id) {
-                refusals.remove(id);
+                roll.plan.refusals.remove(id);
             }
         }
-        roll.plan.set_refusals(refusals);
 
         let is_external = roll.options.part != RollPart::Whole;
         let view = roll.views.view().unwrap_or(&self.view);
@@ -148,8 +146,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let Some(watch) = watches.iter().find(|watch| watch.node == node.id) else {
                 continue;
             };
-
-            node.begin_observation();
 
             let first_request_ms =
                 outstanding_request_ms(node, now_ms, roll.options.wait).unwrap_or(now_ms);

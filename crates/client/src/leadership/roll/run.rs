@@ -67,7 +67,6 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         // Nothing has watched the nodes in `Starting` to `Leading` since the previous run, so all
         // their checks are repeated.
         for node in &mut roll.plan.nodes {
-            node.interrupt_observation();
             if node.state == RollState::Restarted || unaccepted.contains(&node.id) {
                 node.enter(RollPhase::Starting);
             }

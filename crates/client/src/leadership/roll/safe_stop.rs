@@ -50,7 +50,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         id: BrokerId,
     ) -> Result<Option<Watch>, LeadershipError> {
         // Kafka could elect the broker as soon as it returns, before it is compared.
-        if self.roll.needs_drain(&[id].into()) && !self.roll.drained().contains(&id) {
+        let is_drained =
+            self.roll.drained().contains(&id) && !self.roll.latest_view().cluster.prefers(id);
+        if self.roll.needs_drain(&[id].into()) && !is_drained {
             let result = self.drain(&[id].into()).await;
 
             // The repair proceeds even if the drain is incomplete, or the controller refuses it.

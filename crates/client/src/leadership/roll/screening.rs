@@ -3,27 +3,26 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{
-    BrokerStatus, Change, Expectation, Refusals, RollNode, RollPhase, RollState, View,
-};
+use klamm_plan::policy::{Overrides, Rules};
+use klamm_plan::{Change, Expectation, Gap, Refusals, RollNode, RollPhase, RollState, View};
 use klamm_protocol::BrokerId;
-use tokio::time::{Sleep, sleep};
+use tokio::time::sleep;
 
 use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause};
 use crate::leadership::admission::{
-    Finding, Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, logs, relaxes_limit,
-    replicas_of, screen, successors,
+    Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, passed_replicas, relaxes_limit, screen,
+    successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::simulation::wall_clock;
-use crate::leadership::{Admission, AdmissionStep, LeadershipError, Poller, boxed};
+use crate::leadership::{Admission, AdmissionStep, LeadershipError, find_gaps, topic_partition};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Stops the roll if a broker must not receive its `incoming` partitions. `stopping` is the
-    /// node that they are taken from, unless leadership is returning.
+    /// node that they are taken from, unless leadership is returning. A gap then only joins
+    /// [`Roll::gaps`].
     pub(super) async fn screen(
         &mut self,
         view: &View,
@@ -35,7 +34,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let screening = screen(self.roll.admin, view, incoming, &policy, &mut refusals);
         let admissions = Box::pin(screening).await;
 
-        self.conclude_screening(refusals, admissions, replicas_of(incoming), stopping)
+        let passed = passed_replicas(incoming, &admissions);
+        self.conclude_screening(refusals, admissions, passed, stopping)
             .await
     }
 
@@ -68,6 +68,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Err(self.refuse(refusal.clone(), stopping).into());
         }
 
+        self.record_gaps(&admissions, &compared, stopping)?;
+
         // A retry repeats only the lookups of the brokers that are not verified.
         for admission in admissions {
             if admission.is_admitted() {
@@ -81,13 +83,48 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let Some(inconclusive) = refusal else {
             return Ok(());
         };
-        self.pause_before_comparison().await;
+        sleep(RETRY_PAUSE.min(self.roll.options.wait)).await;
 
         // No override gets a strict roll past a read that is ruled out.
-        if self.roll.options.strict && !inconclusive.may_pass_later {
+        if self.roll.options.strict && !inconclusive.may_pass_later() {
             return Err(Setback::Retry(inconclusive.detail));
         }
         Err(Setback::Held(inconclusive.broker, inconclusive.detail))
+    }
+
+    /// Updates [`Roll::gaps`], and stops the roll if one of them is in a successor of `stopping`.
+    fn record_gaps(
+        &mut self,
+        admissions: &[Admission],
+        passed: &Replicas,
+        stopping: Option<BrokerId>,
+    ) -> Result<(), LeadershipError> {
+        let found: Vec<_> = admissions.iter().flat_map(|one| one.gaps.clone()).collect();
+        let replica = |gap: &Gap| (gap.broker, topic_partition(&gap.partition));
+
+        if let Some(node) = stopping
+            && !found.is_empty()
+        {
+            self.roll.gaps = found;
+            self.roll.gaps.sort_by_key(replica);
+            let what = format!("a successor of node {node} is incomplete");
+            return Err(self.stop_for_gaps(node, &what));
+        }
+
+        let gaps = &mut self.roll.gaps;
+        gaps.retain(|gap| !passed.contains(&replica(gap)));
+        gaps.splice(..0, found);
+        gaps.sort_by_key(replica);
+        gaps.dedup_by_key(|gap| replica(gap));
+        Ok(())
+    }
+
+    /// Ends the run at `node` because of [`Roll::gaps`], which is no failure of that node.
+    pub(super) fn stop_for_gaps(&mut self, node: BrokerId, what: &str) -> LeadershipError {
+        let by_broker = self.roll.gaps.chunk_by(|a, b| a.broker == b.broker);
+        let details: Vec<_> = by_broker.map(Gap::describe).collect();
+        let detail = format!("{what}: {}", details.join("; "));
+        self.stop(node, StopCause::IncompleteReplicas, detail)
     }
 
     /// Updates the plan after a screening, and saves it if it may have changed.
@@ -97,7 +134,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         admissions: &[Admission],
     ) -> Result<(), LeadershipError> {
         let mut is_changed = refusals != self.roll.plan.refusals;
-        self.roll.plan.set_refusals(refusals);
+        self.roll.plan.refusals = refusals;
 
         for admission in admissions {
             // The correction of a broker's settings must not count as a change of its restart.
@@ -137,101 +174,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         self.screen(&view, &incoming, step.first().copied()).await
     }
-
-    /// Compares all replicas of the restarted broker `id`, if it may have had a shorter retention.
-    /// The next stop could elect even a replica that the roll does not return to it.
-    pub(super) async fn screen_repaired(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
-        let has_refusal = self.roll.plan.refusals.contains(id);
-        if !has_refusal && !self.may_be_repaired(id) {
-            return Ok(());
-        }
-
-        // Only this copy treats a suspected broker as refused, until a gap is found.
-        let mut refusals = self.roll.plan.refusals.clone();
-        refusals.insert(id, false);
-
-        // The broker has not passed its comparison yet, so this policy does not force it.
-        let policy = self.roll.policy();
-        let mut poller = Poller::new(self.roll.options.wait);
-        let objection = loop {
-            let admin = self.roll.admin;
-            let found =
-                logs::compare_refused(admin, &self.view, id, |_| true, &policy, &mut refusals);
-            let mut objection = None;
-            let mut unverified = None;
-            for finding in boxed(found).await {
-                match finding {
-                    Finding::Gaps {
-                        missing, detail, ..
-                    } => objection = Some((missing, detail)),
-                    Finding::Unverified { evidence, item, .. } => {
-                        unverified = Some((evidence, item));
-                    }
-                    _ => {}
-                }
-            }
-            let Some((evidence, item)) = unverified else {
-                break objection;
-            };
-
-            // A gap in another replica stops the roll, whatever the read would show.
-            if !has_refusal && (objection.is_some() || !policy.refuses(evidence, id)) {
-                self.emit(RollEvent::Inconclusive(item));
-                break objection;
-            }
-
-            self.pause_before_comparison().await;
-            self.retry_comparison(&mut poller, id, format!("not verified: {item}"))
-                .await?;
-        };
-
-        if let Some((missing, detail)) = objection {
-            let has_wide_gap = missing.gaps.iter().any(|gap| gap.is_wide);
-            let evidence = if has_refusal {
-                Evidence::RecordedRefusal
-            } else if has_wide_gap || !self.node(id).is_fully_observed() {
-                Evidence::GapAfterRestart
-            } else {
-                Evidence::ExcusedGap
-            };
-
-            if policy.refuses(evidence, id) {
-                self.roll.plan.set_refusals(refusals);
-                self.roll.missing_records = Some(missing);
-                return Err(self.fail(id, StopCause::IncompleteReplicas, detail));
-            }
-            self.emit(RollEvent::Screened(logs::excuse(id, missing.gaps)));
-        }
-
-        if has_refusal {
-            self.roll.plan.set_refusals(refusals);
-            let subject = format!("that broker {id} has deleted no retained records");
-            let reason = "the partitions that it follows start early enough, but klamm cannot \
-                          check its other partitions, or detect compaction";
-            self.note(id, subject, reason);
-        }
-        Ok(())
-    }
-
-    /// Whether broker `id` may have run with a shorter retention that no run has read. The metadata
-    /// does not show how often a broker has restarted while no run was watching it.
-    fn may_be_repaired(&self, id: BrokerId) -> bool {
-        let node = self.node(id);
-        let responds = self.view.status(id) == Some(BrokerStatus::Responding);
-
-        node.may_be_corrected() && responds && node.has_original_retention()
-    }
-
-    fn pause_before_comparison(&self) -> Sleep {
-        sleep(RETRY_PAUSE.min(self.roll.options.wait))
-    }
 }
 
 impl Roll<'_> {
     /// Compares the brokers that would take over in the remaining steps with the present leaders,
     /// and returns the refusals and warnings. This changes nothing.
     pub async fn compare_leaders(&self) -> Vec<Admission> {
-        let view = self.view.clone().for_moves();
+        let mut view = self.view.clone().for_moves();
+        let gaps = find_gaps(self.admin, &view, |_, _| true).await;
+        view.cluster.mark_incomplete(&gaps);
 
         let mut incoming = Incoming::new();
         for step in self.forecast() {
@@ -272,7 +223,9 @@ impl Roll<'_> {
         overrides
             .listeners
             .clone_from(&self.options.excluded_listeners);
-        overrides.brokers = self.forced_from(RollPhase::Compared);
+
+        // Since its restart, a resumed node may have had a shorter retention that is now corrected.
+        overrides.brokers = &self.forced_from(RollPhase::Compared) - &self.resumed;
 
         let rules = Rules {
             strict: self.options.strict,

@@ -20,10 +20,10 @@ use super::execute::{Purpose, Setback};
 use super::run::Run;
 use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
-use crate::leadership::AdmissionResult;
 use crate::leadership::admission::{
     Candidate, Command, Doubt, DrainRecord, Progress, Trial, admit, incoming,
 };
+use crate::leadership::{AdmissionResult, topic_partition};
 
 /// The limits of the silence after which a hurried roll takes partitions for idle.
 const MIN_HURRIED_SILENCE: Duration = Duration::from_millis(500);
@@ -55,6 +55,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         // If an earlier run has left this state, a trial would make another partition unwritable.
         self.require_no_missing_follower(id)?;
 
+        // The next stop could elect a compacted replica, even if the roll returns none to the broker.
+        let view = self.view.clone();
+        let elections = self.roll.partitions_of(&view, id).into_iter();
+        let mut incoming = incoming(&view, elections.map(|name| (name, id)));
+        if self.roll.plan.refusals.contains(id) {
+            incoming.entry(id).or_default();
+        }
+        self.screen(&view, &incoming, None).await?;
+
         let candidate = self.candidate(id);
         if self.is_suspect_without_partitions(id) {
             let subject = format!("that broker {id} works as a leader");
@@ -62,11 +71,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             self.warn_or_stop(id, vec![Unverified::new(Some(id), subject, reason)])?;
             return Ok(());
         }
-
-        let view = self.view.clone();
-        let elections = candidate.partitions.iter().map(|name| (name.clone(), id));
-        self.screen(&view, &incoming(&view, elections), None)
-            .await?;
 
         let will_lead = !candidate.partitions.is_empty();
         let tests_idle = candidate.idle_test.is_some();
@@ -132,7 +136,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     fn candidate(&mut self, id: BrokerId) -> Candidate {
         let options = &self.roll.options;
-        let partitions = self.roll.partitions_of(&self.view, id);
+        let gaps = self.roll.gaps.iter().filter(|gap| gap.broker == id);
+        let incomplete: BTreeSet<_> = gaps.map(|gap| topic_partition(&gap.partition)).collect();
+        let mut partitions = self.roll.partitions_of(&self.view, id);
+        partitions.retain(|name| !incomplete.contains(name));
 
         // The earlier failure is still the latest evidence about the broker's process.
         let must_pass = !partitions.is_empty() && self.has_failed_trial_since_restart(id);

@@ -1,5 +1,6 @@
 //! The requests with which logs are compared. Broker 2 follows `t-0`, and has deleted all its records.
 
+mod compacted;
 mod denied;
 mod orders;
 mod retries;
@@ -8,10 +9,10 @@ mod unread;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use klamm_client::leadership::plan::{self, Refusals};
+use klamm_client::leadership::plan::{self, Gap, Obstacle};
 use klamm_client::leadership::{
-    Admission, AdmissionStep, CheckOptions, Election, ExecuteOptions, Executor, LeadershipError,
-    PossibleLoss, WaveOptions, WholeCluster,
+    Admission, AdmissionStep, CheckOptions, Deferral, Election, ExecuteOptions, Executor, Outcome,
+    WaveOptions, WholeCluster, list_gaps,
 };
 use klamm_client::{ElectionType, TopicPartition};
 use klamm_protocol::messages::describe_configs::DescribeConfigsResource;
@@ -145,7 +146,7 @@ async fn is_admitted(cluster: &Cluster) -> bool {
 
     let partitions = [TopicPartition::new("t", 0)];
     let admissions = election.compare_leaders(&view, &partitions, &options).await;
-    admissions.iter().all(Admission::is_admitted)
+    !admissions.iter().any(Admission::has_objection)
 }
 
 /// Returns the offset for `timestamp` in a log that has ten records, or has deleted them.
@@ -159,6 +160,23 @@ fn set_replicas(cluster: &Cluster, topic: usize, replicas: &[i32]) {
     set_isr(cluster, topic, replicas);
 }
 
+fn names(gaps: &[Gap]) -> Vec<String> {
+    gaps.iter().map(Gap::name).collect()
+}
+
+/// Gives `plan` a refusal of broker 2, as a stored file has it.
+fn with_refusal(plan: &plan::Plan, may_be_compacted: bool) -> plan::Plan {
+    let refusal = format!(
+        r#""refused_brokers":{{"2":{{"may_be_compacted":{may_be_compacted},"incomplete_replicas":[]}}}}"#
+    );
+
+    // The refusal takes the place of the checksum, which is the second key.
+    let text = plan.to_json();
+    let mut parts: Vec<_> = text.splitn(3, ',').collect();
+    parts[1] = &refusal;
+    plan::Plan::from_json(&parts.join(",")).unwrap()
+}
+
 /// Compares broker 2 as the new leader of `t-0`.
 async fn preview(cluster: &Cluster, has_refusal: bool) -> Vec<Admission> {
     let admin = cluster.admin().await;
@@ -167,9 +185,7 @@ async fn preview(cluster: &Cluster, has_refusal: bool) -> Vec<Admission> {
     let view = read_view(&admin, view_options).await.unwrap();
     let mut plan = plan::transfer_partitions(&view.cluster, "t", [0], BrokerId(2)).unwrap();
     if has_refusal {
-        let mut refusals = Refusals::default();
-        refusals.insert(BrokerId(2), false);
-        plan.set_refusals(refusals);
+        plan = with_refusal(&plan, false);
     }
 
     let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());
@@ -211,7 +227,7 @@ async fn scheduled_commands_look_up_no_timestamp() {
     assert_eq!(lookups(), 0);
 
     assert!(!check(&admin, strict_stop).await.passed);
-    assert_eq!(lookups(), 3);
+    assert_eq!(lookups(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -230,17 +246,21 @@ async fn waiting_check_compares_the_logs_once() {
 
     let (outcome, ()) = tokio::join!(checked, rejoin);
     assert_eq!(outcome.assessment.verdict(), Verdict::Unsafe);
-    assert_eq!(lookups(), 3);
+    assert_eq!(lookups(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn tiered_and_compacted_topics_are_skipped() {
-    for config in [
-        ("remote.storage.enable", "true"),
-        ("cleanup.policy", "compact,delete"),
+async fn tiered_topics_and_compacted_ones_with_a_size_limit_are_skipped() {
+    for mut configs in [
+        vec![("remote.storage.enable", "true")],
+        vec![
+            ("cleanup.policy", "compact,delete"),
+            ("retention.bytes", "500"),
+        ],
     ] {
         let (cluster, lookups) = emptied(ErrorCode::NONE);
-        set_configs(&cluster, 2, Ok(vec![("min.insync.replicas", "1"), config]));
+        configs.push(("min.insync.replicas", "1"));
+        set_configs(&cluster, 2, Ok(configs));
         assert!(check(&cluster.admin().await, strict_stop).await.passed);
         assert_eq!(lookups(), 0);
     }
@@ -275,43 +295,25 @@ async fn stop_of_a_faulty_leader_only_warns() {
     let outcome = check(&cluster.admin().await, strict_stop).await;
     assert_eq!(statuses(&outcome.view)[0], Stale);
     assert!(outcome.passed, "{:?}", outcome.assessment);
-    assert!(outcome.successors[0].warnings[0].contains("deletes 10 records"));
+    assert!(outcome.successors[0].warnings[0].contains("lacks 10 records"));
+    assert!(outcome.successors[0].accepts_loss);
 }
 
 #[tokio::test(start_paused = true)]
-async fn gap_under_assumed_limits_is_not_verified() {
-    let (cluster, _) = emptied(ErrorCode::NONE);
-    cluster.metadata().topics[0].partitions[0].replica_nodes = [2, 1].into_iter().collect();
-    // Only a request for the topic's configs would find this excuse.
-    set_configs(&cluster, 2, Ok(vec![("remote.storage.enable", "true")]));
+async fn later_start_is_not_verified_without_the_topic_configs() {
+    let (cluster, lookups) = emptied(ErrorCode::NONE);
+    set_described(&cluster, |_, resource| {
+        if requests_retention(resource) {
+            return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        Ok(Vec::new())
+    });
+
     let admin = cluster.admin().await;
-    let election = Election::new(&admin, ElectionType::Preferred);
-    let partitions = [TopicPartition::new("t", 0)];
-    let mut view = election.read_view().await.unwrap();
-    assert_eq!(
-        election
-            .compare_leaders(&view, &partitions, &scheduled())
-            .await,
-        []
-    );
-
-    view.uses_zookeeper = true;
-    let refusal = &election
-        .compare_leaders(&view, &partitions, &scheduled())
-        .await[0];
-    assert!(refusal.detail.contains("has not read whether"), "{refusal}");
-    assert!(!refusal.is_admitted() && refusal.step.is_none());
-    assert_eq!(refusal.missing_records, None);
-
-    let mut unpaced = scheduled();
-    unpaced.pace = false;
-    let admissions = election.compare_leaders(&view, &partitions, &unpaced).await;
-    assert!(!admissions[0].is_admitted());
-
-    // Even a run that verifies nothing names the records.
-    let plain = WaveOptions::default();
-    let warned = &election.compare_leaders(&view, &partitions, &plain).await[0];
-    assert!(warned.warnings[0].contains("deletes 10 records"));
+    let outcome = check(&admin, stop).await;
+    assert_eq!(outcome.assessment.verdict(), Verdict::Unverified);
+    assert!(!check(&admin, strict_stop).await.passed);
+    assert_eq!(lookups(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -329,9 +331,9 @@ async fn error_of_one_partition_hides_no_other_gap() {
         assert_eq!(outcome.assessment.verdict(), Verdict::Unsafe, "{code}");
 
         let is_deleted = code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        let detail = &outcome.successors[0].detail;
-        assert!(detail.contains("partitions (t-0)"), "{detail}");
-        assert_eq!(!detail.contains("not verified"), is_deleted, "{detail}");
+        let successor = &outcome.successors[0];
+        assert_eq!(names(&successor.gaps), ["t-0"]);
+        assert_eq!(successor.is_admitted(), is_deleted, "{successor}");
     }
 }
 
@@ -339,8 +341,13 @@ async fn error_of_one_partition_hides_no_other_gap() {
 async fn log_without_a_size_hides_no_other_gap() {
     let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
     set_logs(&cluster, 2, &["t"]);
+    let size_limit = vec![
+        ("cleanup.policy", "delete", 4),
+        ("retention.bytes", "1000000000", 4),
+    ];
+    set_described(&cluster, move |_, _| Ok(size_limit.clone()));
     let outcome = check(&cluster.admin().await, strict_stop).await;
-    assert!(outcome.successors[0].detail.contains("partitions (t-0)"));
+    assert_eq!(names(&outcome.successors[0].gaps), ["t-0"]);
     assert!(outcome.successors[0].detail.contains("u-0"));
 }
 
@@ -351,75 +358,53 @@ async fn unlimited_retention_needs_no_timestamps() {
         _ => offset(id == 2, timestamp),
     });
     for has_refusal in [false, true] {
-        let refusal = &preview(&cluster, has_refusal).await[0];
-        assert_eq!(refusal.step, Some(AdmissionStep::Logs));
-        assert!(
-            refusal.detail.contains("20 records, of unknown age"),
-            "{refusal}"
+        let detail = Gap::describe(&preview(&cluster, has_refusal).await[0].gaps);
+        assert!(detail.contains("10 records, of unknown age"), "{detail}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_refuses_only_the_replica_that_is_to_lead() {
+    let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
+    for has_refusal in [false, true] {
+        let admission = preview(&cluster, has_refusal).await.remove(0);
+        assert!(admission.is_admitted(), "{admission}");
+        assert_eq!(names(&admission.gaps), ["t-0"]);
+        assert_eq!(
+            admission.needed_overrides().unwrap().brokers,
+            [BrokerId(2)].into()
         );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_lists_all_replicas_but_offers_to_delete_only_its_own_gaps() {
-    let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
-    for has_refusal in [false, true] {
-        let missing = preview(&cluster, has_refusal)
-            .await
-            .remove(0)
-            .missing_records;
-        let missing = missing.unwrap();
-        assert_eq!(missing.replicas.len(), 2);
-
-        let gaps = missing.gaps;
-        let topics: Vec<_> = gaps.iter().map(|gap| gap.partition.0.as_str()).collect();
-        assert_eq!(topics, ["t"]);
-    }
-}
-
-/// An operator copies only the listed replicas, and the next run does not compare such a topic.
-#[tokio::test(start_paused = true)]
-async fn refusal_lists_the_incomplete_replicas_of_compacted_topics() {
-    let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
-    set_described(&cluster, |_, resource| match &*resource.resource_name {
-        "u" => Ok(vec![("cleanup.policy", "compact,delete", 1)]),
-        _ => Ok(Vec::new()),
-    });
-
-    for has_refusal in [false, true] {
-        let refusal = preview(&cluster, has_refusal).await.remove(0);
-        let listed = refusal.missing_records.unwrap().replicas;
-        let expected = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
-        assert_eq!(listed, expected.into(), "recorded: {has_refusal}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn recorded_refusal_warns_about_replicas_that_only_follow() {
+async fn stored_refusal_compares_the_replicas_that_only_follow() {
     let cluster = two_topics(|id, topic, timestamp| offset(id == 2 && topic == "u", timestamp));
+    assert_eq!(preview(&cluster, false).await, []);
+
     let admission = &preview(&cluster, true).await[0];
-    assert!(admission.is_admitted(), "{admission}");
-    assert!(admission.warnings[0].ends_with("incomplete on broker 2: u-0"));
-    assert_eq!(admission.possible_loss, Some(PossibleLoss::Failover));
+    assert!(!admission.has_objection(), "{admission}");
+    assert!(admission.warnings[0].contains("partitions (u-0)"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn recorded_refusal_reads_no_log_of_a_faulty_leader() {
+async fn list_names_the_replica_whose_leader_is_faulty() {
     let lookups = Arc::new(AtomicUsize::new(0));
     let counter = lookups.clone();
-    let cluster = two_topics(move |id, topic, timestamp| {
-        counter.fetch_add(usize::from(timestamp >= 0), Ordering::Relaxed);
-        offset(id == 2 && topic == "u", timestamp)
+    let cluster = two_topics(move |id, _, timestamp| {
+        counter.fetch_add(usize::from(id == 3 && timestamp >= 0), Ordering::Relaxed);
+        offset(id == 2, timestamp)
     });
     set_replicas(&cluster, 1, &[3, 2]);
     cluster.metadata().topics[1].partitions[0].leader_id = 3;
     set_quorum(&cluster, &[3]);
 
-    let refusal = &preview(&cluster, true).await[0];
-    assert!(
-        !refusal.is_admitted() && refusal.detail.contains("faulty"),
-        "{refusal}"
-    );
+    let admin = cluster.admin().await;
+    let view = read_view(&admin, ViewOptions::HEALTH).await.unwrap();
+    let brokers = [BrokerId(2)].into();
+    let list = list_gaps(&admin, &view, &brokers, |_| true).await;
+    assert_eq!(names(&list.gaps), ["t-0"]);
+    assert!(list.unverified[0].reason.contains("u-0"), "{list:?}");
     assert_eq!(lookups.load(Ordering::Relaxed), 0);
 }
 
@@ -450,11 +435,12 @@ async fn replica_that_joins_the_isr_during_a_run_is_screened() {
     options.batch_size = NonZeroUsize::MIN;
 
     let mut election = Election::new(&admin, ElectionType::Preferred);
-    let result = election.run(&partitions, options, drop).await;
-    let Err(LeadershipError::NotAdmitted(refusal)) = result else {
-        panic!("{result:?}");
-    };
-    assert_eq!(refusal.step, Some(AdmissionStep::Logs));
+    election.run(&partitions, options, drop).await.unwrap();
+    assert!(!election.is_complete());
+
+    let outcomes: Vec<_> = election.finish().into_values().collect();
+    let skipped = Outcome::Skipped(Obstacle::Gap(BrokerId(2)));
+    assert_eq!(outcomes, [Outcome::Changed, skipped]);
 }
 
 #[tokio::test(start_paused = true)]

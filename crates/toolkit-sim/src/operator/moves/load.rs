@@ -28,7 +28,7 @@ impl Operator {
         // Leaders may have changed during the sample, and a new topic has no rates.
         let sampled = view.cluster.topics;
         let view = self.read_for_moves(admin).await?;
-        let mut selected = view.cluster.clone();
+        let mut selected = super::with_gaps(admin, &view).await;
         selected.topics.retain(|name, _| sampled.contains_key(name));
 
         let mut options = BalanceOptions::default();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{RollNode, RollPhase, RollPlan, RollState};
+use klamm_client::leadership::plan::{Gap, RollNode, RollPhase, RollPlan, RollState};
 use klamm_client::leadership::{
     RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollFile, RollOptions, RollPart,
     StopCause, WaitReason, Waiver,
@@ -64,6 +64,8 @@ struct History {
     /// The advice of the last run that got past planning.
     advice: Option<RollAdvice>,
     drained: BTreeSet<BrokerId>,
+    /// The broker that this run has told to copy replicas again, and their names.
+    incomplete: Option<(BrokerId, Vec<String>)>,
     run: Run,
 }
 
@@ -100,6 +102,18 @@ impl Drop for AdvisingRoll<'_> {
         history.confirmed.retain(|id| !advice.failed.contains(id));
         history.advice = Some(advice);
         history.drained = self.roll.drained();
+        history.incomplete = match self.roll.stop_cause() {
+            Some(StopCause::Refused(refusal)) if !refusal.compacted.is_empty() => {
+                let names = refusal.compacted.iter().map(ToString::to_string);
+                Some((refusal.broker, names.collect()))
+            }
+            Some(StopCause::IncompleteReplicas) => {
+                let mut brokers = self.roll.gaps().chunk_by(|a, b| a.broker == b.broker);
+                let first = brokers.next();
+                first.map(|gaps| (gaps[0].broker, gaps.iter().map(Gap::name).collect()))
+            }
+            _ => None,
+        };
     }
 }
 
@@ -197,15 +211,10 @@ impl<'a> Deployment<'a> {
     /// Returns the broker that is to copy replicas again, and their names.
     pub(super) fn incomplete_replicas(&self) -> Option<(BrokerId, Vec<String>)> {
         let history = self.history.borrow();
-        if !history.run.is_planned {
-            return None;
-        }
-        let advice = history.advice.as_ref()?;
-        let &RollChoice::Recopy(id) = advice.choices.first()? else {
-            return None;
-        };
-        let plan = RollFile::read(&self.operator.plan_file).ok()?;
-        Some((id, plan.node(id)?.incomplete_replicas().to_vec()))
+        history
+            .incomplete
+            .clone()
+            .filter(|_| history.run.is_planned)
     }
 
     /// Returns the node for whose safe stop the latest run has waited in vain.

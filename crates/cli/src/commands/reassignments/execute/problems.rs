@@ -210,10 +210,16 @@ fn procedures<'a>(differences: &'a [Incompatibility], cluster: &Cluster) -> Vec<
             .partitions()
             .any(|(.., partition)| partition.replicas.contains(&broker))
     };
-    let fault = |found: &'a Incompatibility| match &found.missing_records {
-        Some(missing) => Fault::Logs(missing),
-        None if found.deletes_as_follower() && has_replicas(found.broker) => Fault::Retention,
-        None => Fault::Limits,
+    let fault = |found: &'a Incompatibility| {
+        if !found.compacted.is_empty() {
+            Fault::Compacted(&found.compacted)
+        } else if !found.gaps.is_empty() {
+            Fault::Gaps(&found.gaps)
+        } else if found.deletes_as_follower() && has_replicas(found.broker) {
+            Fault::of_deletion([found.name.as_str()])
+        } else {
+            Fault::Limits
+        }
     };
 
     let mut faults: Vec<_> = differences

@@ -160,7 +160,7 @@ async fn reverted_compaction_needs_a_confirmed_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unwatched_restart_gets_a_log_check() {
+async fn gap_of_an_unwatched_restart_is_found() {
     let original = "log.roll.ms=1";
     let mut c = Campaign::start(0, Change::None, original).await;
     let admin = c.create_topic().await;
@@ -195,7 +195,7 @@ async fn unwatched_restart_gets_a_log_check() {
         .await;
     let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
     assert_eq!((code, led), (Some(1), 0), "{text}");
-    assert!(text.contains("incomplete on broker 1: t-0\n"), "{text}");
+    assert!(text.contains("1 of its partitions (t-0)"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -203,6 +203,7 @@ async fn compacted_broker_copies_from_an_intact_leader() {
     let mut c = Campaign::start(0, Change::None, "").await;
     let admin = c.create_topic().await;
     write_record(&admin, 0).await;
+    let mut last = String::new();
     for (args, properties, status) in [
         (
             "1,2 --expect log.cleanup.policy",
@@ -215,11 +216,10 @@ async fn compacted_broker_copies_from_an_intact_leader() {
         let line = format!("klamm {}", c.roll_line(args));
         let (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
         assert_eq!(code, Some(status), "{text}");
+        last = text;
     }
-    assert_eq!(
-        usable_cluster(&admin).await.leader_counts()[&BrokerId(3)],
-        3
-    );
+    let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(3)];
+    assert_eq!(led, 3, "{last}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

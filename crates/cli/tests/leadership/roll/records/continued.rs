@@ -1,47 +1,71 @@
-//! A roll that has stopped at broker 2 continues. That broker only follows, and has gaps.
+//! Rolls beside the gaps of broker 2, which is the preferred leader of `t-0`.
 
 use super::*;
 
-async fn stopped_by(flags: &str, hook_status: u8) -> Case {
-    let mut case = Case::new("roll 2 --plan @p --restart @hook --settle 0s", false).await;
+const ROLL: &str = "roll --plan @p --restart @hook --settle 0s";
+const UNRESTORED: &str = "1 of its partitions (t-0)";
+
+/// Broker 3 is a complete follower of both partitions.
+async fn with_complete_successor(command: &'static str) -> Case {
+    let case = Case::new(command, true).await;
     case.set_retention(7).await;
-
-    let mut roll = start(&case.f.line(&format!("{} {flags} -y", case.command)));
-    let request = case.f.request_of(&mut roll).await.unwrap();
-    case.f.stop_node(request.node).await;
-    case.f.start_node(request.node).await;
-    request.exit(hook_status);
-
-    let stopped = finish(roll).await;
-    assert_eq!(stopped.code, Some(1), "{stopped}");
+    case.f.reassign(0, &[2, 1, 3]).await;
+    case.f.reassign(1, &[1, 2, 3]).await;
     case
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn narrow_gap_after_observed_restarts_only_warns() {
-    let mut case = stopped_by("--verify false", 0).await;
-    case.lengthen_segments().await;
-    for flags in ["--strict", "--strict --again 2"] {
-        case.keep(flags, 0, "narrow gap").await;
-        assert!(!case.has_refusal());
-    }
+async fn leaders(case: &Case) -> Vec<Option<i32>> {
+    let partitions = case.f.partitions().await.into_iter();
+    partitions.map(|it| it.leader.map(|id| id.0)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wide_gap_after_observed_restarts_stops_even_a_forced_roll() {
-    let mut case = stopped_by("--verify false", 0).await;
-    for flags in ["", FORCE] {
-        let refusal = case.keep(flags, 1, INCOMPLETE).await;
-        assert!(!refusal.stderr.contains(FORCE), "{refusal}");
-    }
+async fn roll_finishes_beside_a_gap_and_restores_its_partition_later() {
+    let mut case = with_complete_successor(ROLL).await;
+    let ended = case.keep("", 1, UNRESTORED).await;
+    assert!(ended.stdout.contains("3 of 3 nodes restarted"), "{ended}");
+    assert!(ended.stderr.contains("kafka-delete-records.sh"), "{ended}");
+
+    let partitions = case.f.partitions().await;
+    assert_ne!(partitions[0].replicas[0], BrokerId(2));
+    assert_eq!(partitions[1].replicas, ids(&[1, 2, 3]));
+    let other = usable_cluster(&case.f.admin).await;
+    assert_eq!(
+        other.partition("other", 0).unwrap().leader,
+        Some(BrokerId(2))
+    );
+
+    case.keep("", 1, UNRESTORED).await;
+    case.recopy().await;
+    case.keep("", 0, "3 of them by an earlier run").await;
+    assert_eq!(leaders(&case).await, [Some(2), Some(1)]);
+    assert_eq!(case.f.partitions().await[0].replicas, ids(&[2, 1, 3]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn narrow_gap_after_an_unobserved_restart_stops_a_plain_roll() {
-    // The next run repeats a failed restart, but not one that only lost its connection.
-    for hook_status in [1, 255] {
-        let mut case = stopped_by("", hook_status).await;
-        case.lengthen_segments().await;
-        case.keep("", 1, INCOMPLETE).await;
+async fn second_half_only_warns_of_a_gap() {
+    let mut case = with_complete_successor("roll --plan @p --settle 0s").await;
+    for id in [2, 1] {
+        case.keep(&format!("--before {id}"), 0, "").await;
+        case.f.stop_node(BrokerId(id)).await;
+        case.f.start_node(BrokerId(id)).await;
+        case.keep(&format!("--after {id}"), 0, UNRESTORED).await;
     }
+
+    case.recopy().await;
+    case.command = "restore @p";
+    case.keep("", 0, "").await;
+    assert_eq!(leaders(&case).await, [Some(2), Some(1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn force_covers_no_gap_of_a_restart_that_an_earlier_run_has_begun() {
+    let mut case = with_complete_successor("roll 2 --plan @p --restart @hook --settle 0s").await;
+    case.keep("--verify false", 1, "").await;
+
+    let ended = case.keep(FORCE, 1, UNRESTORED).await;
+    assert!(ended.stderr.contains(FORCE), "{ended}");
+    case.run(FORCE, 0, "electing broker 2 deletes records")
+        .await;
+    assert_eq!(leaders(&case).await[0], Some(2));
 }

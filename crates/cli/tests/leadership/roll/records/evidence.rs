@@ -6,16 +6,13 @@ use super::*;
 
 const CHECK: &str = "check --stop 1";
 const REASSIGN: &str = "reassignments --execute @file --journal @p";
-const NARROW: &str = "up to 2 days old, that it lacks in t-0";
-const WIDE: &str = "(t-0, t-1): it lacks 2 records, up to 2 days";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Evidence {
     ShorterDefault,
-    WideGap,
-    NarrowGap,
-    /// A narrow gap, after the same command has refused the shorter default.
-    RecordedRefusal,
+    Gap,
+    /// A gap in a topic with the cleanup policy `compact,delete`.
+    CompactedGap,
 }
 
 impl Case {
@@ -48,49 +45,42 @@ impl Case {
 async fn apply_row(evidence: Evidence, command: &'static str) {
     let mut case = Case::new(command, true).await;
     case.plan_reassignment(&[2, 3]);
-    if evidence == Evidence::RecordedRefusal {
-        case.keep("", 1, SHORTER).await;
-    }
     if evidence != Evidence::ShorterDefault {
         case.set_retention(7).await;
     }
-    if let Evidence::NarrowGap | Evidence::RecordedRefusal = evidence {
-        case.lengthen_segments().await;
+    if evidence == Evidence::CompactedGap {
+        let topic = || ConfigResource::topic("t");
+        let f = &case.f;
+        f.set_config(topic(), "min.compaction.lag.ms", "604800000")
+            .await;
+        f.set_config(topic(), "cleanup.policy", "compact,delete")
+            .await;
     }
 
-    let (warning, refusal) = match evidence {
-        Evidence::ShorterDefault => (SHORTER, Some(SHORTER)),
-        Evidence::WideGap | Evidence::RecordedRefusal => {
-            ("broker 2 has deleted records", Some(WIDE))
-        }
-        Evidence::NarrowGap => (NARROW, None),
+    let (text, accepting) = match evidence {
+        Evidence::ShorterDefault => (SHORTER, (EXPECT, "")),
+        Evidence::Gap | Evidence::CompactedGap => (GAP, (FORCE, GAP)),
     };
     if COMMANDS.contains(&command) {
-        case.keep("--dry-run", 0, warning).await;
+        case.keep("--dry-run", 0, text).await;
     }
-    let Some(refusal) = refusal else {
-        return case.lose("--strict", warning).await;
-    };
 
-    let finished = case.keep("", 1, refusal).await;
-    assert!(
-        finished.to_string().contains("# 1. drain broker 2"),
-        "{finished}"
-    );
-    match evidence {
-        Evidence::ShorterDefault => case.lose(EXPECT, "").await,
-        _ => case.lose(FORCE, warning).await,
+    // A balance has a choice, and keeps the complete leaders.
+    if text == GAP && command.starts_with("balance") {
+        case.keep(FORCE, 0, text).await;
+        return;
     }
+
+    let finished = case.keep("", 1, text).await;
+    for step in ["# 1. drain broker 2", "klamm check --gaps 2"] {
+        assert!(finished.to_string().contains(step), "{finished}");
+    }
+    case.lose(accepting.0, accepting.1).await;
 }
 
 async fn apply_to_all_commands(evidence: Evidence) {
-    for command in COMMANDS.into_iter().chain([REASSIGN]) {
+    for command in COMMANDS.into_iter().chain([REASSIGN, CHECK]) {
         Box::pin(apply_row(evidence, command)).await;
-    }
-
-    // A check has no file.
-    if evidence != Evidence::RecordedRefusal {
-        Box::pin(apply_row(evidence, CHECK)).await;
     }
 }
 
@@ -100,26 +90,67 @@ async fn shorter_default_refuses_unless_it_is_expected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wide_gap_refuses_unless_the_broker_is_forced() {
-    apply_to_all_commands(Evidence::WideGap).await;
+async fn gap_refuses_unless_the_broker_is_forced() {
+    apply_to_all_commands(Evidence::Gap).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn narrow_gap_only_warns() {
-    apply_to_all_commands(Evidence::NarrowGap).await;
+async fn gap_in_a_compacted_topic_refuses_too() {
+    apply_to_all_commands(Evidence::CompactedGap).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn narrow_gap_after_a_refusal_refuses_unless_the_broker_is_forced() {
-    apply_to_all_commands(Evidence::RecordedRefusal).await;
+async fn drain_chooses_the_complete_replica() {
+    let mut case = Case::new("drain 1", true).await;
+    case.set_retention(7).await;
+    case.f.reassign(0, &[1, 2, 3]).await;
+
+    // The other partition has no complete follower.
+    case.keep("", 1, "1 partition skipped").await;
+    let partitions = case.f.partitions().await;
+    assert_eq!(partitions[0].replicas, ids(&[3, 1, 2]));
+    assert_eq!(partitions[1].replicas, ids(&[1, 2]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_segments_of_a_bulk_load_are_a_wide_gap() {
+async fn scheduled_election_skips_a_gap_with_a_warning() {
+    let mut case = Case::new("elect --all --skip-unavailable", true).await;
+    case.set_retention(7).await;
+
+    let finished = case.keep("", 0, "2 skipped").await;
+    assert!(finished.stderr.contains(GAP), "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_lists_the_gaps_once_the_broker_is_corrected() {
+    let mut case = Case::new("check --gaps", true).await;
+    case.keep("", 1, "its settings must be corrected first")
+        .await;
+
+    case.set_retention(7).await;
+    let directory = case.f.expand("@broker-2/t-1");
+    case.keep("", 1, &directory).await;
+    case.keep("1 3", 0, "no replica lacks records").await;
+    case.keep("--exclude-topic t", 0, "").await;
+
+    let finished = case.keep("2 --output json", 1, "").await;
+    let report: Value = finished.stdout.parse().unwrap();
+    let second = &report["gaps"][1];
+    assert_eq!(second["directory"], directory, "{finished}");
+    assert_eq!([&second["first_offset"], &second["log_start"]], [0, 1]);
+
+    case.recopy().await;
+    case.keep("", 0, "no replica lacks records").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_by_size_leaves_a_gap() {
     let mut case = Case::new(CHECK, true).await;
     case.set_retention(7).await;
-    case.lengthen_segments().await;
     let topic = ConfigResource::topic("t");
+    case.f
+        .set_config(topic.clone(), "segment.ms", "604800000")
+        .await;
     case.f.set_config(topic, "segment.bytes", "1048576").await;
 
     // Two records fill a segment, and the timestamps show no boundary.
@@ -144,7 +175,7 @@ async fn lost_segments_of_a_bulk_load_are_a_wide_gap() {
     case.f.reassign(0, &[2, 1]).await;
     for command in [CHECK, "elect --all", "drain 1 --plan @p"] {
         case.command = command;
-        case.run("", 1, INCOMPLETE).await;
+        case.run("", 1, GAP).await;
         assert_eq!(case.records().await, RECORDS + 6);
     }
 }
@@ -162,21 +193,25 @@ async fn expected_key_accepts_no_gap_in_a_roll() {
     case.f.stop_node(BrokerId(2)).await;
     case.f.start_node(BrokerId(2)).await;
 
-    let refusal = case.keep("--after 2", 1, WIDE).await;
-    assert!(!refusal.stderr.contains("klamm drain"), "{refusal}");
+    case.keep("--after 2", 0, GAP).await;
+    assert_eq!(case.f.counts().await, [2, 0, 0]);
+
     case.recopy().await;
-    case.keep("--after 2", 0, "").await;
+    case.command = "restore @p";
+    case.keep("", 0, "").await;
     assert_eq!(case.f.counts().await, [1, 1, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reassignment_removes_no_complete_replica_beside_an_incomplete_one() {
+async fn reassignment_does_not_remove_the_last_complete_replica() {
     let mut case = Case::new(REASSIGN, true).await;
     case.set_retention(7).await;
     for (replicas, status, text) in [
         (&[1, 2, 3][..], 0, ""),
-        (&[1, 2], 1, WIDE),
-        (&[1, 3], 0, ""),
+        (&[1, 2], 0, ""),
+        (&[2], 1, GAP),
+        (&[2, 3], 1, GAP),
+        (&[3, 2], 0, ""),
     ] {
         case.plan_reassignment(replicas);
         case.keep("", status, text).await;
@@ -184,30 +219,26 @@ async fn reassignment_removes_no_complete_replica_beside_an_incomplete_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn advice_of_check_keeps_the_records_of_a_narrow_gap() {
+async fn advice_of_check_keeps_the_records() {
     let mut case = Case::new("elect", false).await;
-    case.lengthen_segments().await;
-    let report = case
-        .f
-        .run("check")
-        .await
-        .replace("drain-2.json", &case.f.expand("@p"));
+    let report = case.f.run("check").await;
     let printed: Vec<_> = report
         .lines()
         .filter_map(|line| line.strip_prefix("       klamm "))
         .collect();
-    let follow = async |step: usize, status| {
-        let finished = klamm(printed[step]).await;
+    let follow = async |verb: &str, status| {
+        let line = printed.iter().find(|line| line.starts_with(verb));
+        let finished = klamm(line.expect(&report)).await;
         assert_eq!(finished.code, Some(status), "{report}\n{finished}");
     };
 
-    follow(0, 0).await;
-    follow(1, 0).await;
+    follow("drain 2", 0).await;
     case.set_retention(7).await;
-    follow(2, 0).await;
-    follow(3, 1).await;
+    follow("check --gaps 2", 1).await;
+    follow("restore 2", 1).await;
+    follow("check --stop 2", 0).await;
     case.recopy().await;
-    follow(3, 0).await;
+    follow("restore 2", 0).await;
     assert_eq!(
         (case.f.counts().await, case.records().await),
         ([0, 2, 0], RECORDS)
@@ -215,61 +246,7 @@ async fn advice_of_check_keeps_the_records_of_a_narrow_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn advice_of_check_lists_the_replicas_that_a_broker_only_follows() {
-    // Broker 2 leads only a topic with its own retention.
-    let mut case = Case::new(CHECK, true).await;
-    case.lengthen_segments().await;
-    let other = ConfigResource::topic("other");
-    case.f.set_config(other, "retention.ms", "-1").await;
-
-    let report = case.f.run("check").await;
-    let report = report.replace("drain-2.json", &case.f.expand("@p"));
-    let mut printed = report
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("klamm "));
-    let mut follow = async || {
-        let finished = klamm(printed.next().unwrap()).await;
-        assert_eq!(finished.code, Some(0), "{report}\n{finished}");
-        finished.stderr
-    };
-
-    follow().await;
-    assert!(follow().await.contains(SHORTER));
-    // The record must not silence the warning while the setting still differs.
-    let dry_run = "restore @p --dry-run";
-    case.f.expect(dry_run, 0, SHORTER).await;
-    case.set_retention(7).await;
-    let listing = follow().await;
-    assert!(
-        listing.contains("incomplete on broker 2: t-0 t-1"),
-        "{listing}"
-    );
-    assert!(listing.contains("if 'klamm check --stop 2"));
-
-    case.recopy().await;
-    assert!(!follow().await.contains("incomplete"));
-    assert!(!case.has_refusal());
-    case.keep("", 0, "safe to stop 1").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn advice_without_a_drain_lists_the_followed_replicas() {
-    let mut case = Case::new("check", false).await;
-    let list = "unless the topic sets its own value: other-0 t-0 t-1";
-    case.keep("", 0, list).await;
-    case.keep("--stop 1", 1, list).await;
-
-    // A long list is not cut, but replaced by the command that prints it.
-    case.f.create("wide", &[&[1, 2][..]; 20]).await;
-    let report = case.f.run("check").await;
-    let mut printed = report.lines().map(str::trim);
-    let command = printed.find_map(|line| line.strip_prefix("klamm leaders"));
-    let listing = klamm(&format!("leaders{}", command.expect(&report))).await;
-    assert!(listing.stdout.contains("wide-19"), "{listing}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn json_names_the_loss_of_a_narrow_gap() {
+async fn json_names_the_loss_of_a_forced_gap() {
     for (command, key) in [
         (CHECK, "successors"),
         ("elect --all", "admissions"),
@@ -280,9 +257,8 @@ async fn json_names_the_loss_of_a_narrow_gap() {
         let mut case = Case::new(command, true).await;
         case.plan_reassignment(&[2, 3]);
         case.set_retention(7).await;
-        case.lengthen_segments().await;
 
-        let finished = case.run("--strict --output json", 0, NARROW).await;
+        let finished = case.run(&format!("{FORCE} --output json"), 0, GAP).await;
         let report: Value = finished.stdout.parse().unwrap();
         assert_eq!(report[key][0]["may_lose_records"], true, "{finished}");
     }
@@ -311,22 +287,16 @@ async fn advice_for_two_brokers_with_gaps_ends_without_a_loss() {
     case.f.set_config(third(), key, "604800000").await;
 
     // The correction of one broker also raises a retention, but is no reason to delete records.
-    let condition = "raised a retention for the topic or the whole cluster";
+    let condition = "raised it for the topic or the whole cluster";
     let refusal = case.keep("", 1, condition).await.stderr;
-    assert!(refusal.contains("add --exclude-broker ID"), "{refusal}");
-    let refusal = refusal.replace("drain-2.json", &case.f.expand("@drain"));
-    for (verb, flags, status) in [
-        ("check --stop 2", "", 1),
-        ("drain 2", "", 1),
-        ("drain 2", " --exclude-broker 3", 0),
-        ("check --stop 2", "", 0),
-    ] {
+    // The drain has put the incomplete replica of `u-0` last, so no step elects it.
+    for (verb, status) in [("drain 2", 0), ("check --gaps 2", 1), ("check --stop 2", 0)] {
         let mut printed = refusal
             .lines()
             .filter_map(|line| line.trim().strip_prefix("klamm "));
         let line = printed.find(|line| line.starts_with(verb)).unwrap();
-        let finished = klamm(&format!("{line}{flags}")).await;
-        assert_eq!(finished.code, Some(status), "{line}{flags}\n{finished}");
+        let finished = klamm(line).await;
+        assert_eq!(finished.code, Some(status), "{line}\n{finished}");
     }
     assert_eq!(case.offset_in("u", 1, 0, LogStart).await, Some(0));
 }
@@ -336,13 +306,12 @@ async fn files_of_0_8_still_refuse() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plan/tests/plan/5c676f6c");
     let mut case = Case::new("elect", true).await;
     case.set_retention(7).await;
-    case.lengthen_segments().await;
     case.plan_reassignment(&[2, 3]);
 
     for (name, command, text) in [
-        ("elect-refused.json", "elect --all --plan @p", WIDE),
-        ("reassignment-journal.json", REASSIGN, WIDE),
-        ("roll-refused.json", PLAIN_ROLL, WIDE),
+        ("elect-refused.json", "elect --all --plan @p", GAP),
+        ("reassignment-journal.json", REASSIGN, GAP),
+        ("roll-refused.json", PLAIN_ROLL, GAP),
         (
             "roll-shortened.json",
             "restore @p",
@@ -366,6 +335,12 @@ async fn files_of_0_8_still_refuse() {
 async fn file_of_another_command_is_named() {
     let mut case = Case::new("elect", true).await;
     case.plan_reassignment(&[2, 3]);
+
+    // Each command records a compaction in its file.
+    let broker = ConfigResource::broker(BrokerId(2));
+    case.f
+        .set_config(broker, "log.cleanup.policy", "compact")
+        .await;
     let kinds = [
         ("elect --all --plan @p", "it is the plan of an election"),
         (PLAIN_ROLL, "it is the plan of a roll"),
@@ -373,7 +348,7 @@ async fn file_of_another_command_is_named() {
     ];
     for (writer, name) in kinds {
         case.command = writer;
-        case.keep("", 1, SHORTER).await;
+        case.keep("", 1, "its log.cleanup.policy").await;
         for (reader, _) in kinds.into_iter().filter(|&(reader, _)| reader != writer) {
             case.command = reader;
             let finished = case.keep("", 2, name).await;

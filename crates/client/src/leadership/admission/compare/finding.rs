@@ -3,11 +3,11 @@
 use std::fmt;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Expectation, Unverified};
+use klamm_plan::{Expectation, Gap, Unverified};
 
 use super::is_retention;
-use crate::BrokerId;
-use crate::leadership::admission::{AdmissionStep, MissingRecords, PossibleLoss};
+use crate::leadership::admission::AdmissionStep;
+use crate::{BrokerId, TopicPartition};
 
 /// One result of comparing a broker with the present leaders.
 #[derive(Clone, Debug)]
@@ -26,17 +26,13 @@ pub(crate) enum Finding {
         detail: String,
     },
     /// The broker lacks records of the partitions that it is to lead.
-    Gaps {
+    Gaps { broker: BrokerId, gaps: Vec<Gap> },
+    /// A broker that is compared in full lacks records of partitions that it only follows.
+    FollowerGaps { broker: BrokerId, gaps: Vec<Gap> },
+    /// The broker has a recorded compaction, which may have affected these replicas.
+    Compacted {
         broker: BrokerId,
-        evidence: Evidence,
-        missing: MissingRecords,
-        detail: String,
-    },
-    /// The broker lacks records, but no command refuses it for that.
-    ExcusedGaps {
-        broker: BrokerId,
-        loss: PossibleLoss,
-        detail: String,
+        replicas: Vec<TopicPartition>,
     },
     /// A part of the comparison has no result. Except for the logs, `item` may name a leader.
     Unverified {
@@ -56,23 +52,19 @@ pub(crate) enum Part {
     /// The settings other than the retention.
     RecordLimits,
     Listeners,
-    Logs {
-        /// Whether the cause ends by itself on a healthy broker.
-        is_transient: bool,
-        /// Whether only a command that reads topic configs can compare them.
-        needs_topic_configs: bool,
-    },
+    Logs,
 }
 
 impl Finding {
-    /// Whether this finding refuses `broker`, which is the compared one.
+    /// Whether this finding refuses the compared `broker`, or some of its replicas.
     pub(crate) fn refuses(&self, broker: BrokerId, rules: &Rules) -> bool {
         let evidence = match self {
             Self::Setting { .. } => Evidence::HarmfulSetting,
             Self::Listener { .. } => Evidence::BrokenListener,
-            Self::Gaps { evidence, .. } | Self::Unverified { evidence, .. } => *evidence,
-            Self::ExcusedGaps { .. } => Evidence::ExcusedGap,
-            Self::Inconclusive(_) => return false,
+            Self::Gaps { .. } => Evidence::Gap,
+            Self::Compacted { .. } => Evidence::RecordedCompaction,
+            Self::Unverified { evidence, .. } => *evidence,
+            Self::FollowerGaps { .. } | Self::Inconclusive(_) => return false,
         };
         rules.refuses(evidence, broker)
     }
@@ -90,18 +82,18 @@ impl Finding {
     }
 
     /// Returns the step at which this finding proves a fault, if it does.
-    pub(super) fn step(&self) -> Option<AdmissionStep> {
+    pub(crate) fn step(&self) -> Option<AdmissionStep> {
         match self {
             Self::Setting { .. } => Some(AdmissionStep::Settings),
             Self::Listener { .. } => Some(AdmissionStep::Listeners),
-            Self::Gaps { .. } => Some(AdmissionStep::Logs),
-            Self::ExcusedGaps { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => None,
+            Self::Gaps { .. } | Self::Compacted { .. } => Some(AdmissionStep::Logs),
+            Self::FollowerGaps { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => None,
         }
     }
 
     /// Returns the broker that this finding shows to delete records too early, even as a follower,
     /// and whether it does so by compaction.
-    pub(super) fn deleting_broker(&self) -> Option<(BrokerId, bool)> {
+    pub(crate) fn deleting_broker(&self) -> Option<(BrokerId, bool)> {
         match *self {
             Self::Setting {
                 broker,
@@ -134,25 +126,25 @@ impl Finding {
             }
         )
     }
-
-    pub(super) fn is_transient(&self) -> bool {
-        match self {
-            Self::Unverified {
-                part: Part::Logs { is_transient, .. },
-                ..
-            } => *is_transient,
-            _ => false,
-        }
-    }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Setting { detail, .. }
-            | Self::Listener { detail, .. }
-            | Self::Gaps { detail, .. }
-            | Self::ExcusedGaps { detail, .. } => f.write_str(detail),
+            Self::Setting { detail, .. } | Self::Listener { detail, .. } => f.write_str(detail),
+            Self::Gaps { gaps, .. } => f.write_str(&Gap::describe(gaps)),
+            Self::FollowerGaps { gaps, .. } => write!(
+                f,
+                "{}; it is not to lead them now, but a failover can elect it",
+                Gap::describe(gaps)
+            ),
+            Self::Compacted { broker, replicas } => write!(
+                f,
+                "under another cleanup policy, broker {broker} may have compacted {} of its \
+                 partitions, such as {}; as their leader, it would not serve the removed records",
+                replicas.len(),
+                replicas[0],
+            ),
             Self::Unverified { item, .. } | Self::Inconclusive(item) => {
                 write!(f, "not verified: {item}")
             }

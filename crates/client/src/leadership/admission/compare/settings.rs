@@ -136,7 +136,7 @@ pub(super) async fn compare(
     }
 
     let mut overrides = Overrides::new();
-    if policy.topic_configs(admin, view) != TopicConfigs::Never {
+    if policy.topic_configs(admin, view) == TopicConfigs::Always {
         let topics = differences
             .iter()
             .flat_map(|difference| &difference.topics)

@@ -18,7 +18,7 @@ use crate::leadership::admission::{
     Candidate, Doubt, MAX_GAP, Terms, TrafficWatch, admit, admit_forced,
 };
 use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes};
-use crate::leadership::{Admission, Event, LeadershipError};
+use crate::leadership::{Admission, Deferral, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
 
 /// The time after which the partitions of a broker count as idle, unless one has a recent record.
@@ -100,16 +100,19 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             screen_changes(self.work, policy, retries, &brokers, &unscreened, notify).await?;
         if screening.must_repeat {
             self.terms.screened.clear();
-        } else if screening.refused.is_empty() {
+        } else if screening.objections.is_empty() {
             return Ok(started.elapsed() < MAX_SCREENING_TIME);
         }
 
-        for broker in screening.refused.keys() {
-            self.terms.admitted.remove(broker);
+        // A broker with gaps still receives its other partitions, and only those may have its trial.
+        for (broker, objection) in &screening.objections {
             self.traffic.remove(broker);
+            if !objection.is_admitted() {
+                self.terms.admitted.remove(broker);
+            }
         }
         self.queue.skip(self.work, |work, change| {
-            ruled_out(work, &screening.refused, change)
+            ruled_out(work, &screening.objections, change)
         });
         Ok(false)
     }
@@ -143,7 +146,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         };
 
         // The broker may have restarted, so the second attempt includes its screening.
-        if admission.is_interrupted && self.interrupted.insert(broker) {
+        if admission.deferral == Some(Deferral::Interrupted) && self.interrupted.insert(broker) {
             self.terms.screened.clear();
             return Ok(());
         }

@@ -55,7 +55,7 @@ impl ExecuteOptions {
             is_urgent: false,
         };
         Policy {
-            zookeeper_topic_configs: TopicConfigs::OnSuspicion,
+            zookeeper_topic_configs: TopicConfigs::Always,
             ..Policy::new(rules, wall_clock)
         }
     }

@@ -45,7 +45,7 @@ impl Executor<'_> {
         terms.forced.extend(&options.overrides.brokers);
         self.forced.clone_from(&terms.forced);
         for &broker in &options.recopied {
-            self.refusals.accept_compaction(broker);
+            self.refusals.remove(broker);
         }
 
         self.verify(&self.view.cluster).await?;

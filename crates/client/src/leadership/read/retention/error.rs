@@ -2,8 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::leadership::read::profile::ProfileError;
-use crate::{BrokerId, ClientError, ErrorCode, ItemError, PartitionError};
+use crate::{BrokerId, ClientError, ErrorCode, ItemError};
 
 /// The reason why a comparison has no result. The variants are in ascending order of severity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -13,26 +12,17 @@ pub(crate) enum LogError {
     Denied(String),
     #[error("{0}")]
     Failed(String),
-    /// A query with [`TopicConfigs::Never`](super::TopicConfigs::Never) cannot end a recorded
-    /// refusal.
-    #[error(
-        "its recorded refusal requires the topic configs, which an election does not read in \
-         ZooKeeper mode"
-    )]
-    NeedsTopicConfigs,
 }
 
 /// The error of a request that a comparison sends.
 pub(super) trait Cause: Display {
     /// Whether the same request would fail on a healthy broker too.
-    fn is_denial(&self) -> bool {
-        false
-    }
+    fn is_denial(&self) -> bool;
 }
 
 impl LogError {
-    pub(super) fn new(broker: BrokerId, subject: impl Display, cause: &impl Cause) -> Self {
-        let text = format!("failed to read {subject} on broker {broker}: {cause}");
+    pub(super) fn new(what: impl Display, cause: &impl Cause) -> Self {
+        let text = format!("{what}: {cause}");
         if cause.is_denial() {
             Self::Denied(text)
         } else {
@@ -54,16 +44,8 @@ impl Cause for ClientError {
     }
 }
 
-impl Cause for ProfileError {
-    fn is_denial(&self) -> bool {
-        self.is_denied()
-    }
-}
-
 impl Cause for ItemError {
     fn is_denial(&self) -> bool {
         self.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED
     }
 }
-
-impl Cause for PartitionError {}

@@ -13,7 +13,6 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::error::{Cause, LogError};
 use crate::ReplicaOffsetKind::LogStart;
-use crate::leadership::read::profile::read_settings;
 use crate::leadership::read::view::{describe_log_dirs, evidence_timeout, pinned};
 use crate::leadership::topic_partition;
 use crate::raw::{Call, Effect, Route, Verdict, by_topic};
@@ -25,6 +24,10 @@ use crate::{
 /// The ListOffsets timestamps that stand for the two ends of a log.
 pub(super) const EARLIEST: i64 = -2;
 pub(super) const LATEST: i64 = -1;
+
+/// The timestamp that stands for the record with the largest one (KIP-734), and its first version.
+pub(super) const NEWEST: i64 = -3;
+const NEWEST_VERSION: i16 = 7;
 
 /// The replica id for which a follower serves ListOffsets too.
 const DEBUGGING_REPLICA: i32 = -2;
@@ -130,7 +133,10 @@ impl Logs {
         };
 
         let admin = self.admin()?;
-        let call = Call::new(Route::Any, Effect::Read, admin.deadline(None));
+        let mut call = Call::new(Route::Any, Effect::Read, admin.deadline(None));
+        if lookups.iter().any(|&(_, timestamp)| timestamp == NEWEST) {
+            call = call.needing(NEWEST_VERSION, "finding the newest record");
+        }
         match call
             .make(&admin.client, request, |_, _| Verdict::Take)
             .await
@@ -205,21 +211,15 @@ impl Logs {
         Ok(results)
     }
 
-    pub(super) async fn default_limits(&self) -> Result<LogLimits, LogError> {
-        match read_settings(self.admin()?, self.broker).await {
-            Ok(profile) => Ok(LogLimits::of_broker(&profile)),
-            Err(cause) => Err(self.failure("the retention", &cause)),
-        }
-    }
-
     fn admin(&self) -> Result<&Admin, LogError> {
         self.admin
             .as_ref()
             .ok_or_else(|| LogError::faulty(self.broker))
     }
 
-    pub(super) fn failure(&self, subject: impl Display, cause: &impl Cause) -> LogError {
-        LogError::new(self.broker, subject, cause)
+    fn failure(&self, subject: impl Display, cause: &impl Cause) -> LogError {
+        let what = format_args!("failed to read {subject} on broker {}", self.broker);
+        LogError::new(what, cause)
     }
 
     pub(super) fn topic_failure(&self, topic: &str, error: &ItemError) -> LogError {

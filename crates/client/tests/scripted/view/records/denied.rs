@@ -64,10 +64,11 @@ async fn refusals_name_the_missing_permission() {
     });
 
     let outcome = check(&cluster.admin().await, strict_stop).await;
-    assert!(outcome.successors[0].needs_broker_configs);
+    let missing = Some(Deferral::MissingPermission);
+    assert_eq!(outcome.successors[0].deferral, missing);
 
     let refusal = &preview(&cluster, false).await[0];
-    assert!(refusal.needs_broker_configs);
+    assert_eq!(refusal.deferral, missing);
     let permission = "this user lacks DESCRIBE_CONFIGS on the cluster";
     assert!(refusal.detail.contains(permission), "{refusal}");
 }
@@ -110,11 +111,11 @@ async fn zookeeper_mode_reads_no_further_topic_configs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn later_log_start_does_not_refuse_an_election() {
-    let cluster = healthy(&zookeeper_mode(), 1);
+async fn gap_needs_only_the_topic_configs() {
+    let cluster = healthy(&modern(), 1);
     set_offsets(&cluster, |id, _, timestamp| offset(id == 2, timestamp));
     deny_settings(&cluster, |_| Ok(Vec::new()));
-    assert!(is_admitted(&cluster).await);
+    assert!(!is_admitted(&cluster).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! The replica orders that a plan leaves. Broker 2 has a shorter retention than the others.
 
-use klamm_client::leadership::plan::{Obstacle, Plan};
-use klamm_client::leadership::{Execution, LeadershipError, Outcome};
+use klamm_client::leadership::plan::Plan;
+use klamm_client::leadership::{Execution, LeadershipError};
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -231,4 +231,28 @@ async fn paced_plan_reorders_followers_last() {
 
     result.unwrap();
     assert_eq!(site.reordered(), ["u", "v", "t"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_skips_only_its_partition_and_keeps_its_order() {
+    for pace in [false, true] {
+        let site = Site::new([&[1, 2], &[1, 2], &[2, 3]]);
+        set_described(&site.cluster, |_, _| Ok(Vec::new()));
+        set_offsets(&site.cluster, |id, topic, timestamp| {
+            offset(id == 2 && topic == "t", timestamp)
+        });
+
+        let (result, execution) = site.apply(options(pace, false), drain_first).await;
+        result.unwrap();
+        assert!(!execution.is_complete(|_, _| true));
+        assert_eq!(site.reordered(), ["u"]);
+        assert_eq!(site.leaders(), [1, 2, 2]);
+
+        let mut forcing = options(pace, false);
+        forcing.overrides.brokers.insert(BrokerId(2));
+        let (result, execution) = site.apply(forcing, drain_first).await;
+        result.unwrap();
+        assert!(execution.admissions[0].accepts_loss);
+        assert_eq!(site.leaders(), [2, 2, 2]);
+    }
 }

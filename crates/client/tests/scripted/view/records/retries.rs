@@ -2,6 +2,7 @@
 //! Broker 2 is the preferred leader of `t-0`, and broker 1 leads it.
 
 use klamm_client::leadership::{LeadershipError, PlanFile};
+use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 
 use super::*;
 
@@ -20,7 +21,7 @@ impl Site {
         set_replicas(&cluster, 0, &[2, 1]);
         set_offsets(&cluster, move |id, _, timestamp| match timestamp {
             -1 => Ok(10),
-            // The log has one segment, so only an emptied replica has a wide gap.
+            // A time limit covers no record.
             1.. => Ok(-1),
             _ => start(id),
         });
@@ -47,9 +48,16 @@ impl Site {
         Self::new(move |id| Ok(if id == 2 { start } else { 0 }))
     }
 
-    /// Without a value, a request for the topic's configs gets no response.
+    /// Without a value, ZooKeeper is down.
     fn set_own_retention(&self, millis: Option<&'static str>) {
         for server in &self.cluster.brokers {
+            server.on(
+                move |_, _: AlterPartitionReassignmentsRequest| match millis {
+                    Some(_) => Reply::Answer(Default::default()),
+                    None => Reply::Silence,
+                },
+            );
+
             let count = self.described_topics.clone();
             server.on(move |_, request: DescribeConfigsRequest| {
                 let is_for_topics = request.resources[0].resource_type == TOPIC;
@@ -84,8 +92,8 @@ impl Site {
         self.cluster.metadata().topics[0].partitions[0].leader_id
     }
 
-    /// Runs a strict election, which must describe no topic, and returns its warnings.
-    async fn elect(&self, pace: bool, file: Option<PlanFile>) -> Vec<String> {
+    /// Runs a strict election.
+    async fn elect(&self, pace: bool, file: Option<PlanFile>) {
         let admin = self.cluster.admin().await;
         let mut election = Election::new(&admin, ElectionType::Preferred);
         if let Some(file) = file {
@@ -97,114 +105,63 @@ impl Site {
 
         match election.elect(&WholeCluster, options, drop).await {
             Ok(true) => assert_eq!(self.leader(), 2),
-            Err(LeadershipError::NotAdmitted(_)) => assert_eq!(self.leader(), 1),
+            Ok(false) | Err(LeadershipError::NotAdmitted(_)) => assert_eq!(self.leader(), 1),
             other => panic!("{other:?}"),
         }
-        assert!(!self.has_described_topics());
-
-        let admissions = election.admissions().iter();
-        admissions
-            .flat_map(|admission| admission.warnings.clone())
-            .collect()
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_waits_for_the_leader_to_delete_the_same_records() {
-    for pace in [false, true] {
-        let expiry = Instant::now() + WAIT / 2;
-        let site = Site::new(move |id| {
-            Ok(if id == 2 || Instant::now() > expiry {
-                10
-            } else {
-                0
-            })
-        });
+async fn election_describes_only_a_topic_with_a_later_start() {
+    for (start, retention, leader) in [(0, "-1", 2), (5, "1000", 2), (5, "-1", 1)] {
+        let site = Site::with_follower_start(start);
+        site.set_own_retention(Some(retention));
 
-        let warnings = site.elect(pace, None).await;
-        assert_eq!(site.leader(), 2);
-        assert!(Instant::now() > expiry);
-        assert!(!warnings.concat().contains("records"), "{warnings:?}");
+        site.elect(true, None).await;
+        assert_eq!(site.leader(), leader, "{start} {retention}");
+        assert_eq!(site.has_described_topics(), start > 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_refuses_an_unproven_gap_that_outlasts_the_wait() {
-    for pace in [false, true] {
-        let site = Site::with_follower_start(10);
-        let started = Instant::now();
+async fn election_describes_no_topic_while_zookeeper_is_down() {
+    let site = Site::with_follower_start(5);
+    site.set_own_retention(None);
 
+    for pace in [false, true] {
         site.elect(pace, None).await;
         assert_eq!(site.leader(), 1);
-        assert!((WAIT..WAIT + 20 * SECOND).contains(&started.elapsed()));
+        assert!(!site.has_described_topics());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn narrow_gap_under_assumed_limits_is_not_reported() {
-    let site = Site::with_follower_start(5);
-    assert_eq!(preview(&site.cluster, false).await, []);
-
-    let warnings = site.elect(false, None).await;
-    assert!(!warnings.concat().contains("records"), "{warnings:?}");
-    assert_eq!(site.leader(), 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn refusal_lists_the_narrow_gaps_of_other_topics() {
-    for offers in [zookeeper_mode(), modern()] {
-        let cluster = healthy(&offers, 1);
-        cluster.add_topic("u", [1]);
-        for id in 1..=3 {
-            set_logs(&cluster, id, &["t", "u"]);
-        }
-        set_offsets(&cluster, |id, topic, timestamp| {
-            match (id, topic, timestamp) {
-                (_, _, 1..) => Ok(-1),
-                (2, "u", -2) => Ok(5),
-                _ => offset(id == 2, timestamp),
-            }
-        });
-
-        let refusal = &preview(&cluster, false).await[0];
-        let missing = refusal.missing_records.as_ref().unwrap();
-        let both = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
-        assert!(missing.replicas.iter().eq(&both), "{refusal}");
-        assert_eq!(missing.gaps.len(), 1);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn election_leaves_a_recorded_refusal_to_a_plan() {
-    for (follower_start, may_be_compacted) in [(5, false), (0, true)] {
-        let site = Site::with_follower_start(follower_start);
+async fn election_honours_a_recorded_compaction() {
+    for (may_be_compacted, leader) in [(false, 2), (true, 1)] {
+        let site = Site::with_follower_start(0);
         let admin = site.cluster.admin().await;
         let view = read_view(&admin, Default::default()).await.unwrap();
-        let mut plan = plan::transfer_partitions(&view.cluster, "t", [0], BrokerId(2)).unwrap();
-        let mut refusals = Refusals::default();
-        refusals.insert(BrokerId(2), may_be_compacted);
-        plan.set_refusals(refusals);
+        let plan = plan::transfer_partitions(&view.cluster, "t", [0], BrokerId(2)).unwrap();
 
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("elect.json");
-        std::fs::write(&path, plan.to_json()).unwrap();
+        std::fs::write(&path, with_refusal(&plan, may_be_compacted).to_json()).unwrap();
         site.elect(true, Some(PlanFile::open(path).unwrap())).await;
-        assert_eq!(site.leader(), 1);
-
-        assert_eq!(preview(&site.cluster, true).await, []);
+        assert_eq!(site.leader(), leader);
+        assert!(!site.has_described_topics());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn plan_reads_the_configs_of_a_topic_that_seems_to_have_a_wide_gap() {
+async fn plan_reads_the_configs_of_a_topic_with_a_later_start() {
     let site = Site::with_follower_start(10);
     assert_eq!(preview(&site.cluster, false).await, []);
 
-    for (retention, step) in [(Some("-1"), Some(AdmissionStep::Logs)), (None, None)] {
-        site.set_own_retention(retention);
-        let refusal = &preview(&site.cluster, false).await[0];
-        assert!(!refusal.is_admitted() && refusal.step == step, "{refusal}");
-    }
+    site.set_own_retention(Some("-1"));
+    assert_eq!(names(&preview(&site.cluster, false).await[0].gaps), ["t-0"]);
+
+    site.set_own_retention(None);
+    assert!(!preview(&site.cluster, false).await[0].is_admitted());
 }
 
 #[tokio::test(start_paused = true)]

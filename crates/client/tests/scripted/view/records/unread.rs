@@ -58,12 +58,11 @@ async fn partition_that_a_lookup_omits_fails_a_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn defaults_do_not_stand_in_for_topic_configs_that_have_failed() {
+async fn only_denied_topic_configs_leave_a_later_start_to_a_warning() {
     for (code, passes) in [
         (ErrorCode::TOPIC_AUTHORIZATION_FAILED, true),
         (FAILED, false),
     ] {
-        // Under the defaults, this gap is narrow, and is not even reported.
         let cluster = two_topics(|id, _, timestamp| match (id, timestamp) {
             (_, 1..) => Ok(-1),
             (2, -2) => Ok(5),
@@ -81,15 +80,21 @@ async fn defaults_do_not_stand_in_for_topic_configs_that_have_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_says_if_its_list_may_lack_replicas() {
+async fn list_says_if_it_may_lack_replicas() {
     let cluster = two_topics(|id, topic, timestamp| match (id, topic, timestamp) {
         (2, "u", -2) => Err(FAILED),
         _ => offset(id == 2, timestamp),
     });
 
-    let refusal = &preview(&cluster, false).await[0];
-    let remark = "further replicas may be incomplete: failed to read the log of u-0";
-    assert!(refusal.detail.contains(remark), "{refusal}");
+    let admin = cluster.admin().await;
+    let view = view(&cluster).await;
+    let brokers = [BrokerId(2)].into();
+    let list = list_gaps(&admin, &view, &brokers, |_| true).await;
+    assert_eq!(names(&list.gaps), ["t-0"]);
+    assert!(
+        list.unverified[0].reason.contains("the log of u-0"),
+        "{list:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

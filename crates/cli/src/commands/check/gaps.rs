@@ -1,0 +1,182 @@
+//! `klamm check --gaps`: lists the replicas that lack records, and their directories.
+
+use std::collections::BTreeSet;
+
+use klamm_client::BrokerId;
+use klamm_client::leadership::{GapList, ViewOptions, list_gaps, read_view};
+use klamm_plan::{Gap, View};
+use serde::Serialize;
+
+use super::{CheckArgs, Format};
+use crate::connect::{Target, block_on, broker_target, connect_problem, read_problem};
+use crate::engines::leadership::{deletion, require_matches};
+use crate::ui::errors::{Problem, plan_problem};
+use crate::ui::escape::{json_line, word};
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::Interrupt;
+use crate::ui::output::{Output, show};
+use crate::ui::patterns::{any_matches, none_matches};
+use crate::ui::progress::reading;
+use crate::ui::table::{Align, Look, Style, Table, closing, plural};
+use crate::ui::unverified;
+
+#[derive(Serialize)]
+struct Report<'a> {
+    ok: bool,
+    gaps: Vec<Row<'a>>,
+    unverified: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    broker: i32,
+    topic: &'a str,
+    partition: i32,
+    /// The directory's name alone, if the broker's log directories could not be read.
+    directory: String,
+    first_offset: i64,
+    log_start: i64,
+    age_seconds: Option<u64>,
+    ends_in_seconds: Option<u64>,
+    #[serde(skip)]
+    gap: &'a Gap,
+}
+
+pub(super) fn run(args: &CheckArgs, brokers: &[BrokerId], out: &Output) -> Result<Exit, Problem> {
+    if args.output == Format::Prometheus {
+        let problem = Problem::misuse("--output prometheus cannot be used with --gaps");
+        return Err(problem.next("use --output json"));
+    }
+
+    let target = broker_target(&args.connection, out)?;
+    let (view, list) = block_on(async {
+        let result = Interrupt::new()
+            .race(read(args, brokers, &target, out))
+            .await;
+        result.map_err(|by| Problem::interrupted(by, "the check has not passed"))?
+    })?;
+
+    let report = Report {
+        ok: list.gaps.is_empty() && list.unverified.is_empty(),
+        gaps: list.gaps.iter().map(|gap| Row::new(gap, &view)).collect(),
+        unverified: list.unverified.iter().map(ToString::to_string).collect(),
+    };
+    let text = match args.output {
+        Format::Json => json_line(&report),
+        Format::Plain => report.gaps.iter().map(Row::plain).collect(),
+        Format::Table | Format::Prometheus => report.table(out.look()),
+    };
+    unverified::warn(&list.unverified, out);
+    show(&text, out)?;
+
+    if !list.gaps.is_empty() {
+        out.talk(
+            "next step: copy these replicas again, one broker at a time, as in \
+             docs/guides/refused-broker.md. A raised retention leaves such gaps on healthy brokers \
+             too, until their records expire",
+        );
+        for gaps in list.gaps.chunk_by(|a, b| a.broker == b.broker) {
+            out.commands(&deletion(gaps[0].broker, gaps));
+        }
+    }
+    Ok(if report.ok { Exit::Done } else { Exit::Failed })
+}
+
+async fn read(
+    args: &CheckArgs,
+    named: &[BrokerId],
+    target: &Target,
+    out: &Output,
+) -> Result<(View, GapList), Problem> {
+    let admin = target.client().admin().await;
+    let admin = admin.map_err(|error| connect_problem(&error))?;
+
+    let mut options = ViewOptions::default();
+    options.for_changes = false;
+    let view = reading(&admin, out, read_view(&admin, options)).await;
+    let view = view.map_err(read_problem)?;
+    require_matches(&view, &args.topic)?;
+
+    let mut brokers: BTreeSet<_> = named.iter().copied().collect();
+    view.require_nodes(&brokers).map_err(plan_problem)?;
+    if brokers.is_empty() {
+        brokers = view.cluster.broker_ids();
+    }
+
+    let is_selected =
+        |name: &str| any_matches(&args.topic, name) && none_matches(&args.exclude_topic, name);
+    let list = list_gaps(&admin, &view, &brokers, is_selected).await;
+    Ok((view, list))
+}
+
+impl Report<'_> {
+    fn table(&self, look: Look) -> String {
+        let mut result = match self.gaps.len() {
+            0 if self.ok => return closing("no replica lacks records", Style::Good, look),
+            count => plural(count, "incomplete replica"),
+        };
+        if !self.unverified.is_empty() {
+            result += " found; others are not verified";
+        }
+        let result = closing(&result, Style::Bad, look);
+        if self.gaps.is_empty() {
+            return result;
+        }
+
+        // The directories come last, and the table keeps all its rows, because each must be moved.
+        let mut table = Table::new(&[
+            ("BROKER", Align::Right),
+            ("RECORDS", Align::Right),
+            ("OLDEST", Align::Right),
+            ("EXPIRE IN", Align::Right),
+            ("DIRECTORY", Align::Left),
+        ]);
+        for Row { gap, directory, .. } in &self.gaps {
+            let age = (!gap.age.is_zero()).then_some(gap.age);
+            table.row(vec![
+                gap.broker.to_string().into(),
+                gap.records().to_string().into(),
+                age.map_or("-".to_owned(), Gap::approximate).into(),
+                gap.ends_in
+                    .map_or("never".to_owned(), Gap::approximate)
+                    .into(),
+                directory.as_str().into(),
+            ]);
+        }
+        format!("{}\n{result}", table.render(look))
+    }
+}
+
+impl<'a> Row<'a> {
+    fn new(gap: &'a Gap, view: &View) -> Self {
+        let mut log_dirs = view.brokers[&gap.broker].log_dirs.iter().flatten();
+        let directory = match log_dirs.find(|dir| dir.replicas.contains_key(&gap.partition)) {
+            Some(dir) => format!("{}/{}", dir.path, gap.name()),
+            None => gap.name(),
+        };
+
+        Self {
+            broker: gap.broker.0,
+            topic: &gap.partition.0,
+            partition: gap.partition.1,
+            directory,
+            first_offset: gap.offsets.start,
+            log_start: gap.offsets.end,
+            age_seconds: (!gap.age.is_zero()).then_some(gap.age.as_secs()),
+            ends_in_seconds: gap.ends_in.map(|time| time.as_secs()),
+            gap,
+        }
+    }
+
+    fn plain(&self) -> String {
+        format!(
+            "broker={} topic={} partition={} first_offset={} log_start={} directory={}\n",
+            self.broker,
+            word(self.topic),
+            self.partition,
+            self.first_offset,
+            self.log_start,
+            word(&self.directory),
+        )
+    }
+}

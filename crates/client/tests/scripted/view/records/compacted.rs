@@ -1,0 +1,72 @@
+//! A `compact,delete` topic with a retention of 30 days. Broker 2 starts at offset 5, and the
+//! leader's first segment is empty, so that a lookup that ends there has no result.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::*;
+
+const DAY_MS: i64 = 86_400_000;
+
+/// The leader's records are `(offset, age in days)`. Its empty segment is `emptied_days` old.
+fn site(emptied_days: i64, records: &'static [(i64, i64)]) -> Cluster {
+    let cluster = healthy(&modern(), 1);
+    let limits = vec![
+        ("cleanup.policy", "compact,delete", 4),
+        ("retention.ms", "2592000000", 4),
+    ];
+    set_described(&cluster, move |_, _| Ok(limits.clone()));
+
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let time = move |days: i64| now.as_millis() as i64 - days * DAY_MS;
+    for id in 1..=3 {
+        cluster
+            .broker(id)
+            .on(move |_, request: ListOffsetsRequest| {
+                let mut records = records.iter().map(|&(offset, days)| (offset, time(days)));
+                let found = match request.topics[0].partitions[0].timestamp {
+                    -3 => records.next_back(),
+                    -2 => Some((if id == 2 { 5 } else { 0 }, -1)),
+                    -1 => Some((10, -1)),
+                    wanted if wanted <= time(emptied_days) => None,
+                    wanted => records.find(|&(_, timestamp)| timestamp >= wanted),
+                };
+
+                let (offset, timestamp) = found.unwrap_or((-1, -1));
+                let partition = ListOffsetsPartitionResponse {
+                    offset,
+                    timestamp,
+                    ..Default::default()
+                };
+                let topic = ListOffsetsTopicResponse {
+                    name: "t".into(),
+                    partitions: vec![partition],
+                    ..Default::default()
+                };
+                Reply::Answer(ListOffsetsResponse {
+                    topics: vec![topic],
+                    ..Default::default()
+                })
+            });
+    }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn emptied_segment_hides_no_gap() {
+    let admissions = preview(&site(20, &[(2, 10), (9, 0)]), false).await;
+    assert_eq!(admissions[0].gaps[0].offsets, 2..5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn emptied_or_expired_segments_alone_are_no_gap() {
+    for (emptied_days, records) in [(20, &[(5, 10), (9, 0)][..]), (40, &[(2, 35)]), (20, &[])] {
+        let admissions = preview(&site(emptied_days, records), false).await;
+        assert_eq!(admissions, [], "{records:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_without_any_result_is_not_verified() {
+    let refusal = &preview(&site(5, &[(2, 10)]), false).await[0];
+    assert_eq!(refusal.deferral, Some(Deferral::FailedRead), "{refusal}");
+}
