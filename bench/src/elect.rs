@@ -10,8 +10,8 @@
 //! may skip a partition.
 //!
 //! With 50 ms and the large load, `klamm roll` may have a third of the longest send of
-//! `--no-drain --no-pace`, apart from the starts. On evenly loaded brokers with 50 ms, it may have a fifth of
-//! a script's, and take 200 s.
+//! `--no-drain --no-pace`, apart from the starts. On evenly loaded brokers with 50 ms, it may have a
+//! fifth of a script's, and take 200 s.
 //!
 //! The `drain` and `skewed` scenarios measure both directions, as a drain and its restore. In
 //! `skewed` with 50 ms, their longest send may be a fifth of the unpaced commands'.

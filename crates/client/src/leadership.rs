@@ -75,7 +75,7 @@ pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
 pub use file::reassignment::ReassignmentJournalFile;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
-pub use gaps::{GapList, find_gaps, list_gaps};
+pub use gaps::{GapList, find_deleting_brokers, find_gaps, list_gaps};
 pub use klamm_plan as plan;
 pub use moves::batched::{WaveOptions, Waves};
 pub use moves::election::{Election, ReplicaComparison, Selected, Selection, WholeCluster};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use klamm_client::BrokerId;
-use klamm_client::leadership::{Execution, find_gaps};
+use klamm_client::leadership::{Execution, find_deleting_brokers, find_gaps};
 use klamm_plan::{Cluster, Partition, Plan, drain_selected, drained_brokers};
 
 use crate::connect::Target;
@@ -86,7 +86,7 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
         Session::new(Source::New, location, &args.common, out)?.with_alternative(&alternative);
     session.run(async |admin, view, stored| {
         let brokers = selection.resolve(admin).await?;
-        let avoided = args.exclude_broker.iter().copied().collect();
+        let mut avoided: BTreeSet<_> = args.exclude_broker.iter().copied().collect();
         let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
         if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
             scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
@@ -101,6 +101,18 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
         warn_about_gaps(&gaps, out);
         let mut cluster = view.cluster.clone();
         cluster.mark_incomplete(&gaps);
+
+        // The refusal of a successor would prolong the outage of a leader that does not work.
+        let is_urgent = |topic: &str, partition: &Partition| {
+            is_drained(topic, partition) && view.needs_new_leader(partition)
+        };
+        for broker in find_deleting_brokers(admin, view, is_urgent).await {
+            out.warn(&format!(
+                "the settings of broker {broker} would delete records, so it is only a last resort; \
+                 'klamm check' has the repair"
+            ));
+            avoided.insert(broker);
+        }
 
         let plan = drain_selected(&cluster, brokers, &avoided, stored, is_selected)
             .map_err(plan_problem)?;

@@ -62,7 +62,9 @@ const MAX_NAMED: usize = 50;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
-#[command(mut_group("OverrideArgs", |group| group.requires("execute").conflicts_with_all(["list", "cancel", "generate", "ConfigArgs"])))]
+#[command(mut_group("OverrideArgs", |group| group
+    .requires("execute")
+    .conflicts_with_all(["list", "cancel", "generate", "ConfigArgs"])))]
 #[command(after_long_help = "\
 More examples:
   klamm reassignments --bootstrap-server kafka-1:9092

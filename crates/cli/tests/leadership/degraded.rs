@@ -247,3 +247,21 @@ async fn dry_run_predicts_reassignments_that_the_controller_will_reject() {
     .await;
     f.expect(drain, 1, "first reassign its replicas").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_of_a_dead_broker_passes_over_a_successor_that_would_delete_records() {
+    let mut f = Fixture::with(&[&[1, 2, 3][..]; 4], NO_FENCING).await;
+    let second = klamm_client::ConfigResource::broker(BrokerId(2));
+    f.set_config(second, "log.retention.ms", "3600000").await;
+    f.cluster.kill_broker(BrokerId(1)).await.unwrap();
+
+    f.expect("drain 1", 0, "broker 2 would delete records")
+        .await;
+    assert_eq!(f.leaders_at(3).await, [3; 4]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn incomplete_drain_prints_its_restore() {
+    let f = Fixture::with(&[&[1, 2], &[1]], &[]).await;
+    f.expect("drain 1", 1, "klamm restore 1 --wait 10m").await;
+}

@@ -44,8 +44,10 @@ async fn refusal_prints_the_repair_and_then_the_override() {
 
     let refusal = f.expect_refusal("drain 1 --yes --no-pace").await;
     let (_, advice) = refusal.stderr.split_once("  next step: ").unwrap();
+    let (decision, advice) = advice.split_once('\n').unwrap();
+    assert!(decision.starts_with("decide which of these values is intended"));
+    assert!(decision.contains("correcting broker 2 is not enough"));
     expect![[r#"
-        decide which of these values is intended. If it is that of broker 2, give it to the other brokers, or to the topic. Otherwise, correcting broker 2 is not enough, because it also deletes records as a follower:
             # 1. drain broker 2, because Kafka's rebalancer can elect it
             klamm drain 2 --no-pace --bootstrap-server SERVERS
             # 2. correct the setting on broker 2

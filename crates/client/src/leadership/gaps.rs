@@ -1,4 +1,4 @@
-//! Finds the replicas that lack records, for a planner or for their repair.
+//! Finds the replicas that lack records or would delete them, for a planner or for their repair.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +34,20 @@ pub async fn find_gaps(
     let followers = followers(view, view.brokers.keys(), is_selected);
     let reports = boxed(read_gaps(admin, view, &followers, &policy())).await;
     reports.into_values().flat_map(|found| found.gaps).collect()
+}
+
+/// Returns the followers whose settings would delete records of the selected partitions. Like
+/// [`find_gaps`], this ignores a failed read.
+pub async fn find_deleting_brokers(
+    admin: &Admin,
+    view: &View,
+    is_selected: impl Fn(&str, &Partition) -> bool,
+) -> BTreeSet<BrokerId> {
+    let mut followers = followers(view, view.brokers.keys(), is_selected);
+    followers.retain(|_, names| !names.is_empty());
+
+    let settings = boxed(compare(admin, view, &followers, &policy(), Role::Leader)).await;
+    settings.deleting().into_keys().collect()
 }
 
 /// Lists the incomplete replicas of `brokers` in the selected topics, and everything that may hide

@@ -195,8 +195,8 @@ pub(crate) fn advice(outcome: &Outcome) -> String {
         Outcome::Skipped(Obstacle::StillServing { winner, fenced }) => {
             return format!(
                 "Reconnect broker {fenced} to the controllers, or stop it and run 'klamm recover'. \
-                 To discard the writes that it still acknowledges instead, repeat this command with \
-                 --force-broker {winner}."
+                 To discard the writes that it still acknowledges instead, repeat this command \
+                 with --force-broker {winner}."
             );
         }
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use klamm_client::leadership::Execution;
+use klamm_client::leadership::{Execution, Outcome};
 use klamm_plan::advice::ReassignmentTraces;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, View};
 
@@ -36,18 +36,32 @@ pub(super) fn show_next_commands(execution: &Execution, store: &Store<'_>, out: 
         out.commands(&[check]);
     }
 
-    let Some((path, operand)) = store.path().zip(store.restore_operand()) else {
-        return;
-    };
     if !execution.plan.moves().is_empty() {
-        out.talk("after the maintenance, or to undo the drain:");
-        out.commands(&[command::planned(&format!("restore {operand} --wait 10m"))]);
-    } else if !unrestored_brokers(&execution.plan, &execution.after).is_empty() {
+        show_restore(store, out);
+    } else if let Some(path) = store.path()
+        && !unrestored_brokers(&execution.plan, &execution.after).is_empty()
+    {
         out.warn(&format!(
             "{} records no change, so it cannot undo an earlier drain; keep the plan file of that \
              drain for the restore",
             path.display()
         ));
+    }
+}
+
+/// Prints the restore of an incomplete drain, if it has changed a partition.
+pub(super) fn show_undo(execution: &Execution, store: &Store<'_>, out: &Output) {
+    let is_drain = !execution.plan.is_restore() && !execution.plan.drained().is_empty();
+    if is_drain && execution.outcomes.contains(&Outcome::Changed) {
+        add_fallback_server(&execution.view, &execution.plan.drained());
+        show_restore(store, out);
+    }
+}
+
+fn show_restore(store: &Store<'_>, out: &Output) {
+    if let Some(operand) = store.restore_operand() {
+        out.talk("after the maintenance, or to undo the drain:");
+        out.commands(&[command::planned(&format!("restore {operand} --wait 10m"))]);
     }
 }
 

@@ -27,13 +27,14 @@ pub(crate) fn obstacle_advice(obstacle: Obstacle) -> &'static str {
         }
         Obstacle::LinkStalled { .. } => {
             "run 'klamm check' for the cause and the next step, then repeat this command with \
-             --wait. To accept that acks=all writes stall, add --force-broker with the new leader's \
-             id, which also skips its trial, and accepts any gap, lag or failed read"
+             --wait. To accept that acks=all writes stall, add --force-broker with the new \
+             leader's id, which also skips its trial, and accepts any gap, lag or failed read"
         }
         Obstacle::Lagging(_) => {
             "electing it would lose acks=1 records, so check the broker's disk and network, then \
-             repeat this command with a longer --wait. To accept that loss, add --force-broker with \
-             its id, which also skips its trial, and accepts any gap, stalled link or failed read"
+             repeat this command with a longer --wait. To accept that loss, add --force-broker \
+             with its id, which also skips its trial, and accepts any gap, stalled link or failed \
+             read"
         }
         Obstacle::BadAddress(_) => {
             "check the broker's advertised.listeners and any proxy in front of it, then repeat this \

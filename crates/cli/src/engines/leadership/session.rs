@@ -13,7 +13,7 @@ use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, dr
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::maintenance::{
-    advise_on_lost_plan, ended_elsewhere, show_next_commands, verify_restore,
+    advise_on_lost_plan, ended_elsewhere, show_next_commands, show_undo, verify_restore,
     warn_about_reassignment, warn_about_refills,
 };
 use super::render::Report;
@@ -378,7 +378,11 @@ impl<'a> Session<'a> {
         let repeat = "run 'klamm check', then repeat this command to finish";
         let result = match result {
             Ok(Ok(())) if report.is_complete => self.finish(&execution).map(|()| Exit::Done),
-            Ok(Ok(()) | Err(LeadershipError::NotAdmitted(_))) => Ok(Exit::Failed),
+            Ok(Ok(())) => {
+                show_undo(&execution, &self.store, self.out);
+                Ok(Exit::Failed)
+            }
+            Ok(Err(LeadershipError::NotAdmitted(_))) => Ok(Exit::Failed),
             Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
             Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
         };
