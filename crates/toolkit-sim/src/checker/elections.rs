@@ -79,12 +79,8 @@ impl Checker {
                 change.to
             );
             let brokers = change.from.known().into_iter().chain([change.to]);
-            // A follower's fault can fail a trial, whose leader then counts as not working.
-            let is_take_back = partition.leader_since > self.started_at
-                && cluster.was_harmed_since(self.started_at);
             let finding = Finding::new(detail)
                 .aged(cluster.now - works_since(cluster, partition))
-                .explained(is_take_back)
                 .witnessed_by(Evidence::Liveness, brokers);
             self.judge(cluster, Check::Durability, vec![finding]);
         }

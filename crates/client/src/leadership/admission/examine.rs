@@ -157,11 +157,13 @@ impl<C: Command> Examination<'_, C> {
     ) -> Result<Option<TrialResult>, C::Error> {
         let view = self.command.view();
         let leader = self.search.broker.clone();
-        let Some(trial) = Trial::new(self.admin, view, leader, name, traffic, self.limits) else {
+        let Some(mut trial) = Trial::new(self.admin, view, leader, name, traffic, self.limits)
+        else {
             let deleted = "the topic of its trial was deleted".to_owned();
             return Ok(Some(TrialResult::Undecided(deleted)));
         };
 
+        trial.exclude_incomplete_followers(self.admin, view).await;
         self.trials.push(trial);
         let trial = self.trials.last().expect("it has just been added");
         if trial.needs_election() && !self.command.elect(trial).await? {

@@ -8,14 +8,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_net::seconds;
+use klamm_plan::policy::Rules;
 use klamm_plan::{BrokerStatus, Obstacle, Partition, View};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::Policy;
 use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
+use super::logs::read_gaps;
 use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
 use super::untested::{NoTrial, Untested};
 use super::{AdmissionStep, Traffic};
 use crate::leadership::Pacing;
+use crate::leadership::boxed;
+use crate::leadership::session::with_own_pool;
+use crate::leadership::simulation::wall_clock;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The longest time for which a follower with the default backoff may fetch nothing.
@@ -276,6 +282,28 @@ impl Trial {
             return None;
         }
         self.leader.sample(&self.name, &self.followers).await
+    }
+
+    /// Keeps a take-back from electing a follower that has a gap. That must be known before the
+    /// election, because the previous leader may be unavailable when it matters.
+    pub(super) async fn exclude_incomplete_followers(&mut self, admin: &Admin, view: &View) {
+        let followers = self
+            .eligible
+            .iter()
+            .filter(|&&id| self.before.leader != Some(id));
+        let incoming = followers.map(|&id| (id, vec![self.name.clone()])).collect();
+        let policy = Policy::new(Rules::default(), wall_clock);
+
+        // Responses are ordered, so an abandoned lookup must not share the trial's connections.
+        let separate = Admin {
+            client: with_own_pool(&admin.client),
+        };
+        let reports = boxed(read_gaps(&separate, view, &incoming, &policy));
+        for (id, report) in timeout(READ_TIMEOUT, reports).await.unwrap_or_default() {
+            if !report.gaps.is_empty() {
+                self.eligible.remove(&id);
+            }
+        }
     }
 
     /// Returns the followers that can take over now. The previous leader comes first, because it is
