@@ -227,6 +227,9 @@ async fn elect_reports_partial_results_if_the_controller_returns_request_timed_o
         cluster.flag(),
         config.display()
     );
+    let shown = klamm(&line).await.shown(cluster.port());
+    let (before, rest) = shown.split_once("gave up after ").expect(&shown);
+    let (_, after) = rest.split_once(" and").expect(&shown);
     expect![[r#"
         topic=a partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=2
         topic=a partition=1 result=failed error_code=7 error_name=REQUEST_TIMED_OUT leader_before=2 leader_after=2
@@ -237,7 +240,7 @@ async fn elect_reports_partial_results_if_the_controller_returns_request_timed_o
         paced elections: 0 of 3
         warning: not verified: that broker 1 serves requests: several brokers advertise its address, 127.0.0.1:PORT
         warning: not verified: that broker 2 serves requests: several brokers advertise its address, 127.0.0.1:PORT
-        warning: not verified: that the brokers keep up with the metadata log: 127.0.0.1:PORT: the server closed the connection while DescribeQuorum (55) version 2 was in flight; check the server's log; gave up after 0 ms and 1 try, the retry limit
+        warning: not verified: that the brokers keep up with the metadata log: 127.0.0.1:PORT: the server closed the connection while DescribeQuorum (55) version 2 was in flight; check the server's log; gave up after TIME and 1 try, the retry limit
         warning: not verified: the retention and the record limits of broker 1: klamm cannot connect to it
         note: broker 1 was not tested as a leader: klamm cannot connect to it
         REQUEST_TIMED_OUT (7): 2 partitions
@@ -250,7 +253,7 @@ async fn elect_reports_partial_results_if_the_controller_returns_request_timed_o
         error: the election results are incomplete
           cause: 127.0.0.1:PORT: ElectLeaders (43) failed with REQUEST_TIMED_OUT (7); increase the timeout, or check the controllers' logs
         --- exit 1
-    "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
+    "#]].assert_eq(&format!("{before}gave up after TIME and{after}"));
 }
 
 #[tokio::test]

@@ -30,6 +30,7 @@ mod error;
 mod files;
 mod http;
 mod jaas;
+#[cfg(any(test, feature = "testing", feature = "tls"))]
 mod jks;
 mod librdkafka;
 mod options;

@@ -262,6 +262,7 @@ async fn drain_of_a_dead_broker_passes_over_a_successor_that_would_delete_record
 
 #[tokio::test(flavor = "multi_thread")]
 async fn incomplete_drain_prints_its_restore() {
-    let f = Fixture::with(&[&[1, 2], &[1]], &[]).await;
+    let f = Fixture::with(&[&[1, 2]], &[]).await;
+    f.create("solo", &[&[1]]).await;
     f.expect("drain 1", 1, "klamm restore 1 --wait 10m").await;
 }

@@ -16,7 +16,7 @@ impl Gap {
 
         let ends: Option<Vec<_>> = gaps.iter().map(|gap| gap.ends_in).collect();
         let end = match ends.and_then(|ends| ends.into_iter().max()) {
-            Some(time) => format!("they expire in about {}", Self::approximate(time)),
+            Some(time) => format!("the last of them expire within {}", Self::approximate(time)),
             None => "not all of them expire by time".to_owned(),
         };
         format!(

@@ -121,7 +121,7 @@ fn description_says_when_the_gap_ends() {
     let mut found = gap(limits(""), &[20 * DAY, 10 * DAY], 1).unwrap();
     found.ends_in = limits("").time_to_expiry(NOW - 10 * DAY, NOW);
     assert_eq!(found.ends_in, Some(Duration::from_secs(20 * 86_400)));
-    assert!(Gap::describe(&[found]).ends_with("they expire in about 20 days"));
+    assert!(Gap::describe(&[found]).ends_with("the last of them expire within 20 days"));
 }
 
 #[test]

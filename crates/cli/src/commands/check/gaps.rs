@@ -128,7 +128,7 @@ impl Report<'_> {
             ("BROKER", Align::Right),
             ("RECORDS", Align::Right),
             ("OLDEST", Align::Right),
-            ("EXPIRE IN", Align::Right),
+            ("ENDS IN", Align::Right),
             ("DIRECTORY", Align::Left),
         ]);
         for Row { gap, directory, .. } in &self.gaps {

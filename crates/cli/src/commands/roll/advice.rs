@@ -277,7 +277,11 @@ fn procedures<'r>(roll: &'r Roll<'_>) -> Vec<Procedure<'r>> {
 
     for procedure in &mut procedures {
         procedure.last_step = "continue the roll";
-        if roll.drained().contains(&procedure.broker) {
+
+        // A broker with gaps has its complete partitions back, although its drain is not over.
+        let has_returned = matches!(roll.stop_cause(), Some(StopCause::IncompleteReplicas))
+            && cluster.prefers(procedure.broker);
+        if roll.drained().contains(&procedure.broker) && !has_returned {
             procedure.drain = Drain::NotNeeded;
         }
     }

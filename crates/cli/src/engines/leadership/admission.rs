@@ -39,6 +39,13 @@ pub(crate) struct AdmissionRow {
 
 impl From<&Admission> for AdmissionRow {
     fn from(admission: &Admission) -> Self {
+        let compacted = admission.compacted.iter().map(ToString::to_string);
+        let incomplete: BTreeSet<_> = admission
+            .gaps
+            .iter()
+            .map(Gap::name)
+            .chain(compacted)
+            .collect();
         Self {
             broker: admission.broker.0,
             result: admission.result.name(),
@@ -47,7 +54,7 @@ impl From<&Admission> for AdmissionRow {
             step: admission.step.map(AdmissionStep::name),
             warnings: admission.warnings.clone(),
             may_lose_records: admission.accepts_loss && admission.is_admitted(),
-            incomplete_replicas: admission.gaps.iter().map(Gap::name).collect(),
+            incomplete_replicas: incomplete.into_iter().collect(),
         }
     }
 }

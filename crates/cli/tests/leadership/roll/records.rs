@@ -41,7 +41,12 @@ struct Case {
 
 impl Case {
     async fn new(command: &'static str, is_proven: bool) -> Self {
+        Self::with_brokers(3, command, is_proven).await
+    }
+
+    async fn with_brokers(count: u16, command: &'static str, is_proven: bool) -> Self {
         let builder = EmbeddedCluster::builder()
+            .brokers(count)
             .skip_fsync()
             .property("min.insync.replicas", "1")
             .property("replica.fetch.backoff.ms", "50")

@@ -6,6 +6,7 @@
 //!   records;
 //! - it is offline, so that a new replica may have the best surviving log;
 //! - the cancellation would elect a faulty broker, or leave only faulty brokers in the ISR;
+//! - it would replace a new leader with a replica that has a gap;
 //! - it needs a new replica to reach its min ISR. If that cannot be read, this is not verified;
 //! - the user may not describe the topic, so that its ISR is unknown.
 //!
@@ -15,10 +16,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{PartitionId, Unverified, View};
+use klamm_plan::{Partition, PartitionId, Unverified, View};
 
 use super::prepare::read_min_isrs;
-use crate::leadership::{LeadershipError, Poller, observe, topic_partition};
+use crate::leadership::{LeadershipError, Poller, find_gaps, observe, topic_partition};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicSelection,
@@ -69,6 +70,7 @@ impl Cancellation {
             view.unverified.push(Unverified::new(None, subject, error));
         }
 
+        let mut incomplete = incomplete_successors(admin, view, partitions).await;
         let mut results = BTreeMap::new();
         let mut originals = BTreeMap::new();
         for (id, running) in &view.reassignments {
@@ -76,7 +78,8 @@ impl Cancellation {
                 continue;
             }
 
-            let result = match running.cancellation_hazard(view, id) {
+            let hazard = running.cancellation_hazard(view, id);
+            let result = match hazard.or_else(|| incomplete.remove(id)) {
                 Some(hazard) => CancelResult::Skipped(hazard),
                 None => CancelResult::Pending,
             };
@@ -204,6 +207,43 @@ impl CancelResult {
         };
         Some(format!("the reassignment was not cancelled: {cause}"))
     }
+}
+
+/// Finds those of `partitions` whose cancellation would elect a replica that has a gap. Kafka
+/// replaces a leader that is being added with the first original replica that is in sync.
+async fn incomplete_successors(
+    admin: &Admin,
+    view: &View,
+    partitions: &BTreeSet<PartitionId>,
+) -> BTreeMap<PartitionId, String> {
+    let successor = |id: &PartitionId| {
+        let partition = view.cluster.partition(&id.0, id.1)?;
+        let adding = &view.reassignments.get(id)?.adding;
+        let is_replaced = partition
+            .leader
+            .is_some_and(|leader| adding.contains(&leader));
+        let may_succeed =
+            |broker: &_| !adding.contains(broker) && partition.reported_isr.contains(broker);
+        let first = partition.replicas.iter().copied().find(may_succeed)?;
+        is_replaced.then(|| (id.clone(), first))
+    };
+    let successors: BTreeMap<_, _> = partitions.iter().filter_map(successor).collect();
+
+    let is_selected = |topic: &str, partition: &Partition| {
+        successors.contains_key(&(topic.into(), partition.index))
+    };
+    let mut hazards = BTreeMap::new();
+    for gap in find_gaps(admin, view, is_selected).await {
+        if successors[&gap.partition] == gap.broker {
+            let hazard = format!(
+                "broker {} would become the leader, and delete the records that it lacks; run \
+                 'klamm check --gaps'",
+                gap.broker
+            );
+            hazards.insert(gap.partition, hazard);
+        }
+    }
+    hazards
 }
 
 /// Whether one of a partition's new replicas is in sync.
