@@ -25,7 +25,7 @@ async fn await_first_wave(stderr: &mut Lines<BufReader<ChildStderr>>) {
         "checking broker 1 before it receives leadership",
         "wave 1 of 3: 1 partition, 0 failed",
     ] {
-        let line = stderr.next_line().await.unwrap();
+        let line = stderr.next_line().await.expect("stderr is readable");
         assert_eq!(line.as_deref(), Some(expected));
     }
 }

@@ -44,7 +44,7 @@ async fn refusal_prints_the_repair_and_then_the_override() {
 
     let refusal = f.expect_refusal("drain 1 --yes --no-pace").await;
     let (_, advice) = refusal.stderr.split_once("  next step: ").unwrap();
-    let (decision, advice) = advice.split_once('\n').unwrap();
+    let (decision, advice) = advice.split_once("\n    ").unwrap();
     assert!(decision.starts_with("decide which of these values is intended"));
     assert!(decision.contains("correcting broker 2 is not enough"));
     expect![[r#"
@@ -61,7 +61,7 @@ async fn refusal_prints_the_repair_and_then_the_override() {
             # alternative: repeat this command with --expect log.retention.ms
             #    to accept that the differing settings delete or reject records
             # see docs/guides/refused-broker.md
-    "#]].assert_eq(&f.anonymize(advice).await);
+    "#]].assert_eq(&f.anonymize(&advice.replace("\n    ", "\n")).await);
 
     f.expect_refusal("drain 1 --force-broker 2").await;
     f.run(&format!("drain 1 {}", printed_override(&refusal)))

@@ -362,12 +362,15 @@ async fn file_of_another_command_is_named() {
 async fn cancellation_elects_no_incomplete_replica() {
     let mut case = Case::with_brokers(4, "reassignments --cancel --all", true).await;
     case.set_retention(7).await;
-    case.f.stop_node(BrokerId(4)).await;
-    case.f.reassign(0, &[3, 4, 2]).await;
+    case.f.kill(4).await;
+    let change = [(TopicPartition::new("t", 0), Some(ids(&[3, 4, 2])))].into();
+    let admin = &case.f.admin;
+    let started = admin.alter_partition_reassignments(&change, Default::default());
+    started.await.unwrap();
     case.f
         .wait(|it| it.partition("t", 0).unwrap().isr.len() == 3)
         .await;
-    case.f.stop_node(BrokerId(1)).await;
+    case.f.kill(1).await;
 
     case.run("", 1, "broker 2 would become the leader").await;
     assert_eq!(case.f.partitions().await[0].leader, Some(BrokerId(3)));
