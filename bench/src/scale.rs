@@ -78,7 +78,7 @@ enum Scenario {
     Remove,
     /// `reassignments --generate --replication-factor 4` on the same clusters
     Factor,
-    /// `reassignments --execute` for the followers of one broker, at 3,000 and 30,000 partitions
+    /// `reassignments --execute` for the followers of one broker, on the clusters of `generate`
     Execute,
     /// `check --ready` with `check` as its peer, at 30 brokers, with 10,000 and 100,000 partitions
     Ready,
@@ -195,9 +195,7 @@ impl Scenario {
             Self::Million => (200, 1_000_000),
             // These elections run one at a time, with a pause after each.
             Self::ElectShort => (30, 30_000),
-            Self::Generate => (31, 100_000),
-            // Each round of copies takes about two seconds.
-            Self::Execute => (31, 30_000),
+            Self::Generate | Self::Execute => (31, 100_000),
             Self::Rebalance => (33, 100_000),
             Self::GenerateWide | Self::RebalanceWide => (200, 100_000),
             Self::Remove | Self::Factor => (30, 100_000),

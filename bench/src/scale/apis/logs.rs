@@ -34,7 +34,8 @@ const FINAL_EPOCH: i32 = -1;
 const REPLICA_BYTES: i64 = 100 << 20;
 const LATE_REPLICA_BYTES: i64 = 90 << 20;
 const DISK_BYTES: i64 = 10 << 40;
-const FREE_BYTES: i64 = 8 << 40;
+/// The space for the logs, including what they already take.
+const LOG_SPACE_BYTES: i64 = 8 << 40;
 
 impl Handler for ListOffsetsRequest {
     fn handle(self, cluster: &SharedCluster, broker: i32) -> crate::Result<ListOffsetsResponse> {
@@ -161,12 +162,15 @@ impl Handler for DescribeLogDirsRequest {
                 ..Default::default()
             }
         });
+
+        let factors = hosted.iter().map(|&(topic, _)| cluster.size_factor(topic));
+        let stored = factors.sum::<i64>() * REPLICA_BYTES;
         Ok(DescribeLogDirsResponse {
             results: vec![DescribeLogDirsResult {
                 log_dir: "/var/lib/kafka".into(),
                 topics: topics.collect(),
                 total_bytes: DISK_BYTES,
-                usable_bytes: FREE_BYTES,
+                usable_bytes: LOG_SPACE_BYTES - stored,
                 ..Default::default()
             }],
             ..Default::default()
