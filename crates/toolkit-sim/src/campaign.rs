@@ -126,14 +126,6 @@ pub fn run(seed: u64) -> Report {
     Job::Seed(seed).run()
 }
 
-/// Runs a range of seeds to its end, as a [`Campaign`] without cases.
-pub fn run_all(seeds: Range<u64>, mut observe: impl FnMut(&Report)) -> Report {
-    run_in_parallel(seeds.map(Job::Seed).collect(), |report| {
-        observe(report);
-        ControlFlow::Continue(())
-    })
-}
-
 fn run_in_parallel(jobs: Vec<Job>, mut observe: impl FnMut(&Report) -> ControlFlow<()>) -> Report {
     let (jobs, (sender, reports)) = (Mutex::new(VecDeque::from(jobs)), mpsc::channel());
     let next_job = || jobs.lock().ok()?.pop_front();

@@ -62,7 +62,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// A failed check.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("check {check:?} failed at {at:?}: {detail}")]
-pub struct Violation {
+pub(crate) struct Violation {
     pub(crate) check: Check,
     pub(crate) at: Duration,
     pub(crate) detail: String,

@@ -16,12 +16,13 @@ impl Report {
     /// failed over twice as often as usual.
     pub fn unusual_failures(&self) -> Vec<String> {
         let mut unusual: Vec<_> = self
-            .failed_runs()
+            .violations
+            .iter()
             .filter(|(_, violation)| violation.is_record_loss())
             .map(|(replay, _)| format!("{replay} has failed a check against record loss"))
             .collect();
 
-        let failed = self.failed_runs().count() as u64;
+        let failed = self.violations.len() as u64;
         let limit = 2 * self.runs / RUNS_PER_FAILURE + SLACK;
         if failed > limit {
             unusual.push(format!("{failed} runs failed, and the limit is {limit}"));
@@ -43,7 +44,7 @@ mod tests {
             at: Duration::ZERO,
             detail: String::new(),
         };
-        let violations = (0..failed).map(|seed| (seed, violation.clone()));
+        let violations = (0..failed).map(|seed| (format!("--seed {seed}"), violation.clone()));
 
         let mut report = Report::default();
         report.violations.extend(violations);
@@ -61,14 +62,10 @@ mod tests {
     }
 
     #[test]
-    fn one_seed_or_case_that_loses_records_is_unusual() {
+    fn one_run_that_loses_records_is_unusual() {
         for check in [Check::Durability, Check::Recovery] {
-            let mut report = report(20_000, 1, check);
+            let report = report(20_000, 1, check);
             assert!(report.unusual_failures()[0].starts_with("--seed 0 "));
-
-            let violation = report.violations.remove(&0).unwrap();
-            report.failed_cases.insert("drain".into(), violation);
-            assert!(report.unusual_failures()[0].starts_with("--case drain "));
         }
     }
 }

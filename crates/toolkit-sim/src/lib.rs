@@ -37,8 +37,7 @@ use std::ops::Range;
 
 use fastrand::Rng;
 
-pub use crate::campaign::{Campaign, Cases, run, run_all};
-pub use crate::checker::Violation;
+pub use crate::campaign::{Campaign, Cases, run};
 use crate::cluster::Cluster;
 use crate::operator::Operator;
 pub use crate::report::Report;
@@ -80,8 +79,11 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     world.check(|checker, cluster| {
         let mut report = std::mem::take(&mut cluster.report);
         (report.runs, report.elapsed) = (1, cluster.now);
-        let violation = checker.take_violation();
-        report.violations.extend(violation.map(|it| (seed, it)));
+        if let Some(violation) = checker.take_violation() {
+            report
+                .violations
+                .insert(format!("--seed {seed}"), violation);
+        }
         report.steps = std::mem::take(&mut world.steps().taken);
         if is_listing {
             let steps = report.steps.iter().enumerate();

@@ -15,10 +15,9 @@ use crate::steps::Step;
 /// The result of one run, or the sum of several.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The first failed check of each seed that has one. A loss of records takes precedence.
-    pub violations: BTreeMap<u64, Violation>,
-    /// The same for the cases of the sweep, by name.
-    pub(crate) failed_cases: BTreeMap<String, Violation>,
+    /// The first failed check of each run that has one, by the arguments that replay the run. A loss
+    /// of records takes precedence.
+    pub(crate) violations: BTreeMap<String, Violation>,
     /// The scenario and the events of a single run.
     pub trace: Vec<String>,
     /// The steps of a single run.
@@ -109,26 +108,14 @@ impl Report {
 
     /// Whether every run has passed its checks.
     pub fn has_passed(&self) -> bool {
-        self.failures().next().is_none()
+        self.violations.is_empty()
     }
 
     /// Describes each failed run, beginning with the arguments that replay it.
     pub fn failures(&self) -> impl Iterator<Item = String> {
-        self.failed_runs()
+        self.violations
+            .iter()
             .map(|(replay, violation)| format!("{replay}: {violation}"))
-    }
-
-    /// Returns the arguments that replay each failed run, with its violation.
-    pub(crate) fn failed_runs(&self) -> impl Iterator<Item = (String, &Violation)> {
-        let seeds = self
-            .violations
-            .iter()
-            .map(|(seed, violation)| (format!("--seed {seed}"), violation));
-        let cases = self
-            .failed_cases
-            .iter()
-            .map(|(name, violation)| (format!("--case {name}"), violation));
-        seeds.chain(cases)
     }
 
     pub(crate) fn record_request(
@@ -161,7 +148,6 @@ impl Report {
     /// Adds the counts and violations of other runs.
     pub fn add(&mut self, other: Self) {
         self.violations.extend(other.violations);
-        self.failed_cases.extend(other.failed_cases);
         self.runs += other.runs;
         self.elapsed += other.elapsed;
         self.requests += other.requests;

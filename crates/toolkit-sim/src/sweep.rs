@@ -74,7 +74,7 @@ impl Case {
     pub(crate) fn run(&self) -> Report {
         let mut report = simulate(0, |_| self.scenario.clone());
         let violations = std::mem::take(&mut report.violations).into_values();
-        report.failed_cases = violations.map(|it| (self.name.clone(), it)).collect();
+        report.violations = violations.map(|it| (self.replay(), it)).collect();
         report
     }
 

@@ -23,7 +23,7 @@ use crate::checker::Check;
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
 use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi, Mistake, Restart, Scenario};
-use crate::{DEFAULT_SEEDS, Report, run, run_all, simulate};
+use crate::{Campaign, Cases, DEFAULT_SEEDS, Report, run, simulate};
 
 impl Scenario {
     /// Asserts that all checks pass, and that no command has to be repeated.
@@ -97,7 +97,11 @@ fn regression_seeds_pass() {
 
 #[test]
 fn seeds_pass_and_cover_every_fault() {
-    let mut report = run_all(DEFAULT_SEEDS, |_| {});
+    let campaign = Campaign {
+        seeds: DEFAULT_SEEDS,
+        cases: Cases::None,
+    };
+    let mut report = campaign.run(|_| std::ops::ControlFlow::Continue(()));
     // No default seed closes a controller's port.
     report.add(run(451));
     assert!(

@@ -106,7 +106,7 @@ impl Checker {
     /// A paced command has ended. It must have left no written partition with a leader that
     /// failed its trial, or should have.
     pub(crate) fn check_taken_back(&mut self, cluster: &mut Cluster) {
-        if !self.election_rules.takes_back {
+        if !self.election_rules.admits_leaders {
             return;
         }
         self.check_contained_since(cluster, self.running_since.unwrap_or_default(), false);
@@ -253,7 +253,7 @@ impl Checker {
                 .witnessed_by(Evidence::Followers, it.state.leader().known())
                 .witnessed_by(Evidence::Liveness, it.state.leader().known())
                 .within(self.limit_for(cluster, it))
-                .explained(match self.election_rules.takes_back {
+                .explained(match self.election_rules.admits_leaders {
                     _ if was_warned && has_failed_over_to_defect(cluster, it) => true,
                     true => has_untested_fault(cluster, it, began_at),
                     false => has_other_fault(cluster, began_at),

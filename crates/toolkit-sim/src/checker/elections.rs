@@ -13,23 +13,18 @@ use crate::fault::Fault;
 use crate::scenario::Access;
 use crate::traffic::Traffic;
 
-/// The promises of the running command. A plain `elect` makes none, like Apache Kafka's tool.
+/// The promises of the running command.
 #[derive(Clone, Default)]
 pub(crate) struct ElectionRules {
-    /// Whether the command reads a view, so that it must not elect a dead or frozen broker.
-    pub(crate) reads_view: bool,
-    /// Whether it must not elect a broker that lags, refuses connections or has a wrong address.
-    pub(crate) is_careful: bool,
+    /// Whether the command must compare and test a new leader, and take a failed trial back. Only
+    /// a recovery and an election with `--force-broker` do not.
+    pub(crate) admits_leaders: bool,
     /// Whether it must not elect a broker that it cannot reach.
     pub(crate) is_strict: bool,
     /// The brokers that it may drain. If all their followers lag, one of those takes over.
     pub(crate) drained: BTreeSet<BrokerId>,
     /// How long it must wait after a broker's IP address has changed.
     pub(crate) address_wait: Duration,
-    /// Whether it must test a new leader with one partition.
-    pub(crate) is_paced: bool,
-    /// Whether it must take the partition of a failed trial back.
-    pub(crate) takes_back: bool,
     /// Whether all its moves must avoid the brokers that another command has drained. Those of a
     /// drain always must.
     pub(crate) keeps_drains: bool,
@@ -42,7 +37,7 @@ impl Checker {
         change: &LeaderChange,
         sent_at: Duration,
     ) {
-        if self.election_rules.is_paced {
+        if self.election_rules.admits_leaders {
             self.elected.insert(change.place, cluster.now);
             self.note_election(cluster, change);
         }
@@ -61,7 +56,7 @@ impl Checker {
             findings.extend(self.failing_trial(cluster, partition, change.to, sent_at));
             self.judge(cluster, Check::Election, findings);
             self.check_complete(cluster, change);
-        } else if self.election_rules.is_paced
+        } else if self.election_rules.admits_leaders
             && let Some(finding) = stalled_successor(cluster, change)
         {
             self.judge(cluster, Check::Election, vec![finding]);
@@ -73,7 +68,7 @@ impl Checker {
     /// out of the command's reach does.
     fn check_complete(&mut self, cluster: &mut Cluster, change: &LeaderChange) {
         let partition = &cluster.partitions[&change.place];
-        if self.election_rules.is_careful && partition.has_gap_on(change.to) {
+        if self.election_rules.admits_leaders && partition.has_gap_on(change.to) {
             let detail = format!(
                 "electing broker {} deletes records of {partition}",
                 change.to
@@ -95,7 +90,8 @@ impl Checker {
         sent_at: Duration,
     ) -> Option<Finding> {
         let node = &cluster.nodes[id];
-        let since = failing_trial_since(cluster, node).filter(|_| self.election_rules.is_paced)?;
+        let since =
+            failing_trial_since(cluster, node).filter(|_| self.election_rules.admits_leaders)?;
         let led = cluster
             .partitions
             .values()
@@ -144,14 +140,14 @@ impl ElectionRules {
         let works_since = works_since(cluster, partition);
         let age = |since: Duration| sent_at.saturating_sub(since.max(works_since));
         let mut findings = Vec::new();
-        if self.reads_view && !node.is_serving() {
+        if self.admits_leaders && !node.is_serving() {
             findings.push(
                 finding("does not run")
                     .aged(age(node.served_at))
                     .witnessed_by(Evidence::Liveness, [id]),
             );
         }
-        if self.is_careful
+        if self.admits_leaders
             && let Some(since) = self.lagging_since(cluster, partition, id)
         {
             // An open connection keeps returning the offsets of the broker to which it once led.
@@ -166,7 +162,8 @@ impl ElectionRules {
             );
         }
         // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.
-        let is_visible = self.is_careful && access != Access::Tunnel && !node.has(Fault::ClientCut);
+        let is_visible =
+            self.admits_leaders && access != Access::Tunnel && !node.has(Fault::ClientCut);
         let was_firewalled = cluster
             .faults_since(sent_at)
             .any(|it| it.node == id && it.fault == Fault::ClientCut);
@@ -190,7 +187,7 @@ impl ElectionRules {
                 );
             }
         }
-        if self.is_paced
+        if self.admits_leaders
             && let Some(defect) = node.memory.defect
             && cluster.defective_broker() == Some(id)
             && defect.shows_in_comparison()

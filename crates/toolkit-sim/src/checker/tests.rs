@@ -81,7 +81,7 @@ fn harmful_election_fails() {
             &mut cluster_at(30, 2, &[(fault, 1, 10, 99)]),
             |checker, cluster| {
                 let change = rebalance(&cluster.controller.view(), 1).leader_changes[0];
-                checker.election_rules.is_careful = true;
+                checker.election_rules.admits_leaders = true;
                 checker.check_election(cluster, &change, cluster.now);
             },
         );
@@ -196,7 +196,7 @@ fn tested_fault_does_not_excuse_its_outage() {
         (&[cut, (Fault::Lag, 2, 10, 99)], None),
     ] {
         let result = failed(&mut cluster_at(30, 2, faults), |checker, cluster| {
-            checker.election_rules.takes_back = true;
+            checker.election_rules.admits_leaders = true;
             let mut election = rebalance(&cluster.controller.view(), 1);
             election.leader_changes[0].why = Reason::PreferredRequested;
             cluster.commit(election);

@@ -84,10 +84,7 @@ impl Operator {
 
     pub(super) fn set_election_rules(&self, drained: BTreeSet<BrokerId>) {
         self.world.checker().election_rules = ElectionRules {
-            reads_view: true,
-            is_careful: true,
-            is_paced: true,
-            takes_back: true,
+            admits_leaders: true,
             is_strict: self.scenario.strict,
             drained,
             ..Default::default()

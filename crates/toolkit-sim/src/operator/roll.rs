@@ -59,8 +59,7 @@ impl Operator {
             options.expect = [expectation].into_iter().collect();
         }
         self.world.checker().election_rules = ElectionRules {
-            reads_view: true,
-            is_careful: true,
+            admits_leaders: true,
             is_strict: self.scenario.strict,
             drained: if spec.drain {
                 options.nodes.clone()
@@ -72,8 +71,6 @@ impl Operator {
             } else {
                 spec.settle
             },
-            is_paced: true,
-            takes_back: true,
             keeps_drains: false,
         };
         Deployment::new(self, spec, options)
