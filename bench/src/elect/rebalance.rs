@@ -60,6 +60,24 @@ enum Scenario {
     SkewedKeys,
 }
 
+impl Scenario {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Untidy => "untidy",
+            Self::SkewedKeys => "skewed keys",
+        }
+    }
+
+    /// How many times as many bytes Kafka's tool must copy. With skewed keys, only the large
+    /// replicas can relieve the full broker.
+    fn min_copy_ratio(self) -> f64 {
+        match self {
+            Self::Untidy => 2.5,
+            Self::SkewedKeys => 2.0,
+        }
+    }
+}
+
 type PartitionId = (String, i32);
 
 /// The replicas of each partition, with the size of the smallest one.
@@ -93,10 +111,7 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
 }
 
 fn rebalance(scenario: Scenario, options: &Options, report: &mut Report) -> Result<()> {
-    let label = match scenario {
-        Scenario::Untidy => "untidy",
-        Scenario::SkewedKeys => "skewed keys",
-    };
+    let label = scenario.label();
     let testbed = Testbed::start(scenario, options.rack_size)?;
     let before = testbed.layout()?;
     let file = testbed.generate_with_klamm()?;
@@ -105,7 +120,7 @@ fn rebalance(scenario: Scenario, options: &Options, report: &mut Report) -> Resu
     for _ in 0..options.samples.get() {
         planned.push((false, before.after(&testbed.generate_with_apache_tool()?)?));
     }
-    report_files(label, &before, &planned, options.rack_size * RACKS, report);
+    report_files(scenario, &before, &planned, options.rack_size * RACKS, report);
     let estimate = testbed.estimate(&file)?;
 
     let mut clients = Clients::start(&testbed.nodes, LOAD, true)?;
@@ -143,12 +158,13 @@ fn rebalance(scenario: Scenario, options: &Options, report: &mut Report) -> Resu
 
 /// Each of the `planned` layouts comes with whether klamm has planned it.
 fn report_files(
-    label: &str,
+    scenario: Scenario,
     before: &Layout,
     planned: &[(bool, Layout)],
     brokers: u32,
     report: &mut Report,
 ) {
+    let label = scenario.label();
     let name = format!("{label}, {brokers} brokers, {} partitions", before.0.len());
     let mut add = |figure, unit, target, notes, value: &dyn Fn(&Layout) -> f64| {
         let mut samples = Samples::default();
@@ -165,7 +181,7 @@ fn report_files(
     add(
         "bytes copied",
         Unit::Megabytes,
-        Target::ratio(2.5),
+        Target::ratio(scenario.min_copy_ratio()),
         format!("of {}", Unit::Megabytes.format(stored)),
         &|layout| layout.copied_since(before) as f64 / 1e6,
     );
