@@ -287,6 +287,9 @@ impl<C: Command> Examination<'_, C> {
             AdmissionResult::Failed => DrainReason::FailedTrial,
             _ => DrainReason::Maintenance,
         };
+        // If the file cannot be written, each take-back reports that.
+        let _ = self.record_second_trial(reason);
+
         let mut take_backs = Vec::new();
         for trial in &self.trials {
             // Without evidence against it, a broker keeps a partition that it led before the trial.
@@ -320,6 +323,20 @@ impl<C: Command> Examination<'_, C> {
             return Ok(None);
         }
         Ok(Some(admission))
+    }
+
+    /// Lets the next run find the second partition, if this one is killed between the take-backs.
+    fn record_second_trial(&mut self, reason: DrainReason) -> Result<(), LeadershipError> {
+        let [_, Trial { name, .. }] = &self.trials[..] else {
+            return Ok(());
+        };
+
+        let cluster = self.command.view().cluster.clone();
+        if let Some(mut record) = self.command.drains() {
+            let is_second = |topic: &str, index| topic == &*name.topic && index == name.partition.0;
+            record.begin(&cluster, &[self.candidate.broker].into(), reason, is_second)?;
+        }
+        Ok(())
     }
 
     fn recorded_drains(&mut self) -> Option<Plan> {
