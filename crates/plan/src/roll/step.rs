@@ -129,6 +129,7 @@ impl RollPlan {
 /// A faulty broker keeps the others from stopping, even if the roll has stopped at one of them. So
 /// can one that is out of sync, for which an interrupted run records no failure. Among equals, a node
 /// that cannot stop may be waiting for the repair of one that can, or of a stalled link's leader.
+/// An unverified node then comes first, because the roll may not know what its restart has changed.
 fn most_urgent_repeat(pending: &[&RollNode], view: &View) -> Option<BrokerId> {
     let repeated = pending.iter().filter(|node| node.is_touched());
     let most_urgent = repeated.min_by_key(|node| {
@@ -147,6 +148,7 @@ fn most_urgent_repeat(pending: &[&RollNode], view: &View) -> Option<BrokerId> {
             is_out_of_sync,
             can_stop,
             leads_stalled_link,
+            !node.was_verified(),
         ))
     })?;
 

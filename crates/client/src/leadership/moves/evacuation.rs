@@ -36,6 +36,8 @@ pub(crate) struct Evacuation {
     pub(crate) is_urgent: bool,
     /// The brokers that have not caught up as followers, although no view shows a fault.
     pub(crate) lagging: BTreeSet<BrokerId>,
+    /// The brokers that may have the same fault, because their checks are unfinished.
+    pub(crate) unverified: BTreeSet<BrokerId>,
     pub(crate) clock: fn() -> SystemTime,
 }
 
@@ -60,7 +62,7 @@ impl Evacuation {
         // A broker that has failed earlier, or has been refused, is no better as the leader.
         let mut failed = record.plan().map(Plan::failed_leaders).unwrap_or_default();
         failed.extend(view.brokers.keys().filter(|&&id| record.has_refusal(id)));
-        let cluster = &with_fit_successors(admin, &view, &brokers, &failed, self.clock).await;
+        let cluster = &with_fit_successors(admin, &view, self, &failed).await;
 
         // Only the replacement of a leader that does not work justifies the loss of records.
         let would_delete = |topic: &str, partition: &Partition| {
@@ -152,16 +154,16 @@ impl Evacuation {
     }
 }
 
-/// Returns the cluster for which the drain of `brokers` is planned. Where a partition has a better
-/// successor, its ISR lacks the followers that have `failed`, and those whose settings would delete
-/// records. The replicas with gaps are marked.
+/// Returns the cluster for which the `evacuation` is planned. Where a partition has a better
+/// successor, its ISR lacks the followers that have `failed`, those whose settings would delete
+/// records, and the unverified ones. The replicas with gaps are marked.
 async fn with_fit_successors(
     admin: &Admin,
     view: &View,
-    brokers: &BTreeSet<BrokerId>,
+    evacuation: &Evacuation,
     failed: &BTreeSet<BrokerId>,
-    clock: fn() -> SystemTime,
 ) -> Cluster {
+    let Evacuation { brokers, clock, .. } = evacuation;
     let led: Vec<_> = view
         .cluster
         .partitions()
@@ -175,7 +177,7 @@ async fn with_fit_successors(
             elections.push((name, follower));
         }
     }
-    let (deleting, gaps) = find_deleting(admin, view, &incoming(view, elections), clock).await;
+    let (deleting, gaps) = find_deleting(admin, view, &incoming(view, elections), *clock).await;
 
     let mut cluster = view.cluster.clone();
     cluster.mark_incomplete(&gaps);
@@ -183,8 +185,15 @@ async fn with_fit_successors(
         let copy = cluster.partition_mut(topic, partition.index);
         let isr = &mut copy.expect("the copy has the same partitions").isr;
 
-        // The failed brokers are ruled out first, so they are the last resort.
-        for unfit in [failed, &deleting] {
+        // The failed brokers are ruled out first, so they are the last resort. A mere doubt must
+        // not favour an incomplete replica.
+        let incomplete: BTreeSet<_> = gaps
+            .iter()
+            .filter(|gap| gap.partition == (topic.clone(), partition.index))
+            .map(|gap| gap.broker)
+            .collect();
+        let doubtful = &evacuation.unverified | &incomplete;
+        for unfit in [failed, &deleting, &doubtful] {
             let has_fit_successor = isr
                 .iter()
                 .any(|id| !brokers.contains(id) && !unfit.contains(id));

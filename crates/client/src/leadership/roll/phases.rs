@@ -102,8 +102,10 @@ fn next_action(plan: &RollPlan, down: &Nodes, part: RollPart) -> Option<Action> 
     }
 
     // 3. The caller's verification may test the whole cluster, and would then fail while a node
-    // still has a bad change.
-    let is_verification_deferred = to_restart.iter().any(|node| node.awaits_repair());
+    // still has a bad change. An unverified node may be the cause of another node's failure.
+    let may_be_bad =
+        |node: &&RollNode| node.awaits_repair() || node.is_repeat_pending() && !node.was_verified();
+    let is_verification_deferred = to_restart.iter().any(may_be_bad);
     if !is_verification_deferred && let Some(nodes) = nodes_in(plan, &[Leading]) {
         return Some(Action::Verify(nodes));
     }

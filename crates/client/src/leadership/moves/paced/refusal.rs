@@ -53,23 +53,21 @@ pub(super) async fn drain_refused(work: &mut impl PacedWork, terms: &Terms, brok
     };
 
     let listed = record.listed();
-    let listed_topics: BTreeSet<_> = listed.iter().map(|(topic, _)| topic.as_str()).collect();
     let is_selected = |topic: &str, partition: &Partition| {
         if result == AdmissionResult::Failed || partition.leader != Some(broker) {
             return true;
         }
 
         // This run completes an interrupted drain, and the broker may have been repaired since. It
-        // loses only the leaderships that the file lists already, and that of a trial's second
-        // partition, which has the same topic.
-        let may_be_second_trial = partition.is_led_by_preferred() && listed_topics.contains(topic);
-        listed.contains(&(topic.into(), partition.index)) || may_be_second_trial
+        // loses only the leaderships that the file lists already.
+        listed.contains(&(topic.into(), partition.index))
     };
     let evacuation = Evacuation {
         brokers: [broker].into(),
         reason,
         is_urgent: true,
         lagging: BTreeSet::new(),
+        unverified: BTreeSet::new(),
         clock: policy.clock,
     };
     let drained = evacuation.run(&admin, record, &latest, is_selected).await;
