@@ -8,21 +8,25 @@ use crate::report::{Limit, Milestone, Report};
 
 /// How often the default run uses each excuse. It never uses the others.
 const USUAL_COUNTS: &[(Milestone, u64)] = &[
-    (Milestone::TooRecent(Check::Stop), 9),
-    (Milestone::TooRecent(Check::Election), 16),
-    (Milestone::TooRecent(Check::Success), 5),
-    (Milestone::Unverified(Check::Commit), 2),
-    (Milestone::Unverified(Check::BadChange), 9),
+    (Milestone::TooRecent(Check::Stop), 6),
+    (Milestone::TooRecent(Check::Election), 13),
+    (Milestone::TooRecent(Check::Success), 4),
+    (Milestone::TooRecent(Check::Reorder), 2),
+    (Milestone::Unverified(Check::Election), 1),
+    (Milestone::Unverified(Check::Commit), 5),
+    (Milestone::Unverified(Check::BadChange), 10),
     (Milestone::Unverified(Check::Outage), 2),
-    (Milestone::Unverified(Check::Reorder), 2),
-    (Milestone::OtherFault(Check::Durability), 6),
+    (Milestone::Unverified(Check::Reorder), 1),
+    (Milestone::OtherFault(Check::Durability), 5),
     (Milestone::OtherFault(Check::Election), 2),
-    (Milestone::OtherFault(Check::Success), 72),
-    (Milestone::OtherFault(Check::BadChange), 32),
-    (Milestone::OtherFault(Check::Outage), 153),
-    (Milestone::OtherFault(Check::Relocation), 590),
-    (Milestone::Limit(Limit::ProvenLeader), 1),
-    (Milestone::Limit(Limit::LostJournal), 184),
+    (Milestone::OtherFault(Check::Success), 66),
+    (Milestone::OtherFault(Check::BadChange), 33),
+    (Milestone::OtherFault(Check::Outage), 119),
+    (Milestone::OtherFault(Check::Relocation), 8),
+    (Milestone::OtherFault(Check::Preparation), 1),
+    (Milestone::Limit(Limit::KilledTrial), 1),
+    (Milestone::Limit(Limit::ResumedFollower), 1),
+    (Milestone::Limit(Limit::LostJournal), 78),
 ];
 
 /// A harmless change moves the steps of the sweep, and so the cases in its sample.

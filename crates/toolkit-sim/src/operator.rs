@@ -21,8 +21,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::leadership::Admission;
-use klamm_client::leadership::plan::Unverified;
+use klamm_client::leadership::plan::{Expectation, Expectations, Unverified};
+use klamm_client::leadership::{Admission, AdmissionStep};
 use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -31,7 +31,7 @@ use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::network::bootstrap_servers;
 use crate::report::Milestone;
-use crate::scenario::{Command, Reaction, Restart, Scenario};
+use crate::scenario::{Command, NEW_SETTING, Reaction, Restart, Scenario};
 use crate::steps::StepKind;
 use crate::world::World;
 
@@ -58,6 +58,8 @@ pub(crate) struct Operator {
     drained: RefCell<BTreeSet<BrokerId>>,
     /// Those of them that have failed a trial.
     failed: RefCell<BTreeSet<BrokerId>>,
+    /// The `--expect` flags that the operator has taken from refusals.
+    expected: RefCell<Expectations>,
 }
 
 impl Operator {
@@ -72,6 +74,7 @@ impl Operator {
             reaction: scenario.reaction.into(),
             drained: RefCell::default(),
             failed: RefCell::default(),
+            expected: RefCell::default(),
             world,
             scenario,
             plan_file,
@@ -212,6 +215,7 @@ impl Operator {
                 "$"
             };
             self.trace(format_args!("{prompt} klamm {name}"));
+            let expected = self.expected.borrow().clone();
             let interrupted = self.schedule_interruption();
             self.world.check(Checker::begin_process);
             let exit = tokio::select! {
@@ -229,6 +233,11 @@ impl Operator {
                 match &exit {
                     Ok(()) => self.trace("klamm succeeds"),
                     Err(error) => self.trace(format_args!("klamm fails: {error}")),
+                }
+                if exit.is_err() && *self.expected.borrow() != expected {
+                    self.trace("the operator adds the printed --expect");
+                    self.world.check(Checker::end_command);
+                    continue;
                 }
                 return exit;
             }
@@ -335,6 +344,18 @@ impl Operator {
             self.world
                 .check(|checker, cluster| checker.check_idle_admission(cluster, admission));
             self.reach(Milestone::Admission(admission.result.name()));
+        }
+    }
+
+    /// Accepts the lower limit of a broker that an unfinished roll has not restarted.
+    fn expect_lower_limits(&self, admissions: &[Admission]) {
+        let has_lower_limit = |admission: &Admission| {
+            admission.step == Some(AdmissionStep::Settings)
+                && self.world.cluster().has_lower_limit(admission.broker)
+        };
+        if admissions.iter().any(has_lower_limit) {
+            let key = Expectation::Key(NEW_SETTING.0.into());
+            self.expected.replace([key].into_iter().collect());
         }
     }
 

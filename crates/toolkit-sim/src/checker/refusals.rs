@@ -115,6 +115,8 @@ impl Checker {
             // No offset shows that a compacted log has been copied again.
             AdmissionResult::Deferred => {
                 cluster.was_disturbed_since(since)
+                    || admission.step == Some(AdmissionStep::Settings)
+                        && cluster.has_lower_limit(id)
                     || cluster.spec.defect == Some((id, BadChange::Compacts))
             }
             // The operator forces a broker whose compacted logs it has copied again.

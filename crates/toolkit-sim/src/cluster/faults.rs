@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 use super::{Cluster, Disconnect};
 use crate::fault::{BadChange, Boundary, Fault, ScheduledFault, TriggeredFault};
 use crate::report::Milestone;
-use crate::scenario::{Access, TopicSpec};
+use crate::scenario::{Access, Change, TopicSpec};
 use crate::traffic::Traffic;
 
 /// How long the direct effects of a fault can outlast it: a session timeout and a start.
@@ -99,6 +99,14 @@ impl Cluster {
 
     pub(crate) fn has_overlapped_since(&self, time: Duration) -> bool {
         self.overlap.as_ref().is_some_and(|it| it.end > time)
+    }
+
+    /// Whether a roll has raised a limit on another broker, but not yet on broker `id`.
+    pub(crate) fn has_lower_limit(&self, id: BrokerId) -> bool {
+        let mut brokers = self.nodes.iter().filter(|node| node.is_broker);
+        self.spec.change == Change::Setting
+            && !self.nodes[id].memory.has_change
+            && brokers.any(|node| node.memory.has_change)
     }
 
     /// Returns the broker that still has the scenario's defect.

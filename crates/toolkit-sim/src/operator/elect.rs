@@ -92,6 +92,7 @@ impl Operator {
         options.pace = self.scenario.pace;
         options.strict = self.scenario.strict;
         options.batch_size = self.scenario.batch_size;
+        options.overrides.keys = self.expected.borrow().clone();
         options
     }
 
@@ -104,6 +105,7 @@ impl Operator {
         self.drained.replace(election.drained());
         self.note_unverified(&election.unverified());
         self.note_admissions(election.admissions());
+        self.expect_lower_limits(election.admissions());
         self.world.check(Checker::check_taken_back);
         self.check_drain_reasons(&election);
         if !result? {

@@ -218,11 +218,13 @@ impl Operator {
         let mut options = ExecuteOptions::default();
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
         (options.wait, options.batch_size) = (wait, self.scenario.batch_size);
+        options.overrides.keys = self.expected.borrow().clone();
         let result = executor.run(options, drop).await;
         let execution = executor.finish();
         file.save(&execution.plan)?;
         self.note_unverified(&execution.view.unverified);
         self.note_admissions(&execution.admissions);
+        self.expect_lower_limits(&execution.admissions);
         for admission in &execution.admissions {
             self.world
                 .check(|checker, cluster| checker.check_compared_first(cluster, admission));

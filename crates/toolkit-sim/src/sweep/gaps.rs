@@ -4,7 +4,7 @@ use klamm_protocol::BrokerId;
 
 use super::bases::{Base, base, roll};
 use super::disruptions::Family;
-use crate::scenario::{Command, ElectSpec, Scenario};
+use crate::scenario::{Command, ElectSpec, Placement, Scenario};
 
 const CORRECTED: BrokerId = BrokerId(2);
 
@@ -29,6 +29,9 @@ pub(super) fn gap_bases() -> Vec<Base> {
             "balance",
             Scenario::new(Command::BalanceAndRestore, &[1], &[3, 3]),
         ),
+        ("reassign", replacement(1)),
+        // Broker 2 is to lead the second partition.
+        ("reassign-refused", replacement(2)),
         ("roll", roll(&[1, 2], |_| {})),
         ("roll-undrained", roll(&[1, 2], |spec| spec.drain = false)),
     ];
@@ -53,4 +56,13 @@ pub(super) fn gap_bases() -> Vec<Base> {
         }
     }
     bases
+}
+
+/// Replaces broker 1 with a new broker. A kill is followed by a cancellation too.
+fn replacement(partitions: i32) -> Scenario {
+    let command = Command::Reassign(Placement::Replace(BrokerId(1)));
+    let mut scenario = Scenario::new(command, &[4], &[3]);
+    scenario.cluster.add_empty_broker();
+    scenario.cluster.topics[0].partitions = partitions;
+    scenario
 }
