@@ -311,6 +311,11 @@ impl Finding {
         }
     }
 
+    fn or_explained(self, has_other_cause: bool) -> Self {
+        let has_other_cause = has_other_cause || self.has_other_cause;
+        self.explained(has_other_cause)
+    }
+
     fn within(self, limit: Option<Limit>) -> Self {
         Self { limit, ..self }
     }

@@ -163,7 +163,10 @@ impl Checker {
                     Some(Reason::PreferredRequested) => cluster.was_harmed_since(cluster.now),
                     _ => cluster.was_harmed_since(self.started_at),
                 };
+            // A tunnel rules out the comparison, so the policy only warns.
+            let is_tunneled = cluster.spec.access == Access::Tunnel;
             Finding::new(format!("the leader of {it} has deleted retained records"))
+                .witnessed_by(Evidence::Liveness, is_tunneled.then_some(it.state.leader()))
                 .explained(may_have_failed_over)
         }));
         if !findings.is_empty() {

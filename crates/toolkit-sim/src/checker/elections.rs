@@ -54,7 +54,17 @@ impl Checker {
                 .election_rules
                 .obstacles(cluster, partition, change.to, sent_at);
             findings.extend(self.failing_trial(cluster, partition, change.to, sent_at));
-            self.judge(cluster, Check::Election, findings);
+
+            // A wave's checks precede its reorder, which a controller failover can hold up.
+            let new_leader = &cluster.nodes[change.to];
+            let was_held_up = !new_leader.is_serving()
+                && partition
+                    .reorders
+                    .iter()
+                    .any(|it| it.at >= new_leader.served_at)
+                && cluster.quorum.has_failed_over_since(new_leader.served_at);
+            let findings = findings.into_iter().map(|it| it.or_explained(was_held_up));
+            self.judge(cluster, Check::Election, findings.collect());
             self.check_complete(cluster, change);
         } else if self.election_rules.admits_leaders
             && let Some(finding) = stalled_successor(cluster, change)
@@ -114,7 +124,9 @@ impl Checker {
             .aged(sent_at.saturating_sub(since.max(works_since(cluster, partition))))
             .within(self.limit_of(node).filter(|_| is_undiagnosed))
             .witnessed_by(Evidence::Followers, [id])
-            .witnessed_by(Evidence::Liveness, [id]);
+            .witnessed_by(Evidence::Liveness, [id])
+            // A tunnel hides the followers, and the killed run has tested nothing.
+            .explained(was_killed && cluster.spec.access == Access::Tunnel);
         Some(finding)
     }
 }
@@ -158,7 +170,9 @@ impl ElectionRules {
                 finding("lags")
                     .aged(age(since))
                     .witnessed_by(Evidence::Identity, is_misdirected.then_some(id))
-                    .witnessed_by(Evidence::Offsets, [id, leader]),
+                    .witnessed_by(Evidence::Offsets, [id, leader])
+                    // A leader that fetches nothing looks hung, so that a lag only warns.
+                    .explained(cluster.nodes[leader].has(Fault::Stall)),
             );
         }
         // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.

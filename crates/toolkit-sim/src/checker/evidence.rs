@@ -229,5 +229,6 @@ fn has_trial_partition(cluster: &Cluster, id: BrokerId) -> bool {
             && it.traffic == Traffic::Steady
             && is_replicated
             && cluster.is_stable(it)
+            && !it.has_gap_on(id)
     })
 }

@@ -52,6 +52,11 @@ impl Checker {
         }) {
             self.rescuers.insert(id);
         }
+        // An open connection keeps leading to the broker that once had the address.
+        let mut faults = cluster.faults_since(self.running_since.unwrap_or_default());
+        if faults.any(|it| it.node == change.from && it.fault == Fault::ReusedAddress) {
+            self.rescuers.insert(id);
+        }
         // A trial without the cut follower proves a broker too.
         let mut working = working_partitions(cluster, node);
         if working.any(|it| it.committed_at > it.leader_since) {

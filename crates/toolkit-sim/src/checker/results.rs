@@ -37,13 +37,19 @@ impl Checker {
                 .is_none_or(|&old| old == cluster.nodes[id].incarnation)
             {
                 // Another broker at its address lacks the fetch session too.
-                let is_misdirected = cluster
-                    .faults_since(self.started_at)
-                    .any(|it| it.node == id && it.fault == Fault::ReusedAddress);
+                let has_had = |fault| {
+                    let mut faults = cluster.faults_since(self.started_at);
+                    faults.any(|it| it.node == id && it.fault == fault)
+                };
+                let is_misdirected = has_had(Fault::ReusedAddress);
+                // A fenced broker that has also evicted the session looks restarted in every way.
+                let looks_restarted =
+                    has_had(Fault::ControllerCut) && has_had(Fault::FullSessionCache);
                 findings.push(
                     Finding::new(format!("node {id} was not restarted"))
                         .witnessed_by(Evidence::Identity, is_misdirected.then_some(id))
-                        .witnessed_by(Evidence::Restart, [id]),
+                        .witnessed_by(Evidence::Restart, [id])
+                        .explained(looks_restarted),
                 );
             }
             findings.extend(self.find_out_of_sync(cluster, id));

@@ -25,6 +25,13 @@ pub(crate) struct Quorum {
     next_election: Duration,
 }
 
+impl Quorum {
+    /// Whether the quorum has lacked a leader since `time`.
+    pub(crate) fn has_failed_over_since(&self, time: Duration) -> bool {
+        self.next_election > time
+    }
+}
+
 impl Cluster {
     pub(crate) fn reaches_controller(&self, id: BrokerId) -> bool {
         self.quorum.leader.is_some() && self.nodes[id].is_connected()

@@ -117,9 +117,9 @@ impl Operator {
             };
             if let Some((id, partitions)) = deployment.incomplete_replicas() {
                 self.recopy(id, &partitions).await;
-                // Without a drain, the plan has no record of the elections that it has skipped.
-                let is_finished = error.to_string().contains("all nodes have restarted");
-                if is_finished && deployment.restorable().is_none() {
+                // The plan lacks the elections that a roll without a drain has skipped, and the
+                // leaders that the copy has displaced.
+                if error.to_string().contains("all nodes have restarted") {
                     let spec = ElectSpec {
                         runs: 1,
                         has_plan: false,
@@ -136,6 +136,9 @@ impl Operator {
                 self.reach(Milestone::Continuation);
             } else if deployment.has_mistaken_process(&error.to_string()) {
                 self.reach(Milestone::Limit(Limit::StartingBroker));
+            } else if deployment.expect_unrecorded_limit(&error.to_string()) {
+                self.trace("the operator adds the printed --expect");
+                continue;
             } else if deployment.has_missed_change() {
                 deployment.choose(|it| matches!(it, RollChoice::Correct(_)));
                 continue;

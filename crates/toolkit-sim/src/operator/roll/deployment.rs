@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{Gap, RollNode, RollPhase, RollPlan, RollState};
+use klamm_client::leadership::plan::{Expectation, Gap, RollNode, RollPhase, RollPlan, RollState};
 use klamm_client::leadership::{
     RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollFile, RollOptions, RollPart,
     StopCause, WaitReason, Waiver,
@@ -14,11 +14,11 @@ use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
 use crate::checker::{Check, Checker};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Partition};
 use crate::fault::{Boundary, CommandFailure, Fault};
 use crate::operator::{Exit, Operator};
 use crate::report::Milestone;
-use crate::scenario::{Restart, RollSpec, SECRET};
+use crate::scenario::{NEW_SETTING, Restart, RollSpec, SECRET};
 use crate::steps::StepKind;
 
 /// `--wait`. It outlasts every scheduled fault, and the catch-up after it.
@@ -244,6 +244,28 @@ impl<'a> Deployment<'a> {
         self.spec.expects && rebooted.any(|(&id, &old)| cluster.nodes[id].incarnation > old)
     }
 
+    /// Adds `--expect` if a successor was refused for a limit that the roll could not see itself
+    /// raise: it had no baseline, or has missed the restart.
+    pub(super) fn expect_unrecorded_limit(&mut self, error: &str) -> bool {
+        let Ok(plan) = RollFile::read(&self.operator.plan_file) else {
+            return false;
+        };
+        let cluster = self.operator.world.cluster();
+        let is_unrecorded = |node: &RollNode| {
+            let is_unseen = node.baseline().is_none() || node.state == RollState::Restarting;
+            is_unseen && cluster.nodes[node.id].memory.has_change
+        };
+
+        let needs_flag = error.contains("would reject records")
+            && self.options.expect.is_empty()
+            && plan.nodes.iter().any(is_unrecorded);
+        if needs_flag {
+            let key = Expectation::Key(NEW_SETTING.0.into());
+            self.options.expect = [key].into_iter().collect();
+        }
+        needs_flag
+    }
+
     /// Whether the roll has taken the old process of a repaired broker for the new one.
     pub(super) fn has_mistaken_process(&self, error: &str) -> bool {
         let has_crashed = |id| error.contains(&format!("node {id} crashed"));
@@ -376,7 +398,11 @@ impl<'a> Deployment<'a> {
             let watched_since = history.run.watched_since.get(&id).unwrap_or(&restarted_at);
             checker.check_no_crash(cluster, id, restarted_at, *watched_since);
         }
-        checker.check_replica_order(cluster);
+        // `--after` only warns of a partition that a gap keeps it from restoring.
+        let has_gap = |it: &Partition| it.has_gap_on(it.assignment[0]);
+        if self.options.part == RollPart::Whole || !cluster.partitions.values().any(has_gap) {
+            checker.check_replica_order(cluster);
+        }
         let excluded = checker.stop_rules.excluded_topics.clone();
         checker.check_elected(cluster, |it, id| {
             // On a large cluster, a step does not look for the topics created since its stop.

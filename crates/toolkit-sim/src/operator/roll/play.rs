@@ -46,7 +46,27 @@ impl Operator {
                 self.finish_half(deployment, RollPart::After(id)).await?;
             }
         }
+
+        if let Some((id, partitions)) = self.unrestored_gaps() {
+            self.recopy(id, &partitions).await;
+            self.restore(&[].into()).await;
+        }
+        self.world.check(Checker::check_replica_order);
         Ok(())
+    }
+
+    /// Returns a broker whose gaps have kept partitions from being restored, and its gaps.
+    fn unrestored_gaps(&self) -> Option<(BrokerId, Vec<String>)> {
+        let cluster = self.world.cluster();
+        let partitions = cluster.partitions.values();
+        let id = partitions.clone().find_map(|it| {
+            let preferred = it.assignment[0];
+            it.has_gap_on(preferred).then_some(preferred)
+        })?;
+
+        let incomplete = partitions.filter(|it| it.has_gap_on(id));
+        let names = incomplete.map(|it| format!("{}-{}", it.topic, it.index));
+        Some((id, names.collect()))
     }
 
     /// Whether `--after` was refused because a killed run had finished the node, as `--status` shows.
