@@ -2,6 +2,17 @@
 //!
 //! A broker may be admitted without a trial if they are, so that takes proof: equal readings of
 //! every partition, far enough apart. Anything less is [`State::Unknown`].
+//!
+//! | Case | Silence that proves a partition idle |
+//! | --- | --- |
+//! | A move or a reassignment | 2 s, or up to 10 s if a record's timestamp is that recent |
+//! | The restore of a broker that has failed | 10 s |
+//! | A roll | 10 s, which usually pass while the cluster settles |
+//! | A roll with a `--settle` below 10 s | that time, but between 0.5 s and 3 s |
+//! | The command has seen the partition grow, or has failed to read it | 20 s |
+//!
+//! The log ends are those of the new leader. If it stops fetching just during the readings, and
+//! resumes before its election, its partitions therefore count as idle.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

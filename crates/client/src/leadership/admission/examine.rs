@@ -17,6 +17,7 @@
 //! search proves that another partition is steady under its present leader. There may be none: the
 //! broker may have only one written partition, or the silent one may block its producer. The first
 //! partition then returns to its previous leader, and is the second one if it is steady there.
+//! If Kafka rejects that reorder, the broker is untested.
 
 use klamm_plan::{DrainReason, Plan, View};
 use tokio::time::{Instant, sleep, timeout};

@@ -5,6 +5,11 @@
 //! one that has just grown. Only an application's topic without transactions shows that a leader
 //! accepts producers, so the search waits while such a topic may only be pausing. The second
 //! partition must be [steady](super::steady).
+//!
+//! A failed read is repeated, and a partition is chosen only after 20 s without an error. One that
+//! was deleted or reassigned meanwhile is ignored. After 30 s, or without contact to the broker,
+//! the admission begins again: once in a move, and until `--wait` expires in a roll. It then defers
+//! the broker. If the search for a steady partition fails that long, the first one is taken back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

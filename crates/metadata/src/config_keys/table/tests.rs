@@ -6,7 +6,8 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from crates/metadata/facts/node-configs.tsv: UPDATE_EXPECT=1 cargo test -p klamm-metadata reference -->
 
-These are all the keys of `server.properties`. [Configuration](configuration.md) explains precedence, errors and warnings.
+These are the keys of `server.properties` that have an effect; a node warns about any other.
+[Configuration](configuration.md) explains precedence, errors and warnings.
 The update mode says where a dynamic value may be stored. klamm's nodes apply dynamic values only of topic defaults, connection limits,
 key stores and trust stores; they read the other keys from the file, at startup.
 ";
@@ -16,7 +17,7 @@ const TABLE_HEAD: &str = "\
 | --- | --- | --- | --- | --- | --- | --- |
 ";
 
-const SECTIONS: [(&[Support], &str); 5] = [
+const SECTIONS: [(&[Support], &str); 4] = [
     (&[Support::Applied], "Node settings"),
     (
         &[Support::Topic],
@@ -32,10 +33,6 @@ const SECTIONS: [(&[Support], &str); 5] = [
     (
         &[Support::Refused],
         "Refused keys\n\nA node does not start if one of these has a value.",
-    ),
-    (
-        &[Support::Validated, Support::Ignored],
-        "Keys without effect\n\nA node warns if its file sets one of these.",
     ),
 ];
 
