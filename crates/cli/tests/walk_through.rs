@@ -1,5 +1,5 @@
 //! Runs the commands of the manual's walk-through in a shell, and compares their output with the
-//! page. Only the ports differ. Also checks the README's examples of the ElectLeaders API.
+//! page, line by line. Also checks the README's examples of the ElectLeaders API.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -31,6 +31,7 @@ impl Shell {
             .env_remove("KLAMM_COMMAND_CONFIG")
             .env("PATH", format!("{}:{path}", binaries.display()))
             .env("TMPDIR", self.directory.path())
+            .env("XDG_STATE_HOME", self.directory.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -55,12 +56,63 @@ fn steps(page: &str) -> Vec<(String, String)> {
     steps.collect()
 }
 
-/// Whether `output` has the parts of `shown` in order. `...` separates them, and padding is ignored.
+/// Whether `output` consists of the lines of `shown`, apart from their padding. A line of only `...`
+/// stands for any number of lines.
 fn is_as_shown(output: &str, shown: &str) -> bool {
-    let unpadded = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
-    let (output, mut parts) = (unpadded(output), shown.split("...").map(unpadded));
-    let rest = parts.try_fold(&*output, |rest, part| Some(rest.split_once(&part)?.1));
-    rest.is_some()
+    let lines = |text: &str| {
+        let unpadded = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+        Vec::from_iter(text.trim().lines().map(unpadded))
+    };
+    lines_match(&lines(output), &lines(shown))
+}
+
+fn lines_match(output: &[String], shown: &[String]) -> bool {
+    match (output, shown) {
+        (_, []) => output.is_empty(),
+        (_, [first, rest @ ..]) if first == "..." => {
+            (0..=output.len()).any(|omitted| lines_match(&output[omitted..], rest))
+        }
+        ([], _) => false,
+        ([line, output @ ..], [first, rest @ ..]) => {
+            line_matches(line, first) && lines_match(output, rest)
+        }
+    }
+}
+
+/// Whether `line` equals `shown`, which may have one of the placeholders `<time>` and `<duration>`.
+fn line_matches(line: &str, shown: &str) -> bool {
+    let value = |placeholder| {
+        let (before, after) = shown.split_once(placeholder)?;
+        line.strip_prefix(before)?.strip_suffix(after)
+    };
+    let is_number = |text: &str| text.parse::<f64>().is_ok();
+
+    if let Some(time) = value("<time>").and_then(|it| it.strip_suffix('Z')) {
+        return time.split(':').all(is_number);
+    }
+    if let Some((number, unit)) = value("<duration>").and_then(|it| it.split_once(' ')) {
+        return is_number(number) && matches!(unit, "s" | "ms");
+    }
+    line == shown
+}
+
+#[test]
+fn only_whole_lines_match() {
+    let output = "10:41:15Z draining broker 1\nno response within 2.9 s; drained\ndone: 2 of 2\n";
+    for (shown, expected) in [
+        ("...\ndone:   2 of 2", true),
+        ("<time> draining broker 1\n...", true),
+        ("...\nno response within <duration>; drained\n...", true),
+        ("...\ndone: 2", false),
+        ("...\ndone: ...", false),
+        ("done: 2 of 2", false),
+        ("<time> draining broker 1", false),
+        ("<time> draining broker 1\ndone: 2 of 2", false),
+        ("<time> broker 1\n...", false),
+        ("...\nno response within <duration>\n...", false),
+    ] {
+        assert_eq!(is_as_shown(output, shown), expected, "{shown}");
+    }
 }
 
 #[tokio::test]
@@ -108,7 +160,8 @@ async fn commands_work_as_printed() {
 #[test]
 fn readme_quotes_the_compiled_example() {
     let example = include_str!("../../client/examples/elect_preferred.rs");
-    assert!(is_as_shown(example, blocks(README, "rust").next().unwrap()));
+    let quoted = blocks(README, "rust").next().unwrap();
+    assert!(is_as_shown(example, &format!("...{quoted}...")));
 }
 
 #[tokio::test]
