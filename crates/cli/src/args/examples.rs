@@ -14,8 +14,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     klamm leaders -b kafka-1:9092"),
     ("elect", r"
   Return all partitions to their preferred leaders (--dry-run previews it):
-    klamm elect --all --plan elect.json --pace --strict --wait 5m \
-        -b kafka-1:9092"),
+    klamm elect --all -b kafka-1:9092"),
     ("drain", r"
   Prepare broker 1 for maintenance; the output has the next commands:
     klamm drain 1 -b kafka-1:9092"),
