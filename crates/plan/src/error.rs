@@ -2,7 +2,7 @@ use klamm_protocol::BrokerId;
 use thiserror::Error;
 
 use crate::Operation;
-use crate::cluster::id_list;
+use crate::view::cluster::id_list;
 
 /// Why a plan cannot be created or started.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -21,85 +21,61 @@
 //! # Ok::<(), klamm_plan::PlanError>(())
 //! ```
 
-pub mod advice;
-mod assign;
-mod balance;
-mod certificate;
-mod change;
-mod check;
-mod cluster;
-mod drain;
-mod effect;
-mod eligibility;
 mod error;
-mod forecast;
-mod format;
-mod gap;
 mod glob;
-mod hang;
-mod load;
-mod maintenance;
-mod merge;
-mod placement;
-mod plan;
-mod planners;
-pub mod policy;
-mod reassignment;
+mod health;
+mod leaders;
 mod recovery;
-mod refusals;
-mod replication;
-mod risks;
+mod replicas;
 mod roll;
-mod standing;
-mod verdict;
 mod view;
-mod voters;
 
-pub use balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, plan_balance};
-pub use certificate::Certificate;
-pub use change::{
-    Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
-    SettingSource,
-};
-pub use check::{Finding, FindingKind, Quorum};
-pub use cluster::has_internal_prefix;
-pub use cluster::{Cluster, Partition, Topic};
-pub use drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
-pub use effect::Effect;
-pub use eligibility::Leadership;
 pub use error::PlanError;
-pub use forecast::{forecast_preferred, forecast_unclean};
-pub use format::FormatError;
-pub use gap::Gap;
-pub use gap::{LogLimits, TimedOffset};
 pub use glob::matches_glob;
+pub use health::advice;
+pub use health::certificate::Certificate;
+pub use health::check::{Finding, FindingKind, Quorum};
+pub use health::maintenance::{Correction, MaintenanceRisk};
+pub use health::verdict::{Assessment, Cause, Verdict};
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
-pub use load::{LoadSample, LoadUnit, Rate};
-pub use maintenance::{Correction, MaintenanceRisk};
-pub use merge::{Difference, Snapshots};
-pub use placement::{
-    Assignment, BrokerUsage, DiskSpace, Filling, PlacementObstacle, PlacementOptions, Rebalance,
-    Remainder, fill_brokers, place_replicas,
-};
-pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
-pub use planners::{elect, transfer_partitions};
-pub use reassignment::{
-    ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
-    ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
-};
-pub use reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
+pub use leaders::balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, plan_balance};
+pub use leaders::drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
+pub use leaders::effect::Effect;
+pub use leaders::forecast::{forecast_preferred, forecast_unclean};
+pub use leaders::format::FormatError;
+pub use leaders::load::{LoadSample, LoadUnit, Rate};
+pub use leaders::plan::{Move, Obstacle, Operation, Plan, State, Step};
+pub use leaders::planners::{elect, transfer_partitions};
+pub use leaders::policy;
+pub use leaders::refusals::Refusals;
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
 };
-pub use refusals::Refusals;
-pub use replication::StalledLink;
-pub use replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};
+pub use replicas::placement::{
+    Assignment, BrokerUsage, DiskSpace, Filling, PlacementObstacle, PlacementOptions, Rebalance,
+    Remainder, fill_brokers, place_replicas,
+};
+pub use replicas::reassignment::{
+    ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
+    ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
+};
+pub use replicas::reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
+pub use roll::change::{
+    Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
+    SettingSource,
+};
 pub use roll::{ExternalRestart, RollNode, RollPhase, RollPlan, RollProgress, RollState};
 pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};
-pub use verdict::{Assessment, Cause, Verdict};
+pub use view::cluster::has_internal_prefix;
+pub use view::cluster::{Cluster, Partition, Topic};
+pub use view::eligibility::Leadership;
+pub use view::gap::{Gap, LogLimits, TimedOffset};
+pub use view::merge::{Difference, Snapshots};
+pub use view::replication::StalledLink;
+pub use view::replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};
+pub use view::voters::{VoterFault, VoterFaultKind, VoterProbes};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,
 };
-pub use voters::{VoterFault, VoterFaultKind, VoterProbes};

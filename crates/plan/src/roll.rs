@@ -1,5 +1,6 @@
 //! The plan of a rolling restart: its nodes, and their progress. `step` chooses the next ones.
 
+pub(crate) mod change;
 mod comparison;
 mod drain;
 mod external;

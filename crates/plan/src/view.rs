@@ -1,5 +1,14 @@
 //! The verified view: a cluster snapshot together with the evidence for it.
 
+pub(crate) mod cluster;
+pub(crate) mod eligibility;
+pub(crate) mod gap;
+pub(crate) mod hang;
+pub(crate) mod merge;
+pub(crate) mod replication;
+pub(crate) mod standing;
+pub(crate) mod voters;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;

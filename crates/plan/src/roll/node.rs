@@ -188,7 +188,7 @@ impl RollNode {
         if self.is_broker && !view.brokers.contains_key(&id) {
             Some(view.absence(id).1.detail)
         } else if self.is_controller && !self.is_voting(view) {
-            Some(crate::check::voter_lagging(id).detail)
+            Some(crate::health::check::voter_lagging(id).detail)
         } else {
             None
         }

@@ -1,0 +1,790 @@
+//! Leadership change plans: their life cycle, and the next action for each partition.
+//!
+//! A *move* is the planned change to one partition. During execution, progress is derived from the
+//! cluster's metadata. A plan saved before the first change can therefore be resumed after any
+//! interruption.
+//!
+//! Finished moves are also recorded in the plan after each execution. Otherwise, a move would look
+//! unfinished if another plan later put the replicas back in their earlier order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use klamm_protocol::{BrokerId, SmallString, Uuid};
+use serde::{Deserialize, Serialize};
+
+use crate::view::cluster::id_list;
+use crate::{
+    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Refusals, Topic,
+};
+
+/// A set of replica reorderings and preferred leader elections for one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    pub(crate) cluster_id: String,
+    pub(crate) operation: Operation,
+    pub(crate) state: State,
+    pub(crate) moves: Vec<Move>,
+    /// The reason of each drain that is not for maintenance.
+    pub(crate) reasons: BTreeMap<BrokerId, DrainReason>,
+    pub(crate) refusals: Refusals,
+}
+
+/// The purpose of a [`Plan`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Moves leadership off these brokers.
+    Drain(BTreeSet<BrokerId>),
+    /// Moves a partition's leadership to a chosen replica.
+    Transfer,
+    /// Evens out leadership.
+    Balance,
+    /// Elects preferred leaders.
+    Elect,
+}
+
+/// The position of a [`Plan`] in its life cycle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum State {
+    /// Execution has not started.
+    Planned,
+    /// Execution has started, so some partitions may already have been changed.
+    Applying,
+    /// All moves were applied.
+    Applied,
+    /// A restore has started, so some partitions may already have their original replica order.
+    Restoring,
+    /// Every change was reverted, except where the partition was since deleted or reassigned.
+    Restored,
+}
+
+/// The planned change to one partition's replica order and leader. The replica set never changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Move {
+    /// The topic name.
+    pub topic: SmallString,
+    /// The topic id. It is used to detect that the topic was deleted and recreated with the same
+    /// name.
+    pub topic_id: Option<Uuid>,
+    /// The partition index.
+    pub partition: i32,
+    /// The replica order before the plan.
+    pub original: Vec<BrokerId>,
+    /// The replica order after the plan.
+    pub target: Vec<BrokerId>,
+    /// Whether the first replica of `target` must become the leader.
+    pub elect: bool,
+    /// The replica orders that earlier executions of this plan tried to set. The partition may
+    /// still have any of them.
+    pub(crate) earlier_targets: Vec<Vec<BrokerId>>,
+    /// Whether the partition is known to have reached the `target` replica order. The flag is
+    /// cleared when this plan starts to change the order again.
+    ///
+    /// If the flag is set and the partition has a different order, another plan or tool changed it.
+    /// This holds even if the order equals `original`. For example, this plan drains broker 1 and
+    /// turns `[1, 2]` into `[2, 1]`. A later drain of broker 2 then sets `[1, 2]` again.
+    pub(crate) applied: bool,
+    /// Whether this move has been reverted to the original replica order. Restoring the plan again
+    /// skips the partition, even if something else has since set its order to `target`.
+    pub(crate) restored: bool,
+}
+
+/// The next action needed to complete a partition's planned change ([`Move`]).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The partition is in the planned state.
+    Done,
+    /// The partition still needs a replica reordering, a leader election, or both.
+    Change {
+        /// Whether to set the replica order to [`Plan::goal`].
+        reorder: bool,
+        /// Whether to run a preferred leader election afterwards.
+        elect: bool,
+    },
+    /// The partition cannot be changed, for the given reason.
+    Blocked(Obstacle),
+}
+
+/// The reason why a plan cannot change a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The topic was deleted or recreated.
+    TopicDeleted,
+    /// The topic exists, but has no partition with this index.
+    UnknownPartition,
+    /// A reassignment is in progress.
+    Reassigning,
+    /// The replica set differs from the plan's.
+    Reassigned,
+    /// The replicas have an order that this plan did not set.
+    Reordered,
+    /// The change cannot proceed until this broker is in the partition's ISR.
+    NotInSync(BrokerId),
+    /// All replicas are on drained brokers.
+    NoOtherReplica,
+    /// The change needs this broker, which is listed as live but is stale, hung, slow or silent.
+    Faulty(BrokerId, BrokerStatus),
+    /// The partition has no leader, and a preferred election cannot give it one. A reorder could
+    /// change the winner of an unclean election.
+    Offline,
+    /// This broker's replica is in the ISR, but more than a second behind the working leader.
+    /// Electing it would lose the latest records that were written with `acks=1`.
+    Lagging(BrokerId),
+    /// This broker's advertised address refuses connections or leads to another server, while the
+    /// current leader responds at its own.
+    BadAddress(BrokerId),
+    /// This broker's replica has a [`Gap`](crate::Gap), so its election would delete records.
+    Gap(BrokerId),
+    /// A paced run has not admitted this broker as a leader.
+    NotAdmitted(BrokerId),
+    /// The election would make the partition depend on this [stalled link](crate::StalledLink).
+    #[non_exhaustive]
+    LinkStalled {
+        /// The link's leader.
+        leader: BrokerId,
+        /// The link's follower, if it is known.
+        follower: Option<BrokerId>,
+    },
+    /// An unclean election would truncate the better log of a live replica.
+    BetterLog {
+        /// The replica that the controller would elect.
+        winner: BrokerId,
+        /// The replica with the best log.
+        better: BrokerId,
+    },
+    /// An unclean election would discard the writes that the old leader may still acknowledge.
+    StillServing {
+        /// The replica that the controller would elect.
+        winner: BrokerId,
+        /// The broker that is cut off from the controllers, but not from the clients.
+        fenced: BrokerId,
+    },
+}
+
+impl Plan {
+    pub(crate) fn new(cluster: &Cluster, operation: Operation, moves: Vec<Move>) -> Self {
+        Self {
+            cluster_id: cluster.id.clone(),
+            operation,
+            state: State::Planned,
+            moves,
+            reasons: BTreeMap::new(),
+            refusals: Refusals::default(),
+        }
+    }
+
+    /// Returns the plan's purpose.
+    pub fn operation(&self) -> &Operation {
+        &self.operation
+    }
+
+    /// Returns the plan's position in its life cycle.
+    pub fn state(&self) -> State {
+        self.state
+    }
+
+    /// Returns the moves, at most one per partition.
+    pub fn moves(&self) -> &[Move] {
+        &self.moves
+    }
+
+    /// Whether the plan runs backwards, towards the original replica orders.
+    pub fn is_restore(&self) -> bool {
+        matches!(self.state, State::Restoring | State::Restored)
+    }
+
+    /// Returns the replica order to set for `change`: its original order if the plan is being
+    /// restored, and its target order otherwise.
+    pub fn goal<'a>(&self, change: &'a Move) -> &'a [BrokerId] {
+        if self.is_restore() {
+            &change.original
+        } else {
+            &change.target
+        }
+    }
+
+    /// Fails if the plan belongs to another cluster.
+    pub fn verify_cluster(&self, cluster: &Cluster) -> Result<(), PlanError> {
+        if self.cluster_id == cluster.id {
+            return Ok(());
+        }
+        Err(PlanError::ForeignCluster {
+            planned: self.cluster_id.clone(),
+            actual: cluster.id.clone(),
+        })
+    }
+
+    /// Merges the stored plan `previous` into this new plan, so that this plan can replace it and
+    /// still restore the original replica orders.
+    ///
+    /// If both plans are for the same operation, this plan inherits the original orders of
+    /// `previous`. It keeps its own target orders, because a broker may have failed in the
+    /// meantime. It also inherits the completed elections of an unfinished `previous`, and the
+    /// [refusals](Self::refusals) of any plan for the same cluster.
+    ///
+    /// Fails if `previous` is for a different operation and has not been restored. Also fails if a
+    /// third plan or tool has since reordered a partition of `previous`. Plans must be restored in
+    /// reverse order. A merged plan would have changes from both before and after the third plan,
+    /// so no valid order would exist.
+    pub fn supersede(&mut self, previous: &Self, cluster: &Cluster) -> Result<(), PlanError> {
+        if previous.cluster_id == self.cluster_id {
+            self.refusals.clone_from(&previous.refusals);
+        }
+
+        if previous.state == State::Restored || previous.operation == Operation::Elect {
+            return Ok(());
+        }
+        previous.verify_cluster(cluster)?;
+        if previous.state == State::Planned {
+            return Ok(());
+        }
+        if previous.operation != self.operation {
+            return Err(PlanError::Unrestored(previous.operation.clone()));
+        }
+
+        let key = |change: &Move| (change.topic.clone(), change.partition);
+        let mut moves: BTreeMap<_, _> = self
+            .moves
+            .iter()
+            .map(|new| (key(new), new.clone()))
+            .collect();
+        for old in previous.moves.iter().filter(|old| old.needs_restore()) {
+            let merged = match (old.locate(cluster), moves.remove(&key(old))) {
+                (Ok(_), Some(new)) => old.retarget(new.target, new.elect),
+                (Ok(partition), None) => {
+                    // A completed election stays in the plan, in case the plan is applied again.
+                    let was_elected = old.elect
+                        && partition.replicas != old.original
+                        && partition.leader.as_ref() == partition.replicas.first();
+                    old.retarget(partition.replicas.clone(), was_elected)
+                }
+                (Err(Obstacle::Reordered), _) => {
+                    let partition = format!("{}-{}", old.topic, old.partition);
+                    return Err(PlanError::Reordered(partition));
+                }
+                (Err(obstacle), Some(new)) if obstacle.is_obsolete() => new,
+                // This move is neither needed nor restorable, and would fail every repetition.
+                (Err(Obstacle::Reassigned), None) if !self.is_unrelated(old, cluster) => continue,
+                (Err(_), _) => old.clone(),
+            };
+            moves.insert(key(old), merged);
+        }
+
+        // An interrupted run has not verified its elections, even those that reordered nothing.
+        if previous.state == State::Applying {
+            let is_done = |old: &&Move| previous.step(old, cluster) == Step::Done;
+            for old in previous.moves.iter().filter(is_done) {
+                moves.entry(key(old)).or_insert_with(|| old.clone());
+            }
+        }
+        self.moves = moves.into_values().collect();
+
+        for (&id, &reason) in &previous.reasons {
+            self.raise_reason(id, reason);
+        }
+        self.state = State::Applying;
+        Ok(())
+    }
+
+    /// Sets the plan's state to `Applying` and clears every move's `restored` flag. The caller must
+    /// save the plan before changing the cluster.
+    pub fn begin_apply(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
+        self.verify_cluster(cluster)?;
+        self.state = State::Applying;
+        for change in &mut self.moves {
+            change.restored = false;
+        }
+        Ok(())
+    }
+
+    /// Marks the plan as restoring the original replica orders. The caller must save the plan
+    /// before changing the cluster.
+    pub fn begin_restore(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
+        self.verify_cluster(cluster)?;
+        if self.operation == Operation::Elect {
+            return Err(PlanError::NotRestorable);
+        }
+
+        self.state = State::Restoring;
+        // The restore changes the orders again, except where it cannot reach the partition.
+        for change in &mut self.moves {
+            let is_blocked = matches!(
+                change.locate(cluster),
+                Err(Obstacle::Reordered | Obstacle::TopicDeleted)
+            );
+            if !is_blocked {
+                change.applied = false;
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates the plan's progress from the state of `cluster` after a complete or partial
+    /// execution.
+    pub fn record(&mut self, cluster: &Cluster) {
+        let is_complete = self
+            .moves
+            .iter()
+            .all(|change| match self.step(change, cluster) {
+                Step::Done => true,
+                Step::Change { .. } => false,
+                Step::Blocked(_) if self.is_unrelated(change, cluster) => true,
+                Step::Blocked(obstacle) => self.is_restore() && obstacle.is_obsolete(),
+            });
+
+        for index in 0..self.moves.len() {
+            let change = &self.moves[index];
+            let step = self.step(change, cluster);
+            // A restore may have a request in flight for any partition that is not blocked.
+            let is_settled = !self.is_restore() || matches!(step, Step::Blocked(_));
+            let is_at_target = change
+                .locate(cluster)
+                .is_ok_and(|partition| partition.replicas == change.target);
+            self.moves[index].applied |= is_settled && is_at_target;
+            self.moves[index].restored = self.is_restore() && step == Step::Done;
+        }
+
+        if is_complete {
+            self.state = if self.is_restore() {
+                State::Restored
+            } else {
+                State::Applied
+            };
+        }
+    }
+
+    /// Returns the partitions that have the leader which this plan elects for them.
+    pub fn elected(&self, cluster: &Cluster) -> BTreeSet<PartitionId> {
+        self.moves
+            .iter()
+            .filter(|change| {
+                let moves_leader = change.elect || change.original[0] != change.target[0];
+                let leader = change
+                    .locate(cluster)
+                    .ok()
+                    .and_then(|partition| partition.leader);
+                moves_leader && leader == Some(self.goal(change)[0])
+            })
+            .map(|change| (change.topic.clone(), change.partition))
+            .collect()
+    }
+
+    /// Returns the next action needed to apply `change`, or to revert it if the plan is being
+    /// restored.
+    pub fn step(&self, change: &Move, cluster: &Cluster) -> Step {
+        self.try_step(change, cluster).unwrap_or_else(Step::Blocked)
+    }
+
+    /// Whether `change` is blocked by an event that does not affect the plan's goal: its topic was
+    /// deleted, or it is a partition of a drain that is reassigned while the drained brokers are
+    /// mere followers.
+    pub fn is_unrelated(&self, change: &Move, cluster: &Cluster) -> bool {
+        match self.step(change, cluster) {
+            Step::Blocked(Obstacle::TopicDeleted) => return true,
+            Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned) => {}
+            _ => return false,
+        }
+        if !matches!(self.operation, Operation::Drain(_)) {
+            return false;
+        }
+        let Some(partition) = cluster.partition(&change.topic, change.partition) else {
+            return false;
+        };
+
+        if self.is_restore() {
+            // Nothing is left to restore if the drain never changed the preferred leader.
+            return change.orders().all(|order| order[0] == change.original[0]);
+        }
+
+        let mut leaders = cluster
+            .possible_leaders(partition)
+            .chain(partition.preferred_leader());
+        !leaders.any(|id| self.drains(id))
+    }
+
+    /// Returns the partitions whose changes become possible once a broker has recovered or caught
+    /// up.
+    pub fn awaited(&self, cluster: &Cluster) -> BTreeSet<PartitionId> {
+        // Use the forecast, because a drain can reorder a partition that it cannot yet move.
+        let expected = self.forecast(cluster);
+        let awaited = self
+            .moves
+            .iter()
+            .filter(|change| match self.step(change, &expected) {
+                Step::Blocked(Obstacle::NotInSync(id)) => change
+                    .locate(cluster)
+                    .is_ok_and(|partition| !cluster.lacks_leader_to_follow(partition, id)),
+                Step::Blocked(Obstacle::Faulty(..)) => true,
+                Step::Blocked(Obstacle::Offline) => {
+                    self.operation == Operation::Transfer && !self.is_restore()
+                }
+                _ => false,
+            });
+        awaited
+            .map(|change| (change.topic.clone(), change.partition))
+            .collect()
+    }
+
+    /// Returns the [overridable](Obstacle::is_overridable) obstacle of the election that `change`
+    /// needs. [`Plan::step`] ignores those, but a run should wait for them. `cluster` must be a
+    /// [view for moves](crate::View::for_moves).
+    pub fn reason_to_wait(&self, change: &Move, cluster: &Cluster) -> Option<Obstacle> {
+        let Step::Change { elect: true, .. } = self.step(change, cluster) else {
+            return None;
+        };
+        if self.drains_failed_leader(change, cluster) {
+            return None;
+        }
+
+        let partition = change.locate(cluster).ok()?;
+        let is_drained = |id| !self.is_restore() && self.drains(id);
+        let successor = self.goal(change)[0];
+        let evidence = cluster.evidence();
+        evidence
+            .may_succeed(&change.topic, partition, successor, is_drained)
+            .err()
+    }
+
+    /// Whether `change` drains a leader that [must be replaced](crate::View::needs_new_leader), or
+    /// whose followers all lag, so that it may be the cause. Such a change does not wait.
+    pub fn drains_failed_leader(&self, change: &Move, cluster: &Cluster) -> bool {
+        let Some(partition) = cluster.partition(&change.topic, change.partition) else {
+            return false;
+        };
+        if self.is_restore() || !partition.leader.is_some_and(|id| self.drains(id)) {
+            return false;
+        }
+
+        cluster.evidence().needs_new_leader(partition)
+            || cluster.is_lag_of_leader(&change.topic, partition)
+    }
+
+    fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
+        if self.is_restore() && !change.needs_restore() {
+            return Ok(Step::Done);
+        }
+
+        let partition = change.locate(cluster)?;
+        let goal = self.goal(change);
+        let preferred = goal[0];
+        let reorder = partition.replicas != goal;
+        let is_leader = partition.leader == Some(preferred);
+        let elect = self.must_lead(change, partition, cluster)? && !is_leader;
+
+        let is_promoted = !is_leader && partition.preferred_leader() != Some(preferred);
+        if elect {
+            self.require_electable(change, partition, cluster, preferred)?;
+        } else if is_promoted
+            && let Err(fault @ Obstacle::Faulty(..)) =
+                self.require_electable(change, partition, cluster, preferred)
+        {
+            // Automatic rebalancing would elect the new preferred replica while it is in the ISR.
+            return Err(fault);
+        }
+
+        // This order would replace the one with which a recovery chooses the best log.
+        if reorder && order_decides_unclean_election(cluster, partition) {
+            return Err(Obstacle::Offline);
+        }
+
+        if !reorder && !elect {
+            return Ok(Step::Done);
+        }
+        Ok(Step::Change { reorder, elect })
+    }
+
+    /// Whether the first replica of the [goal](Self::goal) must be the leader after this step.
+    /// Fails if the partition must not even be reordered.
+    fn must_lead(
+        &self,
+        change: &Move,
+        partition: &Partition,
+        cluster: &Cluster,
+    ) -> Result<bool, Obstacle> {
+        let goal = self.goal(change);
+        let preferred = goal[0];
+        let require_electable = |id| self.require_electable(change, partition, cluster, id);
+
+        if self.is_restore() {
+            // A drained broker gets its position back only once it is in sync, if it can catch up.
+            for &id in goal {
+                if self.drains(id) && !cluster.lacks_leader_to_follow(partition, id) {
+                    require_electable(id)?;
+                }
+            }
+
+            // The outage of a broker that this plan never demoted must not block the restore. A
+            // drain passes over another broker only if that could not lead at the time either.
+            let was_passed_over = !self.drained().is_empty() && !self.drains(preferred);
+            let was_demoted = preferred != change.target[0] && !was_passed_over;
+            return Ok(was_demoted || require_electable(preferred).is_ok());
+        }
+
+        if change.elect {
+            return Ok(true);
+        }
+
+        let may_have_drained_leader = cluster
+            .possible_leaders(partition)
+            .any(|id| self.drains(id));
+        if !may_have_drained_leader {
+            return Ok(false);
+        }
+        if self.drains(preferred) {
+            return Err(Obstacle::NoOtherReplica);
+        }
+
+        // Demote the broker even while no other replica can take over. Only the automatic
+        // drain of a failed broker makes that change, and any other run skips it.
+        let is_reordered = partition.replicas == goal;
+        Ok(is_reordered || require_electable(preferred).is_ok())
+    }
+
+    /// Fails if broker `id` cannot become the leader, even in an urgent move.
+    pub(crate) fn require_electable(
+        &self,
+        change: &Move,
+        partition: &Partition,
+        cluster: &Cluster,
+        id: BrokerId,
+    ) -> Result<(), Obstacle> {
+        let Err(obstacle) = cluster.evidence().may_lead(&change.topic, partition, id) else {
+            return Ok(());
+        };
+        if obstacle.is_overridable() {
+            return Ok(());
+        }
+
+        // A replica cannot catch up without a leader, so report that as the cause.
+        if matches!(obstacle, Obstacle::NotInSync(_)) {
+            let is_offline = if self.is_restore() {
+                cluster.lacks_leader_to_follow(partition, id)
+            } else {
+                self.operation == Operation::Transfer
+                    && cluster.possible_leaders(partition).next().is_none()
+            };
+            if is_offline {
+                return Err(Obstacle::Offline);
+            }
+        }
+        Err(obstacle)
+    }
+
+    /// Returns the cluster as it would be after executing the plan.
+    pub fn forecast(&self, cluster: &Cluster) -> Cluster {
+        let mut after = cluster.clone();
+        for change in &self.moves {
+            if let Step::Change { elect, .. } = self.step(change, cluster)
+                && let Some(partition) = after.partition_mut(&change.topic, change.partition)
+            {
+                partition.replicas = self.goal(change).to_vec();
+                if elect {
+                    partition.leader = partition.replicas.first().copied();
+                }
+            }
+        }
+        after
+    }
+
+    pub(crate) fn drains(&self, broker: BrokerId) -> bool {
+        matches!(&self.operation, Operation::Drain(brokers) if brokers.contains(&broker))
+    }
+}
+
+/// Whether a partition is offline, and several replicas could win its unclean election.
+fn order_decides_unclean_election(cluster: &Cluster, partition: &Partition) -> bool {
+    let replicas = partition.replicas.iter();
+    let candidates = replicas.filter(|&&id| cluster.lacks_leader_to_follow(partition, id));
+    candidates.count() > 1
+}
+
+impl Move {
+    /// Creates a no-op move, whose target is the partition's current replica order.
+    pub(crate) fn new(name: &SmallString, topic: &Topic, partition: &Partition) -> Self {
+        Self {
+            topic: name.clone(),
+            topic_id: topic.id,
+            partition: partition.index,
+            original: partition.replicas.clone(),
+            target: partition.replicas.clone(),
+            elect: false,
+            earlier_targets: Vec::new(),
+            applied: false,
+            restored: false,
+        }
+    }
+
+    /// Changes this move so that `leader` becomes the first replica and is elected. The other
+    /// replicas keep their relative order.
+    pub(crate) fn led_by(mut self, leader: BrokerId) -> Self {
+        self.target.sort_by_key(|&id| id != leader);
+        self.elect = true;
+        self
+    }
+
+    /// Iterates over every replica order that the partition can have without outside changes. These
+    /// are the original order, the target order, and the targets of this plan's earlier executions.
+    pub(crate) fn orders(&self) -> impl Iterator<Item = &Vec<BrokerId>> {
+        [&self.original, &self.target]
+            .into_iter()
+            .chain(&self.earlier_targets)
+    }
+
+    pub(crate) fn reorders(&self) -> bool {
+        self.orders().any(|order| *order != self.original)
+    }
+
+    pub(crate) fn needs_restore(&self) -> bool {
+        self.reorders() && !self.restored
+    }
+
+    pub(crate) fn has_replica_set(&self, replicas: &[BrokerId]) -> bool {
+        replicas.len() == self.original.len()
+            && self.original.iter().all(|id| replicas.contains(id))
+    }
+
+    fn retarget(&self, target: Vec<BrokerId>, elect: bool) -> Self {
+        let mut new = Self {
+            target,
+            elect,
+            ..self.clone()
+        };
+        new.applied &= new.target == self.target;
+        if !new.orders().any(|order| *order == self.target) {
+            new.earlier_targets.push(self.target.clone());
+        }
+        new
+    }
+
+    /// Looks up this move's partition in `cluster`. Fails if the partition no longer exists, or if
+    /// anything other than this plan has changed its replica assignment.
+    pub(crate) fn locate<'a>(&self, cluster: &'a Cluster) -> Result<&'a Partition, Obstacle> {
+        let topic = cluster
+            .topics
+            .get(&self.topic)
+            .ok_or(Obstacle::TopicDeleted)?;
+        let is_recreated = self
+            .topic_id
+            .zip(topic.id)
+            .is_some_and(|(old, new)| old != new);
+        if is_recreated {
+            return Err(Obstacle::TopicDeleted);
+        }
+        let partition = topic
+            .partition(self.partition)
+            .ok_or(Obstacle::UnknownPartition)?;
+        let is_expected = if self.applied {
+            partition.replicas == self.target
+        } else {
+            self.orders().any(|order| *order == partition.replicas)
+        };
+        if partition.reassigning {
+            Err(Obstacle::Reassigning)
+        } else if is_expected {
+            Ok(partition)
+        } else if self.has_replica_set(&partition.replicas) {
+            Err(Obstacle::Reordered)
+        } else {
+            Err(Obstacle::Reassigned)
+        }
+    }
+}
+
+impl Operation {
+    /// Returns a stable identifier for use in plan files and reports, such as `drain`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Drain(_) => "drain",
+            Self::Transfer => "transfer",
+            Self::Balance => "balance",
+            Self::Elect => "elect",
+        }
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Drain(brokers) => write!(f, "drain {}", id_list(brokers)),
+            _ => f.write_str(self.name()),
+        }
+    }
+}
+
+impl Obstacle {
+    /// Returns a stable identifier for use in reports, such as `not_in_sync`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::TopicDeleted => "topic_deleted",
+            Self::UnknownPartition => "unknown_partition",
+            Self::Reassigning => "reassigning",
+            Self::Reassigned => "reassigned",
+            Self::Reordered => "reordered",
+            Self::NotInSync(_) => "not_in_sync",
+            Self::NoOtherReplica => "no_other_replica",
+            Self::Faulty(..) => "faulty_broker",
+            Self::Offline => "offline",
+            Self::Lagging(_) => "lagging",
+            Self::BadAddress(_) => "bad_address",
+            Self::Gap(_) => "gap",
+            Self::NotAdmitted(_) => "not_admitted",
+            Self::LinkStalled { .. } => "link_stalled",
+            Self::BetterLog { .. } => "better_log",
+            Self::StillServing { .. } => "still_serving",
+        }
+    }
+
+    /// Whether a run waits for this obstacle to end, and a [forced](crate::policy::Overrides::brokers)
+    /// broker is elected despite it.
+    pub fn is_overridable(self) -> bool {
+        matches!(
+            self,
+            Self::Lagging(_) | Self::BadAddress(_) | Self::LinkStalled { .. }
+        )
+    }
+
+    /// Whether the partition or its original replica set is gone, leaving nothing to restore.
+    fn is_obsolete(self) -> bool {
+        matches!(
+            self,
+            Self::TopicDeleted | Self::UnknownPartition | Self::Reassigned
+        )
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::TopicDeleted => "the topic was deleted or recreated, or is hidden from this user",
+            Self::UnknownPartition => "the topic has no such partition",
+            Self::Reassigning => "a reassignment is in progress",
+            Self::Reassigned => "the replica set has changed since the plan was created",
+            Self::Reordered => "the replicas were reordered outside this plan",
+            Self::NotInSync(id) => return write!(f, "broker {id} is not in sync"),
+            Self::NoOtherReplica => "all replicas are on drained brokers",
+            Self::Faulty(id, status) => return write!(f, "broker {id} is {}", status.name()),
+            Self::Offline => "the partition is offline",
+            Self::Lagging(id) => return write!(f, "broker {id} is more than a second behind"),
+            Self::Gap(id) => return write!(f, "broker {id} lacks records that the leader has"),
+            Self::NotAdmitted(id) => return write!(f, "broker {id} was not admitted as a leader"),
+            Self::LinkStalled { leader, follower } => {
+                let follower = follower.map_or("a follower".into(), |id| format!("broker {id}"));
+                return write!(f, "{follower} does not replicate from broker {leader}");
+            }
+            Self::BetterLog { winner, better } => {
+                return write!(f, "broker {better} has a better log than broker {winner}");
+            }
+            Self::StillServing { fenced, .. } => {
+                return write!(f, "broker {fenced} is fenced, but still serves clients");
+            }
+            Self::BadAddress(id) => {
+                return write!(f, "broker {id} does not respond at its advertised address");
+            }
+        })
+    }
+}

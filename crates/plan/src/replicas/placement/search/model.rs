@@ -1,0 +1,425 @@
+//! The replica lists during a search, and the rules and the value of a step.
+//!
+//! A search tries many steps for each replica, so brokers, topics and lists are plain indexes.
+
+mod build;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use klamm_protocol::{BrokerId, SmallString};
+
+pub(in crate::replicas::placement) use self::build::Terms;
+use super::leaders::Leaderships;
+use super::measure::{Measure, Shares};
+use crate::Partition;
+use crate::replicas::placement::Assignment;
+
+/// Moving a preferred leader's replica also changes the leader, so it costs this much more. It
+/// costs this much less if a new broker is due that leadership.
+const LEADER_COST: f64 = 1.5;
+
+#[derive(Clone)]
+pub(in crate::replicas::placement) struct Model<'a> {
+    /// Sorted by id.
+    pub(super) brokers: Vec<Broker>,
+    pub(super) shares: Shares,
+    pub(super) topics: Vec<Topic<'a>>,
+    /// The partitions that may move, by topic and then by ascending size.
+    pub(super) lists: Vec<List<'a>>,
+    pub(super) bytes: Measure,
+    pub(super) replicas: Measure,
+    /// What every copy costs on top of its bytes, so that empty logs have a cost too.
+    fee: f64,
+    /// Only a search with a new broker counts them.
+    pub(super) leaderships: Option<Leaderships>,
+    /// The bytes that the planned replicas must copy.
+    copied_bytes: u128,
+    pub(in crate::replicas::placement) unmeasured_topics: BTreeSet<SmallString>,
+}
+
+#[derive(Clone)]
+pub(super) struct Broker {
+    pub(super) id: BrokerId,
+    pub(super) rack: usize,
+    /// Whether it may give up a replica that it already stores.
+    may_give: bool,
+    /// Whether it may get a new replica.
+    pub(super) may_take: bool,
+    is_drained: bool,
+    /// Whether it is to get its share of the preferred leaderships.
+    is_new: bool,
+    /// Whether its replicas are far larger than those of the same partitions elsewhere.
+    pub(super) is_bloated: bool,
+    /// Whether it has a replica whose size is unknown.
+    pub(super) is_unmeasured: bool,
+    /// Its stored and its free bytes, if all brokers report them.
+    pub(super) capacity: Option<u64>,
+    /// The bytes that it can still receive. Old replicas stay until the copies end, so they free
+    /// none.
+    room: u64,
+    pub(super) was_short_of_space: Cell<bool>,
+    /// The lists in which it has a replica.
+    hosted: BTreeSet<usize>,
+}
+
+#[derive(Clone)]
+pub(super) struct Topic<'a> {
+    pub(super) name: &'a SmallString,
+    pub(super) lists: Range<usize>,
+    bytes: Measure,
+    pub(super) replicas: Measure,
+}
+
+#[derive(Clone)]
+pub(super) struct List<'a> {
+    partition: &'a Partition,
+    pub(super) topic: usize,
+    /// The size of the leader's log, which a new replica copies.
+    copy_bytes: u64,
+    /// The lower median of the in-sync replicas, to which retention and compaction take a new one.
+    pub(super) settled_bytes: u64,
+    /// The present replicas, each with its own size.
+    stored: Vec<(usize, u64)>,
+    /// The planned replicas. A stored one always has its present position.
+    pub(super) replicas: Vec<usize>,
+}
+
+/// The replacement of one replica in a list.
+#[derive(Clone, Copy)]
+pub(super) struct Move {
+    pub(super) list: usize,
+    pub(super) giver: usize,
+    pub(super) taker: usize,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Step {
+    first: Move,
+    /// In an exchange, the opposite move of a smaller replica of the same topic.
+    back: Option<Move>,
+}
+
+impl Step {
+    pub(super) fn of(first: Move) -> Self {
+        Self { first, back: None }
+    }
+
+    pub(super) fn exchange(first: Move, back: Move) -> Self {
+        Self {
+            first,
+            back: Some(back),
+        }
+    }
+
+    fn moves(self) -> impl Iterator<Item = Move> {
+        std::iter::once(self.first).chain(self.back)
+    }
+}
+
+impl List<'_> {
+    /// Iterates over the brokers whose stored replicas the search has moved away.
+    pub(super) fn former_holders(&self) -> impl Iterator<Item = usize> {
+        let holders = self.stored.iter().map(|&(broker, _)| broker);
+        holders.filter(|broker| !self.replicas.contains(broker))
+    }
+
+    fn stored_slot(&self, broker: usize) -> Option<usize> {
+        self.stored.iter().position(|&(holder, _)| holder == broker)
+    }
+
+    /// Returns the size that a replica has, or will have, on a broker.
+    fn bytes_on(&self, broker: usize) -> f64 {
+        match self.stored_slot(broker) {
+            Some(slot) => self.stored[slot].1 as f64,
+            None => self.settled_bytes as f64,
+        }
+    }
+
+    /// Returns the bytes that a broker must copy to have a replica.
+    fn copy_to(&self, broker: usize) -> u64 {
+        match self.stored_slot(broker) {
+            Some(_) => 0,
+            None => self.copy_bytes,
+        }
+    }
+}
+
+/// The rules.
+impl Model<'_> {
+    /// Whether levelling may take this replica from its broker.
+    pub(super) fn may_give(&self, list: usize, giver: usize) -> bool {
+        let broker = &self.brokers[giver];
+        !broker.is_bloated && (broker.may_give || self.lists[list].stored_slot(giver).is_none())
+    }
+
+    /// Whether levelling may make a move.
+    pub(super) fn permits(&self, change: Move) -> bool {
+        self.rack_gain(change).is_some()
+            && self.may_give(change.list, change.giver)
+            && !self.brokers[change.taker].is_bloated
+            && self.may_take(change)
+            && self.has_space(change)
+    }
+
+    /// Returns how many fewer replicas share the taker's rack than the giver's. Returns `None` if
+    /// more do, or if the taker already has a replica.
+    pub(super) fn rack_gain(&self, change: Move) -> Option<usize> {
+        let givers_rack = self.brokers[change.giver].rack;
+        let takers_rack = self.brokers[change.taker].rack;
+
+        let mut beside_giver = 0_usize;
+        let mut beside_taker = 0;
+        for &other in &self.lists[change.list].replicas {
+            if other == change.taker {
+                return None;
+            }
+            if other != change.giver {
+                let rack = self.brokers[other].rack;
+                beside_giver += usize::from(rack == givers_rack);
+                beside_taker += usize::from(rack == takers_rack);
+            }
+        }
+        beside_giver.checked_sub(beside_taker)
+    }
+
+    pub(super) fn may_take(&self, change: Move) -> bool {
+        let list = &self.lists[change.list];
+        let taker = &self.brokers[change.taker];
+        if !taker.may_take && list.stored_slot(change.taker).is_none() {
+            return false;
+        }
+        if !taker.is_drained {
+            return true;
+        }
+
+        // A drained broker must not become the preferred leader, so another must come before it.
+        let (first, _) = list.stored[0];
+        let mut others = list.replicas.iter().filter(|&&other| other != change.giver);
+        others.any(|&other| other == first || !self.brokers[other].is_drained)
+    }
+
+    /// Whether the copy leaves the taker's volumes below 90%. A refusal is recorded.
+    pub(super) fn has_space(&self, change: Move) -> bool {
+        let taker = &self.brokers[change.taker];
+        let fits = self.lists[change.list].copy_to(change.taker) <= taker.room;
+        if !fits {
+            taker.was_short_of_space.set(true);
+        }
+        fits
+    }
+
+    /// Whether a step takes neither of its brokers above a surplus of bytes.
+    pub(super) fn stays_below(&self, step: Step, ceiling: f64) -> bool {
+        self.changes_of_bytes(step).iter().all(|&(broker, change)| {
+            change <= 0.0 || self.bytes.surplus(&self.shares, broker, change) <= ceiling
+        })
+    }
+}
+
+/// The value of a step.
+impl Model<'_> {
+    /// Returns the measures that propose takers for a replica, each with the replica's amount.
+    /// Moving a broker's only replica of a topic cannot even out that topic.
+    pub(super) fn guides(
+        &self,
+        list: usize,
+        giver: usize,
+    ) -> impl Iterator<Item = (&Measure, f64)> {
+        let list = &self.lists[list];
+        let topic = &self.topics[list.topic];
+        let measures = [
+            (&self.bytes, list.bytes_on(giver)),
+            (&self.replicas, 1.0),
+            (&topic.bytes, list.settled_bytes as f64),
+            (&topic.replicas, 1.0),
+        ];
+
+        let has_several = topic.replicas.amount(giver) > 1.0;
+        measures.into_iter().take(if has_several { 4 } else { 2 })
+    }
+
+    /// Returns the most that a step which begins with this replica is expected to gain.
+    pub(super) fn highest_gain(&self, list: usize, giver: usize) -> f64 {
+        self.guides(list, giver)
+            .map(|(measure, amount)| measure.highest_gain(&self.shares, giver, amount))
+            .sum()
+    }
+
+    /// Like [`Self::highest_gain`], for the exchanges with one taker.
+    pub(super) fn highest_exchange_gain(&self, first: Move) -> f64 {
+        let list = &self.lists[first.list];
+        let smallest = &self.lists[self.topics[list.topic].lists.start];
+        if smallest.settled_bytes == list.settled_bytes {
+            return 0.0;
+        }
+        list.settled_bytes as f64 * self.gap(first)
+    }
+
+    /// Iterates over the opposite moves whose sizes come closest to levelling the two brokers.
+    pub(super) fn partners(&self, first: Move, probes: usize) -> impl Iterator<Item = Move> {
+        let Move { list, giver, taker } = first;
+        let size = self.lists[list].settled_bytes;
+        let slope = |broker| 1.0 / self.bytes.scale(&self.shares, broker);
+        let ideal_size = size as f64 - self.gap(first) / (slope(giver) + slope(taker));
+
+        let start = self.topics[self.lists[list].topic].lists.start;
+        let is_below_ideal = |other: &List| (other.settled_bytes as f64) < ideal_size;
+        let ideal = start + self.lists[start..list].partition_point(is_below_ideal);
+
+        let hosted = &self.brokers[taker].hosted;
+        let smaller = hosted.range(start..ideal).rev().take(probes);
+        let larger = hosted.range(ideal..list).take(probes);
+        smaller
+            .chain(larger)
+            .filter(move |&&other| self.lists[other].settled_bytes < size)
+            .map(move |&other| Move {
+                list: other,
+                giver: taker,
+                taker: giver,
+            })
+    }
+
+    /// Returns how far a step lowers the weighted sum of squares.
+    pub(super) fn gain(&self, step: Step) -> f64 {
+        let Move { list, giver, taker } = step.first;
+        let shares = &self.shares;
+        let topic = &self.topics[self.lists[list].topic];
+
+        let mut gain = 0.0;
+        for (broker, change) in self.changes_of_bytes(step) {
+            gain += self.bytes.gain(shares, broker, change);
+        }
+
+        let mut net_bytes = self.lists[list].settled_bytes as f64;
+        if let Some(back) = step.back {
+            net_bytes -= self.lists[back.list].settled_bytes as f64;
+        } else {
+            gain += self.replicas.transfer_gain(shares, giver, taker, 1.0);
+            gain += topic.replicas.transfer_gain(shares, giver, taker, 1.0);
+        }
+        gain + topic.bytes.transfer_gain(shares, giver, taker, net_bytes)
+    }
+
+    pub(super) fn cost(&self, step: Step) -> f64 {
+        let cost = |change: Move| {
+            let Move { list, giver, taker } = change;
+            let is_due = |counts: &Leaderships| counts.is_due(self.lists[list].topic, giver, taker);
+            let is_leadership_due = self.brokers[taker].is_new
+                && self.lists[list].replicas[0] == giver
+                && self.leaderships.as_ref().is_some_and(is_due);
+            self.cost_of_giving(list, giver, is_leadership_due)
+        };
+        step.moves().map(cost).sum()
+    }
+
+    pub(in crate::replicas::placement) fn copied_bytes(&self) -> u64 {
+        u64::try_from(self.copied_bytes).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn copied_bytes_after(&self, step: Step) -> u64 {
+        let mut bytes = self.copied_bytes;
+        for change in step.moves() {
+            let list = &self.lists[change.list];
+            bytes += u128::from(list.copy_to(change.taker));
+            bytes -= u128::from(list.copy_to(change.giver));
+        }
+        u64::try_from(bytes).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the lowest cost of any step that begins with this replica.
+    pub(super) fn least_cost(&self, list: usize, giver: usize) -> f64 {
+        self.cost_of_giving(list, giver, self.leaderships.is_some())
+    }
+
+    fn cost_of_giving(&self, list: usize, giver: usize, is_leadership_due: bool) -> f64 {
+        // Redirecting a planned copy adds no bytes.
+        let list = &self.lists[list];
+        let cost = (list.copy_bytes - list.copy_to(giver)) as f64 + self.fee;
+        if list.replicas[0] != giver {
+            cost
+        } else if is_leadership_due {
+            cost / LEADER_COST
+        } else {
+            cost * LEADER_COST
+        }
+    }
+
+    /// Returns how far the giver's surplus of bytes exceeds the taker's.
+    fn gap(&self, change: Move) -> f64 {
+        let surplus = |broker| self.bytes.surplus(&self.shares, broker, 0.0);
+        surplus(change.giver) - surplus(change.taker)
+    }
+
+    fn changes_of_bytes(&self, step: Step) -> [(usize, f64); 2] {
+        let Move { list, giver, taker } = step.first;
+        let net_bytes = |broker| {
+            let returned = step.back.map(|back| self.lists[back.list].bytes_on(broker));
+            self.lists[list].bytes_on(broker) - returned.unwrap_or_default()
+        };
+        [(giver, -net_bytes(giver)), (taker, net_bytes(taker))]
+    }
+}
+
+/// The changes.
+impl Model<'_> {
+    pub(super) fn take(&mut self, step: Step) {
+        for change in step.moves() {
+            self.apply(change);
+        }
+    }
+
+    fn apply(&mut self, change: Move) {
+        let Move { giver, taker, .. } = change;
+        let list = &mut self.lists[change.list];
+        let topic = &mut self.topics[list.topic];
+
+        for (broker, sign) in [(giver, -1.0), (taker, 1.0)] {
+            let settled = list.settled_bytes as f64;
+            let own = list.bytes_on(broker);
+            self.bytes.add(&self.shares, broker, sign * own);
+            self.replicas.add(&self.shares, broker, sign);
+            topic.bytes.add(&self.shares, broker, sign * settled);
+            topic.replicas.add(&self.shares, broker, sign);
+        }
+        self.copied_bytes += u128::from(list.copy_to(taker));
+        self.copied_bytes -= u128::from(list.copy_to(giver));
+        self.brokers[giver].room += list.copy_to(giver);
+        self.brokers[giver].hosted.remove(&change.list);
+        self.brokers[taker].room -= list.copy_to(taker);
+        self.brokers[taker].hosted.insert(change.list);
+
+        let old_leader = list.replicas[0];
+        let slot = list.replicas.iter().position(|&broker| broker == giver);
+        let slot = slot.expect("the giver has a replica");
+        list.replicas[slot] = taker;
+        if let Some(stored_slot) = list.stored_slot(taker) {
+            list.replicas.swap(slot, stored_slot);
+        }
+        if let Some(leaderships) = &mut self.leaderships {
+            leaderships.transfer(list.topic, old_leader, list.replicas[0]);
+        }
+    }
+
+    /// Returns the lists whose brokers have changed, sorted by partition.
+    pub(in crate::replicas::placement) fn assignments(&self) -> Vec<Assignment> {
+        let mut assignments = Vec::new();
+        for list in &self.lists {
+            if list.former_holders().next().is_none() {
+                continue;
+            }
+
+            // A drained broker must also be the last one that a failover elects.
+            let mut replicas = list.replicas.clone();
+            let kept_leaders = usize::from(list.stored_slot(replicas[0]).is_some());
+            replicas[kept_leaders..].sort_by_key(|&broker| self.brokers[broker].is_drained);
+
+            let id = (self.topics[list.topic].name.clone(), list.partition.index);
+            let ids = replicas.iter().map(|&broker| self.brokers[broker].id);
+            assignments.push(Assignment::replacing(id, list.partition, ids.collect()));
+        }
+        assignments.sort_by(|one, other| one.partition.cmp(&other.partition));
+        assignments
+    }
+}

@@ -1,0 +1,220 @@
+//! What a run is about to change, and what it cannot verify.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+
+use super::ReassignmentSchedule;
+use crate::replicas::reassignment::relocation::{Relocation, Stage, without};
+use crate::{Assignment, PartitionId, ReassignmentPlan, Unverified, View, drained_brokers};
+
+/// The most partitions that a trial elects.
+const TRIAL_PARTITIONS: usize = 2;
+
+impl ReassignmentSchedule {
+    /// Returns the assignments that undo the unfinished partitions.
+    pub fn originals(&self) -> Vec<Assignment> {
+        let originals = self.unfinished().map(|relocation| Assignment {
+            partition: relocation.id.clone(),
+            replicas: relocation.original.clone(),
+            adding: without(&relocation.original, &relocation.target),
+        });
+        originals.collect()
+    }
+
+    /// Returns the unfinished partitions of which each broker gets a new replica, or becomes the
+    /// leader or the preferred leader, if only until the hand-over.
+    pub fn incoming(&self, view: &View) -> BTreeMap<BrokerId, Vec<PartitionId>> {
+        let mut incoming: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for relocation in self.advancing() {
+            let Relocation {
+                original, target, ..
+            } = relocation;
+            let mut brokers: BTreeSet<_> = without(target, original).into_iter().collect();
+
+            let now = relocation.partition(view);
+            let changes_leader = target.first() != original.first()
+                || now.is_some_and(|now| relocation.needs_hand_over(now));
+            if changes_leader {
+                brokers.extend(target.first());
+                if let Some(now) = now {
+                    brokers.extend(relocation.stand_ins(view, now));
+                }
+            }
+
+            for id in brokers {
+                incoming.entry(id).or_default().push(relocation.id.clone());
+            }
+        }
+        incoming
+    }
+
+    /// Iterates over the unfinished partitions with their target replicas, unless they are backing
+    /// out.
+    pub fn open_targets(&self) -> impl Iterator<Item = (&PartitionId, &[BrokerId])> {
+        self.advancing()
+            .map(|relocation| (&relocation.id, relocation.target.as_slice()))
+    }
+
+    /// Returns the brokers that get a replica, and are not known to work as leaders.
+    pub fn new_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
+        let added: BTreeSet<_> = self
+            .unfinished()
+            .flat_map(|relocation| without(&relocation.target, &relocation.original))
+            .collect();
+        &added - &self.trusted_leaders(view)
+    }
+
+    /// Lists the brokers that are to receive a copy, and whose space is unknown.
+    pub fn unverified_disks(&self, view: &View) -> Vec<Unverified> {
+        let space = view.disk_space();
+        let receivers: BTreeSet<_> = self
+            .in_stage(&Stage::Waiting)
+            .flat_map(|relocation| relocation.adding(view))
+            .filter(|id| !space.contains_key(id))
+            .collect();
+
+        receivers
+            .into_iter()
+            .map(|id| {
+                let subject = format!("that the new replicas fit on broker {id}");
+                Unverified::new(Some(id), subject, "it does not report its free space")
+            })
+            .collect()
+    }
+
+    /// Lists the cordoned brokers that rule out a hand-over, because no other replica could lead
+    /// until then.
+    pub fn unverified_hand_overs(&self, view: &View) -> Vec<Unverified> {
+        let direct = self.direct_successors(view);
+
+        let mut cordoned = BTreeSet::new();
+        for relocation in self.advancing() {
+            if let Some(now) = relocation.partition(view)
+                && !direct.contains(&relocation.target[0])
+                && relocation.needs_hand_over(now)
+                && relocation.copy_list(view, now).is_none()
+                && relocation.awaited_stand_in(view, now).is_none()
+            {
+                cordoned.extend(view.first_cordoned(&now.reported_isr));
+            }
+        }
+
+        let unverified = cordoned.into_iter().map(|id| {
+            let subject = format!("that the new leaders of broker {id}'s partitions work");
+            let reason = "Kafka rejects every replica list with a cordoned broker, and some have \
+                          no other in-sync replica, so the controller elects their leaders without \
+                          a trial; uncordon the broker to avoid that";
+            Unverified::new(Some(id), subject, reason)
+        });
+        unverified.collect()
+    }
+
+    /// Lists the brokers that may lead only through a trial which a run with another journal has
+    /// not finished. If such a broker rejects every record, its partitions look idle.
+    pub fn unverified_trials(&self, view: &View) -> Vec<Unverified> {
+        let only_shrinks = |relocation: &Relocation| {
+            relocation.stage == Stage::Waiting
+                && without(&relocation.target, &relocation.original).is_empty()
+        };
+
+        let mut counts = BTreeMap::<_, usize>::new();
+        for relocation in self.relocations.values() {
+            if !only_shrinks(relocation) {
+                continue;
+            }
+            let first = relocation.target[0];
+            if relocation.partition(view).and_then(|now| now.leader) == Some(first) {
+                *counts.entry(first).or_default() += 1;
+            }
+        }
+        let proven = self.leaders_except(view, only_shrinks);
+        counts.retain(|id, count| *count <= TRIAL_PARTITIONS && !proven.contains(id));
+
+        let unverified = counts.into_keys().map(|id| {
+            let subject = format!("that broker {id} accepts records");
+            let reason = "it leads only partitions with surplus replicas, as after an interrupted \
+                          trial; if a journal was lost, check their producers";
+            Unverified::new(Some(id), subject, reason)
+        });
+        unverified.collect()
+    }
+
+    fn unfinished(&self) -> impl Iterator<Item = &Relocation> {
+        self.relocations
+            .values()
+            .filter(|relocation| !matches!(relocation.stage, Stage::Finished | Stage::Deleted))
+    }
+
+    /// Iterates over the unfinished partitions that are not returning to their original replicas.
+    fn advancing(&self) -> impl Iterator<Item = &Relocation> {
+        self.unfinished()
+            .filter(|relocation| !relocation.is_undo && !self.is_backing_out)
+    }
+}
+
+impl View {
+    /// Whether the `new` replicas are in fewer racks than the `old` ones, although they are enough
+    /// for more. The brokers without a rack share one, and a broker that is down counts for none.
+    pub fn loses_racks(&self, old: &[BrokerId], new: &[BrokerId]) -> bool {
+        let rack_count = |list: &[BrokerId]| {
+            let racks: BTreeSet<_> = list
+                .iter()
+                .filter_map(|id| self.cluster.brokers.get(id))
+                .collect();
+            racks.len()
+        };
+
+        rack_count(new) < rack_count(old).min(new.len())
+    }
+}
+
+impl ReassignmentPlan {
+    /// Returns the pending partitions that would [lose racks](View::loses_racks).
+    pub fn rack_losses(&self, view: &View) -> Vec<PartitionId> {
+        self.changes(view)
+            .filter(|(new, old)| view.loses_racks(old, &new.replicas))
+            .map(|(new, _)| new.partition.clone())
+            .collect()
+    }
+
+    /// Returns the brokers that [appear to be drained](drained_brokers), and that a pending
+    /// reassignment makes a preferred leader. A broker is new, not drained, if it has replicas only
+    /// of the started reassignments, or none.
+    pub fn promoted_drained_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
+        let promoted: BTreeSet<_> = self
+            .changes(view)
+            .filter(|(new, old)| new.replicas.first() != old.first())
+            .filter_map(|(new, _)| new.replicas.first())
+            .collect();
+
+        let started: BTreeSet<_> = self
+            .started
+            .iter()
+            .map(|assignment| &assignment.partition)
+            .collect();
+        let mut hosts = BTreeSet::<BrokerId>::new();
+        for (name, _, partition) in view.cluster.partitions() {
+            let is_started = started.contains(&(name.clone(), partition.index));
+            if !is_started && partition.replicas.len() > 1 {
+                hosts.extend(&partition.replicas);
+            }
+        }
+
+        let mut drained = drained_brokers(&view.cluster, None);
+        drained.retain(|id| promoted.contains(id) && hosts.contains(id));
+        drained
+    }
+
+    /// Iterates over the pending reassignments, each with the partition's present replicas.
+    fn changes<'a>(
+        &'a self,
+        view: &'a View,
+    ) -> impl Iterator<Item = (&'a Assignment, &'a [BrokerId])> {
+        self.pending.iter().filter_map(|assignment| {
+            let (name, index) = &assignment.partition;
+            let now = view.cluster.partition(name, *index)?;
+            Some((assignment, now.replicas.as_slice()))
+        })
+    }
+}
