@@ -92,27 +92,8 @@ impl View {
         risks
     }
 
-    /// Returns the brokers that appear drained, and that a balance would give leadership. The view
-    /// must have all topics.
-    pub fn apparent_drains(&self) -> BTreeSet<BrokerId> {
-        if self.has_hidden_partitions() {
-            return BTreeSet::new();
-        }
-
-        // The place of a new replica in its list is provisional.
-        let mut drained = self.cluster.unrestored_brokers();
-        for id in self
-            .reassignments
-            .values()
-            .flat_map(|change| &change.adding)
-        {
-            drained.remove(id);
-        }
-        drained
-    }
-
     /// The leaders of hidden partitions cannot be counted.
-    fn has_hidden_partitions(&self) -> bool {
+    pub(crate) fn has_hidden_partitions(&self) -> bool {
         self.brokers
             .values()
             .any(|broker| !broker.hidden.is_empty())

@@ -5,7 +5,6 @@
 //! a gain that may be noise.
 
 mod candidates;
-mod drains;
 mod skew;
 mod stored;
 
@@ -17,6 +16,7 @@ use self::candidates::Rules;
 pub use self::skew::SkewedTopic;
 use crate::advice::ReassignmentTraces;
 use crate::leaders::assign::{Problem, Solution, Weights};
+use crate::leaders::drain::inference::drained_unless_busy;
 use crate::{
     Cluster, LoadSample, Move, Obstacle, Operation, Partition, Plan, PlanError, Rate, View,
 };
@@ -136,7 +136,7 @@ pub fn plan_balance(
         None => (options.goal == Goal::Weight).then(|| stored_weights(cluster)),
     };
 
-    let drained = drains::drained(cluster, weights.as_ref(), options);
+    let drained = drained_unless_busy(cluster, weights.as_ref(), options);
     let mut kept_drains = BTreeSet::new();
     if weights.is_some() {
         kept_drains.clone_from(&drained);

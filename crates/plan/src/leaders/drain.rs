@@ -1,23 +1,18 @@
-//! Plans a drain, and recognizes the brokers that earlier drains have demoted.
+//! Plans a drain. `inference` recognizes the brokers that earlier drains have demoted.
 
 mod ended;
+pub(super) mod inference;
 mod record;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+pub use self::inference::drained_brokers;
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::leaders::assign::Problem;
 use crate::leaders::planners::{prefer, prefer_eligible, require_other_broker};
-use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
-
-/// A broker appears drained if it is last in at least this percentage of its replica lists. Even
-/// placement gives at most 50; the margin to 100 is for partitions created since the drain.
-const DRAINED_PERCENT: usize = 80;
-
-/// With fewer replica lists, a broker is too often last in most of them by chance.
-const MIN_LISTS: usize = 10;
+use crate::{Cluster, Move, Operation, Partition, Plan, PlanError};
 
 /// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
 /// every replica list, and spreads their leaderships evenly over the other brokers.
@@ -140,115 +135,7 @@ fn demote(
     is_needed.then_some(change)
 }
 
-/// Returns the live brokers that appear to be drained already. Kafka does not record drains, so
-/// this is inferred from the lists of replicated partitions: such a broker is first in none of
-/// them, or has ten or more and is last in at least 80% of those, not counting other drained
-/// brokers.
-///
-/// Changes made by the `previous` plan are ignored, so that a resumed drain gets the same result as
-/// its first run.
-pub fn drained_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
-    drained_among(cluster.brokers.keys().copied().collect(), cluster, previous)
-}
-
-fn drained_among(
-    brokers: BTreeSet<BrokerId>,
-    cluster: &Cluster,
-    previous: Option<&Plan>,
-) -> BTreeSet<BrokerId> {
-    let originals: BTreeMap<_, _> = previous
-        .into_iter()
-        .filter(|plan| plan.state != State::Restored)
-        .flat_map(Plan::moves)
-        .filter(|change| !change.restored && change.locate(cluster).is_ok())
-        .map(|change| ((&change.topic, change.partition), &change.original))
-        .collect();
-
-    let lists: Vec<_> = cluster
-        .partitions()
-        .map(|(name, _, partition)| {
-            let original = originals.get(&(name, partition.index)).copied();
-            original.unwrap_or(&partition.replicas)
-        })
-        .filter(|list| list.len() > 1)
-        .collect();
-
-    let mut never_first = brokers.clone();
-    for list in &lists {
-        never_first.remove(&list[0]);
-    }
-
-    // Only the latest drain leaves its broker last, so each pass uncovers the drain before it.
-    let mut demoted = BTreeSet::new();
-    let mut latest = usually_last(&lists, &demoted);
-    while !latest.is_empty() {
-        demoted.append(&mut latest);
-        latest = usually_last(&lists, &demoted);
-    }
-    demoted.retain(|id| brokers.contains(id));
-
-    &never_first | &demoted
-}
-
-/// Returns the brokers that are last in most of their lists, once `ignored` are removed from them.
-fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
-    #[derive(Default)]
-    struct Count {
-        lists: usize,
-        last: usize,
-    }
-
-    let mut counts = BTreeMap::<BrokerId, Count>::new();
-    for list in lists {
-        let replicas = list.iter().filter(|id| !ignored.contains(id));
-        if replicas.clone().count() < 2 {
-            continue;
-        }
-
-        for (distance_from_end, &id) in replicas.rev().enumerate() {
-            let count = counts.entry(id).or_default();
-            count.lists += 1;
-            count.last += usize::from(distance_from_end == 0);
-        }
-    }
-
-    counts.retain(|_, count| {
-        count.lists >= MIN_LISTS && count.last * 100 >= count.lists * DRAINED_PERCENT
-    });
-    counts.into_keys().collect()
-}
-
 impl Cluster {
-    /// Returns the brokers that [appear to be drained](drained_brokers), and that a balance would
-    /// give leadership once they are in sync. With few partitions, a broker can lead none without a
-    /// drain.
-    pub fn unrestored_brokers(&self) -> BTreeSet<BrokerId> {
-        // A broker under maintenance may still be down, or catching up.
-        let mut drained = drained_among(self.broker_ids(), self, None);
-        if drained.is_empty() {
-            return drained;
-        }
-
-        let problem = Problem::new(self, |_, partition, candidates| {
-            candidates.extend(&partition.replicas);
-        });
-        let balanced = problem.even_out_counts(false, usize::MAX).leaders;
-
-        drained.retain(|&id| {
-            let share = balanced
-                .iter()
-                .filter(|&&leader| leader == Some(id))
-                .count();
-
-            // A broker that is down regains its preferred partitions without a balance.
-            let held = self.partitions().filter(|(.., partition)| {
-                partition.leader == Some(id) || partition.preferred_leader() == Some(id)
-            });
-            share > held.count()
-        });
-        drained
-    }
-
     /// Whether `broker` is the preferred leader of a replicated partition, so that Kafka's
     /// automatic rebalancer can elect it.
     pub fn prefers(&self, broker: BrokerId) -> bool {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use klamm_protocol::BrokerId;
 
-use super::{BalanceOptions, drains, plan_balance, sampled_weights};
+use super::{BalanceOptions, plan_balance, sampled_weights};
+use crate::leaders::drain::inference::drained_unless_busy;
 use crate::{Cluster, LoadSample, Move, Operation, Plan, PlanError, State, Step};
 
 impl Plan {
@@ -19,7 +20,7 @@ impl Plan {
         let Ok(weights) = sampled_weights(cluster, sample, options) else {
             return false;
         };
-        let drained = drains::drained(cluster, Some(&weights), options);
+        let drained = drained_unless_busy(cluster, Some(&weights), options);
 
         let is_allowed = |change: &Move| match self.step(change, cluster) {
             Step::Done => true,

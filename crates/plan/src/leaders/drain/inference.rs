@@ -1,0 +1,196 @@
+//! Infers which brokers are drained, because Kafka does not record drains.
+//!
+//! The replica orders are the only trace of a drain, but they have other causes too. A caller that
+//! only avoids a broker can afford a wrong guess. The other callers first rule out some causes.
+//!
+//! | Inference | Rules out | Used to |
+//! | --- | --- | --- |
+//! | [`drained_brokers`] | Nothing | Avoid a broker as a new leader |
+//! | [`Cluster::unrestored_brokers`] | Too few partitions for the broker to lead more | Decide whether a drain has ended |
+//! | [`View::apparent_drains`] | The same, hidden partitions, and a running reassignment | Report a drain as a risk |
+//! | [`drained_unless_busy`] | An empty broker, and one with at least the mean load | Keep a drain through a balance |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+
+use crate::leaders::assign::{Problem, Weights};
+use crate::{BalanceOptions, Cluster, Plan, State, View};
+
+/// A broker appears drained if it is last in at least this percentage of its replica lists. Even
+/// placement gives at most 50; the margin to 100 is for partitions created since the drain.
+const DRAINED_PERCENT: usize = 80;
+
+/// With fewer replica lists, a broker is too often last in most of them by chance.
+const MIN_LISTS: usize = 10;
+
+/// Returns the live brokers that appear to be drained, from the lists of replicated partitions alone.
+/// Such a broker is first in none of them, or has ten or more and is last in at least 80% of those,
+/// not counting other drained brokers.
+///
+/// Changes made by the `previous` plan are ignored, so that a resumed drain gets the same result as
+/// its first run.
+pub fn drained_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
+    drained_among(cluster.brokers.keys().copied().collect(), cluster, previous)
+}
+
+fn drained_among(
+    brokers: BTreeSet<BrokerId>,
+    cluster: &Cluster,
+    previous: Option<&Plan>,
+) -> BTreeSet<BrokerId> {
+    let originals: BTreeMap<_, _> = previous
+        .into_iter()
+        .filter(|plan| plan.state != State::Restored)
+        .flat_map(Plan::moves)
+        .filter(|change| !change.restored && change.locate(cluster).is_ok())
+        .map(|change| ((&change.topic, change.partition), &change.original))
+        .collect();
+
+    let lists: Vec<_> = cluster
+        .partitions()
+        .map(|(name, _, partition)| {
+            let original = originals.get(&(name, partition.index)).copied();
+            original.unwrap_or(&partition.replicas)
+        })
+        .filter(|list| list.len() > 1)
+        .collect();
+
+    let mut never_first = brokers.clone();
+    for list in &lists {
+        never_first.remove(&list[0]);
+    }
+
+    // Only the latest drain leaves its broker last, so each pass uncovers the drain before it.
+    let mut demoted = BTreeSet::new();
+    let mut latest = usually_last(&lists, &demoted);
+    while !latest.is_empty() {
+        demoted.append(&mut latest);
+        latest = usually_last(&lists, &demoted);
+    }
+    demoted.retain(|id| brokers.contains(id));
+
+    &never_first | &demoted
+}
+
+/// Returns the brokers that are last in most of their lists, once `ignored` are removed from them.
+fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+    #[derive(Default)]
+    struct Count {
+        lists: usize,
+        last: usize,
+    }
+
+    let mut counts = BTreeMap::<BrokerId, Count>::new();
+    for list in lists {
+        let replicas = list.iter().filter(|id| !ignored.contains(id));
+        if replicas.clone().count() < 2 {
+            continue;
+        }
+
+        for (distance_from_end, &id) in replicas.rev().enumerate() {
+            let count = counts.entry(id).or_default();
+            count.lists += 1;
+            count.last += usize::from(distance_from_end == 0);
+        }
+    }
+
+    counts.retain(|_, count| {
+        count.lists >= MIN_LISTS && count.last * 100 >= count.lists * DRAINED_PERCENT
+    });
+    counts.into_keys().collect()
+}
+
+impl Cluster {
+    /// Returns the brokers that [appear to be drained](drained_brokers), and that a balance would
+    /// give leadership once they are in sync. With few partitions, a broker can lead none without a
+    /// drain.
+    pub fn unrestored_brokers(&self) -> BTreeSet<BrokerId> {
+        // A broker under maintenance may still be down, or catching up.
+        let mut drained = drained_among(self.broker_ids(), self, None);
+        if drained.is_empty() {
+            return drained;
+        }
+
+        let problem = Problem::new(self, |_, partition, candidates| {
+            candidates.extend(&partition.replicas);
+        });
+        let balanced = problem.even_out_counts(false, usize::MAX).leaders;
+
+        drained.retain(|&id| {
+            let share = balanced
+                .iter()
+                .filter(|&&leader| leader == Some(id))
+                .count();
+
+            // A broker that is down regains its preferred partitions without a balance.
+            let held = self.partitions().filter(|(.., partition)| {
+                partition.leader == Some(id) || partition.preferred_leader() == Some(id)
+            });
+            share > held.count()
+        });
+        drained
+    }
+}
+
+impl View {
+    /// Returns the brokers that appear drained, and that a balance would give leadership. The view
+    /// must have all topics.
+    pub fn apparent_drains(&self) -> BTreeSet<BrokerId> {
+        if self.has_hidden_partitions() {
+            return BTreeSet::new();
+        }
+
+        // The place of a new replica in its list is provisional.
+        let mut drained = self.cluster.unrestored_brokers();
+        for id in self
+            .reassignments
+            .values()
+            .flat_map(|change| &change.adding)
+        {
+            drained.remove(id);
+        }
+        drained
+    }
+}
+
+/// Returns the brokers that a balance [regards as drained](crate::Balance::drained).
+///
+/// A weighted balance leaves the same replica orders as a drain if one partition or an unreplicated
+/// topic fills a broker, so the load overrules the orders.
+pub(crate) fn drained_unless_busy(
+    cluster: &Cluster,
+    weights: Option<&Weights>,
+    options: &BalanceOptions,
+) -> BTreeSet<BrokerId> {
+    let mut drained = &options.drained - &options.excluded;
+
+    // A new, empty broker is first in no replica list either.
+    drained.retain(|id| {
+        cluster
+            .partitions()
+            .any(|(.., partition)| partition.replicas.len() > 1 && partition.replicas.contains(id))
+    });
+
+    match weights {
+        Some(weights) => &drained - &busy_brokers(cluster, weights),
+        None => drained,
+    }
+}
+
+/// Returns the brokers that have at least the mean load. An idle cluster has none.
+fn busy_brokers(cluster: &Cluster, weights: &Weights) -> BTreeSet<BrokerId> {
+    let leaders = cluster
+        .partitions()
+        .filter_map(|(.., partition)| partition.leader);
+
+    let mut loads = BTreeMap::<BrokerId, u128>::new();
+    for (leader, &weight) in leaders.zip(&weights.whole) {
+        *loads.entry(leader).or_default() += u128::from(weight);
+    }
+
+    let total: u128 = loads.values().sum();
+    let broker_count = cluster.brokers.len() as u128;
+    loads.retain(|_, load| *load > 0 && *load * broker_count >= total);
+    loads.into_keys().collect()
+}
