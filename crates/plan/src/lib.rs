@@ -40,7 +40,7 @@ pub use health::verdict::{Assessment, Cause, Verdict};
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use leaders::balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, plan_balance};
-pub use leaders::drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
+pub use leaders::drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_by_order};
 pub use leaders::effect::Effect;
 pub use leaders::forecast::{forecast_preferred, forecast_unclean};
 pub use leaders::format::FormatError;

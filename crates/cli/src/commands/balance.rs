@@ -9,7 +9,9 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
 use klamm_client::leadership::{find_gaps, read_view};
-use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State, drained_brokers, plan_balance};
+use klamm_plan::{
+    BalanceOptions, Cluster, Goal, Move, Plan, State, drained_by_order, plan_balance,
+};
 
 use self::weigh::weigh;
 use crate::connect::read_problem;
@@ -169,7 +171,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
 
         let interrupted = stored.filter(|plan| plan.state() == State::Applying);
         let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
-        options.drained = drained_brokers(cluster, None);
+        options.drained = drained_by_order(cluster, None);
         let continued = interrupted.filter(|plan| {
             let sample = sample.as_ref();
             sample.is_some_and(|sample| plan.is_worth_finishing(&selected, sample, &options))

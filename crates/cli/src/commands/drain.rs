@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Execution, find_deleting_brokers, find_gaps};
-use klamm_plan::{Cluster, Partition, Plan, drain_selected, drained_brokers};
+use klamm_plan::{Cluster, Partition, Plan, drain_selected, drained_by_order};
 
 use crate::connect::Target;
 use crate::engines::leadership::{
@@ -211,7 +211,7 @@ fn warn_about_refills(cluster: &Cluster, plan: &Plan, stored: Option<&Plan>, out
         cluster.leader_counts(),
         plan.forecast(cluster).leader_counts(),
     );
-    for id in drained_brokers(cluster, stored) {
+    for id in drained_by_order(cluster, stored) {
         let count = |counts: &BTreeMap<_, usize>| counts.get(&id).copied().unwrap_or(0);
         if let gained @ 1.. = count(&after).saturating_sub(count(&before)) {
             out.warn(&format!(

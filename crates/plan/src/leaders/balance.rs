@@ -54,7 +54,7 @@ pub struct BalanceOptions {
     /// The topics whose leaders and replica orders must stay. They count towards the brokers'
     /// loads, except for the partitions that a sample lacks.
     pub fixed_topics: BTreeSet<SmallString>,
-    /// The result of [`drained_brokers`](crate::drained_brokers) for all topics of the cluster. A
+    /// The result of [`drained_by_order`](crate::drained_by_order) for all topics of the cluster. A
     /// weighted balance gives the [drained](Balance::drained) brokers no further leadership, unless
     /// a leader must change and no other replica is in sync. A balance by counts ends their drain.
     pub drained: BTreeSet<BrokerId>,

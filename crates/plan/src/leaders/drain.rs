@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::{BrokerId, SmallString};
 
-pub use self::inference::drained_brokers;
+pub use self::inference::drained_by_order;
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::leaders::assign::Problem;
 use crate::leaders::planners::{prefer, prefer_eligible, require_other_broker};
@@ -18,7 +18,7 @@ use crate::{Cluster, Move, Operation, Partition, Plan, PlanError};
 /// every replica list, and spreads their leaderships evenly over the other brokers.
 ///
 /// All other partitions keep their leader. Brokers in `avoided`, brokers that lag or have a
-/// [bad address](crate::View::may_lead), and brokers that [appear to be drained](drained_brokers)
+/// [bad address](crate::View::may_lead), and brokers that [appear to be drained](drained_by_order)
 /// already, take over only as a last resort. If all followers lag, the most advanced one does.
 /// [Incomplete](Cluster::mark_incomplete) replicas come after all of these, and last in each list.
 ///
@@ -45,7 +45,7 @@ pub fn drain_selected(
     cluster.require_brokers(avoided)?;
     require_other_broker(cluster, brokers)?;
 
-    let already_drained = drained_brokers(cluster, previous);
+    let already_drained = drained_by_order(cluster, previous);
     let cluster = selected_topics(cluster, brokers, &is_selected);
 
     let problem = Problem::new(&cluster, |name, partition, candidates| {

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use klamm_plan::{
-    BalanceOptions, BrokerId, Cluster, PlanError, drain, drained_brokers, plan_balance,
+    BalanceOptions, BrokerId, Cluster, PlanError, drain, drained_by_order, plan_balance,
 };
 
 use crate::balance::{fail_over, ring};
@@ -13,7 +13,7 @@ const DRAINED: BrokerId = BrokerId(3);
 
 fn with_drains(cluster: &Cluster) -> BalanceOptions {
     let mut options = BalanceOptions::default();
-    options.drained = drained_brokers(cluster, None);
+    options.drained = drained_by_order(cluster, None);
     options
 }
 

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 use klamm_plan::{
     BrokerId, Cluster, Goal, Obstacle, Partition, Plan, PlanError, State, Step, Topic,
-    drain_selected, drained_brokers,
+    drain_selected, drained_by_order,
 };
 
 use crate::balance::{brute_force, leaders, score};
@@ -345,14 +345,14 @@ fn evenly_placed(brokers: i32) -> Cluster {
 fn drain_avoids_previously_drained_brokers_even_if_they_lead_newly_created_partitions() {
     for (brokers, drained) in [(3, &[1][..]), (6, &[1, 2])] {
         let mut now = evenly_placed(brokers);
-        assert_eq!(drained_brokers(&now, None), ids(&[]));
+        assert_eq!(drained_by_order(&now, None), ids(&[]));
         for &broker in drained {
             now = apply(&mut drain(&now, &[broker]), &now);
             let new = Partition::new(0, ids(&[broker, brokers, 3 - broker]));
             now.topics
                 .insert(format!("new{broker}").into(), Topic::new(None, vec![new]));
         }
-        assert_eq!(drained_brokers(&now, None), ids(drained));
+        assert_eq!(drained_by_order(&now, None), ids(drained));
         let after = apply(&mut drain(&now, &[3]), &now);
         for partition in &after.topics["t"].partitions {
             let has_choice = partition
@@ -367,23 +367,23 @@ fn drain_avoids_previously_drained_brokers_even_if_they_lead_newly_created_parti
 #[test]
 fn drained_broker_is_unrestored_even_while_it_is_down() {
     let before = evenly_placed(3);
-    assert_eq!(before.unrestored_brokers(), ids(&[]));
+    assert_eq!(before.drained_below_share(), ids(&[]));
 
     let mut now = apply(&mut drain(&before, &[1]), &before);
-    assert_eq!(now.unrestored_brokers(), ids(&[1]));
+    assert_eq!(now.drained_below_share(), ids(&[1]));
 
     now.brokers.retain(|id, _| id.0 != 1);
     for partition in &mut now.topics.get_mut("t").unwrap().partitions {
         partition.isr.retain(|id| id.0 != 1);
     }
-    assert_eq!(now.unrestored_brokers(), ids(&[1]));
+    assert_eq!(now.drained_below_share(), ids(&[1]));
 }
 
 #[test]
 fn broker_without_a_share_of_the_leaders_is_not_unrestored() {
     let small = cluster(4, &[&[1, 2, 3], &[2, 3, 1]]);
-    assert_eq!(drained_brokers(&small, None), ids(&[3, 4]));
-    assert_eq!(small.unrestored_brokers(), ids(&[]));
+    assert_eq!(drained_by_order(&small, None), ids(&[3, 4]));
+    assert_eq!(small.drained_below_share(), ids(&[]));
 }
 
 #[test]

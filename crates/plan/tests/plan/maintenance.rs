@@ -77,18 +77,18 @@ fn faulty_or_partly_hidden_broker_is_not_idle() {
 #[test]
 fn drain_is_apparent_only_in_complete_and_final_replica_lists() {
     let drained = leading([3, 3, 0]);
-    assert_eq!(drained.apparent_drains(), ids(&[3]));
+    assert_eq!(drained.drained_to_report(), ids(&[3]));
 
     let mut partly_hidden = drained.clone();
     let broker = partly_hidden.brokers.get_mut(&BrokerId(3)).unwrap();
     broker.hidden = [("secret".into(), 0)].into();
-    assert_eq!(partly_hidden.apparent_drains(), ids(&[]));
+    assert_eq!(partly_hidden.drained_to_report(), ids(&[]));
 
     let mut filling = drained;
     let mut reassignment = Reassignment::default();
     reassignment.adding = ids(&[3]);
     filling.reassignments.insert(("t".into(), 0), reassignment);
-    assert_eq!(filling.apparent_drains(), ids(&[]));
+    assert_eq!(filling.drained_to_report(), ids(&[]));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use klamm_plan::PlacementObstacle::{
     AbsentReplica, CordonedReplica, MissingRack, NoLeader, Reassigning, UnusableBroker,
 };
 use klamm_plan::{
-    BrokerId, BrokerStatus, Filling, Partition, ReassignmentGoal, Rebalance, View, drained_brokers,
+    BrokerId, BrokerStatus, Filling, Partition, ReassignmentGoal, Rebalance, View, drained_by_order,
 };
 
 use self::layouts::{History, Layout, ring, striped};
@@ -167,7 +167,7 @@ fn untidy_cluster_is_repaired_and_evened_out_with_few_copies() {
         );
         assert_eq!(report.overfilled_brokers.is_empty(), !has_grown, "{name}");
         assert!(!has_grown || report.repaired_partitions > 0, "{name}");
-        let drained = drained_brokers(&after.cluster, None);
+        let drained = drained_by_order(&after.cluster, None);
         assert!(drained.is_subset(&report.drained_brokers), "{name}");
 
         let pairs = partitions(&before.cluster).zip(partitions(&after.cluster));
@@ -266,7 +266,7 @@ fn third_broker_that_shares_all_its_lists_with_one_other_looks_like_no_drain() {
         layout.add("u", &ring(&[1, 2], unreplicated, 1), || 100);
 
         let after = rebalance(&layout, &goal()).after;
-        let drained = drained_brokers(&after.cluster, None);
+        let drained = drained_by_order(&after.cluster, None);
         assert_eq!(drained, [].into(), "{lists} and {unreplicated} partitions");
         assert!(count(&after, 3, 1) >= lists / 4, "{lists} partitions");
     }
@@ -282,7 +282,7 @@ fn repair_that_fills_a_small_rack_is_reported_and_looks_like_no_drain() {
     assert_eq!(report.overfilled_brokers, ids(&[9]));
     assert!(report.uneven_disks.contains(&BrokerId(9)));
     assert!(report.uneven_topics.is_empty(), "the racks permit no move");
-    assert_eq!(drained_brokers(&after.cluster, None), [].into());
+    assert_eq!(drained_by_order(&after.cluster, None), [].into());
     assert!(is_settled(&after));
 }
 

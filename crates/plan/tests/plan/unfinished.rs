@@ -23,7 +23,7 @@ pub(super) fn advice(view: &View, profiles: &Profiles) -> Vec<Step> {
     maintenance.extend(view.change_risks(profiles));
 
     let unfinished = UnfinishedWork {
-        drained: view.apparent_drains(),
+        drained: view.drained_to_report(),
         has_journal: false,
         traces: ReassignmentTraces::find(view),
     };
@@ -112,7 +112,7 @@ fn drained_broker_gets_leadership_only_after_its_repair() {
     with_new_topic.cluster.topics.insert("new".into(), topic);
 
     for view in [drained(), with_new_topic] {
-        assert_eq!(view.apparent_drains(), ids(&[3]));
+        assert_eq!(view.drained_to_report(), ids(&[3]));
         assert_eq!(
             leadership_changes(&advice(&view, &Profiles::new())),
             [Some(Condition::RepairedWithoutPlan)]

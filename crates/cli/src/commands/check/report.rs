@@ -147,7 +147,7 @@ impl Report {
             ..
         } = situation;
         let verdict = assessment.verdict();
-        let mut drained = unfiltered.apparent_drains();
+        let mut drained = unfiltered.drained_to_report();
         // A copied replica stays at the end of its list until the run finishes that partition.
         if let Some(run) = reassignment {
             for copied in run.journal.copied(unfiltered).values() {

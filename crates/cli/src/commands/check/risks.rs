@@ -181,7 +181,7 @@ mod tests {
             stop: &[],
             profiles: &Default::default(),
         };
-        Risks::new(situation, view.apparent_drains(), None)
+        Risks::new(situation, view.drained_to_report(), None)
     }
 
     #[test]

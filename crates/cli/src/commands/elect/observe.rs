@@ -44,7 +44,7 @@ pub(super) async fn before(
     }
 
     let drained = match request.reports_drains() {
-        true => selected.cluster.unrestored_brokers(),
+        true => selected.cluster.drained_below_share(),
         false => BTreeSet::new(),
     };
 

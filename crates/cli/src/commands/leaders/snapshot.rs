@@ -92,7 +92,7 @@ impl Snapshot {
         let drained = filter
             .topics
             .is_empty()
-            .then(|| cluster.unrestored_brokers());
+            .then(|| cluster.drained_below_share());
         let row = |id: BrokerId| BrokerRow {
             broker: id.0,
             address: cluster.addresses.get(&id).cloned(),

@@ -95,7 +95,7 @@ async fn read_drains(
 
     // The roll has succeeded, so a signal ends only this read.
     match interrupt.race(read_view(admin, options)).await {
-        Ok(Ok(view)) => Ok(view.apparent_drains()),
+        Ok(Ok(view)) => Ok(view.drained_to_report()),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err("the read was interrupted".to_owned()),
     }

@@ -244,7 +244,7 @@ pub(super) fn advise_on_lost_plan(problem: Problem) -> Problem {
 
 fn unrestored_brokers(plan: &Plan, cluster: &Cluster) -> BTreeSet<BrokerId> {
     match plan.operation() {
-        Operation::Drain(brokers) => brokers & &cluster.unrestored_brokers(),
+        Operation::Drain(brokers) => brokers & &cluster.drained_below_share(),
         _ => BTreeSet::new(),
     }
 }

@@ -9,7 +9,7 @@ use klamm_client::leadership::{
     ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, Poller, read_view,
 };
 use klamm_plan::policy::Overrides;
-use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_brokers};
+use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_by_order};
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::maintenance::{
@@ -178,7 +178,7 @@ impl<'a> Session<'a> {
                 if *planned.plan.operation() == Operation::Balance
                     && self.source != Source::Reversed
                 {
-                    let inferred = || drained_brokers(&view.cluster, None);
+                    let inferred = || drained_by_order(&view.cluster, None);
                     self.drained = planned.drained.unwrap_or_else(inferred);
                 }
                 self.prepare(&admin, planned.plan, view, read_at).await

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Expectation, View, drained_brokers};
+use klamm_plan::{Expectation, View, drained_by_order};
 use klamm_protocol::BrokerId;
 
 use super::run::Run;
@@ -87,5 +87,5 @@ fn drained_with_replicas(view: &View) -> BTreeSet<BrokerId> {
         .flat_map(|(.., partition)| partition.replicas.iter().copied())
         .collect();
 
-    &drained_brokers(&view.cluster, None) & &hosts
+    &drained_by_order(&view.cluster, None) & &hosts
 }

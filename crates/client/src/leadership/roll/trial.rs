@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use klamm_plan::{
     Cluster, DrainReason, Move, Obstacle, PartitionId, Plan, PlanError, RollNode, RollPhase, Step,
-    Unverified, View, drained_brokers,
+    Unverified, View, drained_by_order,
 };
 use klamm_protocol::BrokerId;
 
@@ -131,7 +131,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         let all_topics = self.roll.latest_view();
         self.roll.partitions_of(all_topics, id).is_empty()
-            && drained_brokers(&all_topics.cluster, None).contains(&id)
+            && drained_by_order(&all_topics.cluster, None).contains(&id)
     }
 
     fn candidate(&mut self, id: BrokerId) -> Candidate {

@@ -10,7 +10,7 @@ use crate::View;
 /// The maintenance that is, or appears to be, unfinished.
 #[derive(Clone, Debug, Default)]
 pub struct UnfinishedWork {
-    /// The brokers that [appear drained](View::apparent_drains).
+    /// The brokers that [appear drained](View::drained_to_report).
     pub drained: BTreeSet<BrokerId>,
     /// Whether the journal of an unfinished reassignment was found.
     pub has_journal: bool,

@@ -10,7 +10,7 @@ use crate::{Cluster, Obstacle, Plan};
 impl Plan {
     /// Whether this is a drain that has ended elsewhere, and so must not be restored: some of its
     /// partitions were [reordered](Obstacle::Reordered), and no broker
-    /// [appears drained](crate::drained_brokers) any longer. The drain of another broker reorders
+    /// [appears drained](crate::drained_by_order) any longer. The drain of another broker reorders
     /// them too, but only until its own restore.
     pub fn has_ended_elsewhere(&self, cluster: &Cluster) -> bool {
         let brokers = self.drained();
@@ -19,7 +19,7 @@ impl Plan {
         }
 
         let cluster = self.without_own_restore(cluster);
-        brokers.iter().all(|&id| cluster.prefers(id)) && cluster.unrestored_brokers().is_empty()
+        brokers.iter().all(|&id| cluster.prefers(id)) && cluster.drained_below_share().is_empty()
     }
 
     /// Whether this is a drain that a new drain of the same brokers should replace, because it is
@@ -30,7 +30,7 @@ impl Plan {
         let is_stuck =
             self.is_restore() && !brokers.is_empty() && self.has_reordered_partition(cluster);
         if is_stuck {
-            return cluster.unrestored_brokers().is_subset(&brokers);
+            return cluster.drained_below_share().is_subset(&brokers);
         }
         self.has_ended_elsewhere(cluster)
     }

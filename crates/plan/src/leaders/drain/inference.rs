@@ -5,9 +5,9 @@
 //!
 //! | Inference | Rules out | Used to |
 //! | --- | --- | --- |
-//! | [`drained_brokers`] | Nothing | Avoid a broker as a new leader |
-//! | [`Cluster::unrestored_brokers`] | Too few partitions for the broker to lead more | Decide whether a drain has ended |
-//! | [`View::apparent_drains`] | The same, hidden partitions, and a running reassignment | Report a drain as a risk |
+//! | [`drained_by_order`] | Nothing | Avoid a broker as a new leader |
+//! | [`Cluster::drained_below_share`] | Too few partitions for the broker to lead more | Decide whether a drain has ended |
+//! | [`View::drained_to_report`] | The same, hidden partitions, and a running reassignment | Report a drain as a risk |
 //! | [`drained_unless_busy`] | An empty broker, and one with at least the mean load | Keep a drain through a balance |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,7 @@ const MIN_LISTS: usize = 10;
 ///
 /// Changes made by the `previous` plan are ignored, so that a resumed drain gets the same result as
 /// its first run.
-pub fn drained_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
+pub fn drained_by_order(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
     drained_among(cluster.brokers.keys().copied().collect(), cluster, previous)
 }
 
@@ -102,10 +102,10 @@ fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTree
 }
 
 impl Cluster {
-    /// Returns the brokers that [appear to be drained](drained_brokers), and that a balance would
+    /// Returns the brokers that [appear to be drained](drained_by_order), and that a balance would
     /// give leadership once they are in sync. With few partitions, a broker can lead none without a
     /// drain.
-    pub fn unrestored_brokers(&self) -> BTreeSet<BrokerId> {
+    pub fn drained_below_share(&self) -> BTreeSet<BrokerId> {
         // A broker under maintenance may still be down, or catching up.
         let mut drained = drained_among(self.broker_ids(), self, None);
         if drained.is_empty() {
@@ -136,13 +136,13 @@ impl Cluster {
 impl View {
     /// Returns the brokers that appear drained, and that a balance would give leadership. The view
     /// must have all topics.
-    pub fn apparent_drains(&self) -> BTreeSet<BrokerId> {
+    pub fn drained_to_report(&self) -> BTreeSet<BrokerId> {
         if self.has_hidden_partitions() {
             return BTreeSet::new();
         }
 
         // The place of a new replica in its list is provisional.
-        let mut drained = self.cluster.unrestored_brokers();
+        let mut drained = self.cluster.drained_below_share();
         for id in self
             .reassignments
             .values()

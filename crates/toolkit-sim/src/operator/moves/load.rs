@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_client::Admin;
 use klamm_client::leadership::plan::{
-    BalanceOptions, LoadUnit, State, drained_brokers, plan_balance,
+    BalanceOptions, LoadUnit, State, drained_by_order, plan_balance,
 };
 use klamm_client::leadership::{PlanFile, require_readable_logs, sample_traffic};
 
@@ -32,7 +32,7 @@ impl Operator {
         selected.topics.retain(|name, _| sampled.contains_key(name));
 
         let mut options = BalanceOptions::default();
-        options.drained = drained_brokers(&view.cluster, None);
+        options.drained = drained_by_order(&view.cluster, None);
 
         let interrupted = file.plan().filter(|plan| plan.state() == State::Applying);
         let plan = match interrupted {

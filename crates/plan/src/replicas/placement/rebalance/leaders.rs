@@ -1,7 +1,7 @@
 //! Reorders replicas, so that a rebalance leaves no trace that looks like a drain.
 //!
 //! Followers move first, so a broker that receives many replicas leads few of them. Other commands
-//! would take it for [drained](drained_brokers), and keep leadership away from it.
+//! would take it for [drained](drained_by_order), and keep leadership away from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 
 use super::Context;
 use crate::replicas::placement::leaderships::share_leaderships;
-use crate::{Cluster, drained_brokers};
+use crate::{Cluster, drained_by_order};
 
 /// A broker that still appears to be drained is put first in one of this many lists at a time.
 const PROMOTION_STEP: usize = 20;
@@ -44,7 +44,7 @@ impl Roles {
         let mean = lists.values().sum::<usize>() / cluster.brokers.len().max(1);
         let most = MAX_NEW_BROKER_LISTS.min(mean / NEW_BROKER_DIVISOR);
 
-        let (new, drained) = drained_brokers(cluster, None)
+        let (new, drained) = drained_by_order(cluster, None)
             .into_iter()
             .partition(|id| lists.get(id).is_none_or(|&count| count <= most));
         Self { drained, new }
@@ -55,7 +55,7 @@ impl Roles {
 /// newly appear to be drained in `cluster`.
 pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
     let newly_drained =
-        |cluster: &Cluster| &drained_brokers(cluster, None) - &context.roles.drained;
+        |cluster: &Cluster| &drained_by_order(cluster, None) - &context.roles.drained;
 
     // While a new broker leads nothing, the others in its lists can appear to be drained too.
     // They must still give it its share.

@@ -6,7 +6,7 @@ use klamm_protocol::BrokerId;
 
 use super::ReassignmentSchedule;
 use crate::replicas::reassignment::relocation::{Relocation, Stage, without};
-use crate::{Assignment, PartitionId, ReassignmentPlan, Unverified, View, drained_brokers};
+use crate::{Assignment, PartitionId, ReassignmentPlan, Unverified, View, drained_by_order};
 
 /// The most partitions that a trial elects.
 const TRIAL_PARTITIONS: usize = 2;
@@ -178,7 +178,7 @@ impl ReassignmentPlan {
             .collect()
     }
 
-    /// Returns the brokers that [appear to be drained](drained_brokers), and that a pending
+    /// Returns the brokers that [appear to be drained](drained_by_order), and that a pending
     /// reassignment makes a preferred leader. A broker is new, not drained, if it has replicas only
     /// of the started reassignments, or none.
     pub fn promoted_drained_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
@@ -201,7 +201,7 @@ impl ReassignmentPlan {
             }
         }
 
-        let mut drained = drained_brokers(&view.cluster, None);
+        let mut drained = drained_by_order(&view.cluster, None);
         drained.retain(|id| promoted.contains(id) && hosts.contains(id));
         drained
     }
