@@ -212,7 +212,7 @@ impl<'a> Evidence<'a> {
                     link.leader == successor && link.follower == Some(leader)
                 }
                 // The leader has failed, so a delay would only prolong the outage.
-                Some(Hang::AsLeader { .. }) | None => false,
+                Some(Hang::AsLeader) | None => false,
             };
         }
 
@@ -298,7 +298,7 @@ impl<'a> Evidence<'a> {
     /// its connection may have been lost.
     fn is_reached(self, leader: BrokerId) -> bool {
         self.status(leader).is_some_and(BrokerStatus::responds)
-            || self.hang(leader).is_some_and(Hang::is_unconfirmed)
+            || self.hang(leader) == Some(Hang::Unresponsive)
     }
 
     fn status(self, broker: BrokerId) -> Option<BrokerStatus> {

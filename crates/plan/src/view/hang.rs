@@ -4,11 +4,10 @@
 //! | --- | --- | --- |
 //! | false | true | `Unresponsive` |
 //! | false | false | `AsFollower` |
-//! | true | either | `AsLeader` |
+//! | true | false | `AsLeader` |
 //!
-//! A rule about hung brokers matches on [`Hang`]. A rule reads one of the flags only if it applies
-//! whatever the status: `is_unconfirmed` also qualifies a silent broker, and a caller that builds a
-//! view can set `serves_no_follower` on any broker.
+//! A rule about hung brokers matches on [`Hang`]. It is not a field of the status, because
+//! `is_unconfirmed` also qualifies a silent or an unreachable broker.
 
 use klamm_protocol::BrokerId;
 
@@ -25,21 +24,7 @@ pub(crate) enum Hang {
     AsFollower,
     /// The broker is the leader of several stalled links. It can shrink its ISRs to itself at any
     /// moment.
-    AsLeader {
-        /// Whether [`Self::Unresponsive`] applies too, as only in a view that a caller has built.
-        is_unresponsive: bool,
-    },
-}
-
-impl Hang {
-    /// Whether no other broker confirms the fault, so that it may lie in this client's connection.
-    pub(crate) fn is_unconfirmed(self) -> bool {
-        match self {
-            Self::Unresponsive => true,
-            Self::AsFollower => false,
-            Self::AsLeader { is_unresponsive } => is_unresponsive,
-        }
-    }
+    AsLeader,
 }
 
 impl BrokerState {
@@ -52,7 +37,7 @@ impl BrokerState {
         Some(match (self.serves_no_follower, self.is_unconfirmed) {
             (false, true) => Hang::Unresponsive,
             (false, false) => Hang::AsFollower,
-            (true, is_unresponsive) => Hang::AsLeader { is_unresponsive },
+            (true, _) => Hang::AsLeader,
         })
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn faulty(situation: Situation<'_>, id: BrokerId, status: BrokerStatu
         // Stopping a slow broker would make an overload worse.
         BrokerStatus::Slow => return Procedure::new(Section::SlowBroker, [repair(Suspect::Load)]),
         BrokerStatus::Hung => match view.hang(id) {
-            Some(Hang::AsLeader { .. }) => return leaders::without_followers(situation, id),
+            Some(Hang::AsLeader) => return leaders::without_followers(situation, id),
             Some(Hang::Unresponsive | Hang::AsFollower) | None => hung(view, id),
         },
         // It does not learn of the drain, and acknowledges acks=1 writes until it stops.

@@ -266,7 +266,7 @@ impl<'a> Stop<'a> {
         // unknown.
         for &id in &self.failing_over {
             if let Some(broker) = view.brokers.get(&id)
-                && broker.hang().is_some_and(Hang::is_unconfirmed)
+                && broker.hang() == Some(Hang::Unresponsive)
             {
                 let subject =
                     format!("that broker {id}'s followers have its latest acks=1 records");
