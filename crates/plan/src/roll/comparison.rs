@@ -11,7 +11,7 @@ pub(super) struct Comparison {
     changes: Option<Vec<Change>>,
     #[serde(default)]
     is_declared: bool,
-    /// Until 0.8, a roll stored these three fields instead of a refusal.
+    /// A plan without `refused_brokers` may store a refusal in these three fields.
     #[serde(default, skip_serializing)]
     pub(super) may_lack_records: bool,
     #[serde(default, skip_serializing)]
