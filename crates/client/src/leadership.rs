@@ -77,7 +77,7 @@ pub use file::reassignment::ReassignmentJournalFile;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use gaps::{GapList, find_deleting_brokers, find_gaps, list_gaps};
 pub use klamm_plan as plan;
-pub use moves::batched::{WaveOptions, Waves};
+pub use moves::batched::WaveOptions;
 pub use moves::election::{Election, ReplicaComparison, Selected, Selection, WholeCluster};
 pub use moves::execution::Execution;
 pub use moves::plan::{ExecuteOptions, Executor};
@@ -89,8 +89,7 @@ pub use read::progress::report_download;
 pub use read::quorums::separate_quorums;
 pub use read::view::fetch_age;
 pub use read::view::{
-    PlatformError, ViewOptions, ViewPoller, compare_followers, confirm_quorum, observe_merged,
-    read_min_isr, read_view,
+    PlatformError, ViewOptions, ViewPoller, confirm_quorum, observe_merged, read_min_isr, read_view,
 };
 pub use read::voters::{unreachable_voters, voter_faults};
 pub use readiness::{Readiness, ReadinessCheck};

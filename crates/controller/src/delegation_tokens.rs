@@ -169,7 +169,7 @@ pub fn expire_delegation_token(
 }
 
 /// Removes a batch of expired delegation tokens. The decision's response is true if more remain.
-pub fn remove_expired_tokens(view: &View<'_>, now_ms: i64) -> Decision<bool> {
+pub(crate) fn remove_expired_tokens(view: &View<'_>, now_ms: i64) -> Decision<bool> {
     let tokens = view.image().delegation_tokens().iter();
     let mut expired = tokens.filter(|(_, token)| has_expired(token, now_ms));
     let records = expired.by_ref().take(MAX_REMOVED_AT_A_TIME);

@@ -78,7 +78,7 @@ pub use create_topics::{CreateTopics, is_topic_name};
 pub use decision::{Decision, LeaderChange, Reason};
 pub use delegation_tokens::{
     CreateDelegationToken, DelegationTokenConfig, DescribeDelegationToken, TokenRequester,
-    expire_delegation_token, remove_expired_tokens, renew_delegation_token,
+    expire_delegation_token, renew_delegation_token,
 };
 pub use delete_acls::DeleteAcls;
 pub use delete_topics::DeleteTopics;

@@ -287,7 +287,7 @@ impl<'a> View<'a> {
     /// Returns the log directory id to record for a new replica on `broker`. If the broker has
     /// exactly one directory, returns that directory's id. Otherwise returns a placeholder id,
     /// which stays until the broker reports its choice.
-    pub fn default_dir(&self, broker: BrokerId) -> Uuid {
+    pub(crate) fn default_dir(&self, broker: BrokerId) -> Uuid {
         match self
             .image
             .cluster()

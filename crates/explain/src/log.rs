@@ -14,7 +14,7 @@ mod producers;
 mod says;
 
 pub use batch::{Batch, Content, Entry};
-pub use cut::{Cutter, MAX_BATCH_BYTES, Piece, Tail};
+pub use cut::{Cutter, Piece, Tail};
 pub use filter::{Filter, UnknownKind};
 pub use index::{IndexEntries, IndexEntry, IndexKind};
 pub use producers::producers;

@@ -29,7 +29,7 @@ pub use log::{
 pub(crate) use page::title;
 pub use page::{decoded, page};
 pub use records::{record_list, record_page};
-pub use schema::schema_text;
+use schema::schema_text;
 pub use tree::tree;
 
 pub use crate::words::count;

@@ -14,13 +14,14 @@ use tokio::time::{Instant, sleep};
 use super::admission::RETRY_PAUSE;
 use super::read::coordinators::{Coordinators, find_dead_coordinators};
 use super::read::profile::survey;
+use super::read::view::compare_followers;
 use super::read::view::{
     Query, Scope, evidence_timeout, forwarder, partitions_where, reread_brokers,
 };
 use super::read::voters::{refusing_voters, remaining_voters};
 use super::{
-    Admission, Event, LeadershipError, Poller, ViewOptions, ViewPoller, boxed, compare_followers,
-    observe_with_elr, report_download,
+    Admission, Event, LeadershipError, Poller, ViewOptions, ViewPoller, boxed, observe_with_elr,
+    report_download,
 };
 use crate::{Admin, BrokerId, ClientBuilder, ClientError, TopicSelection};
 

@@ -27,10 +27,11 @@ use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
 use crate::allocate_producer_ids::min_producer_id;
+use crate::delegation_tokens::remove_expired_tokens;
 use crate::heartbeat::heartbeat_retaining;
 use crate::{
     Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Reason, Registration, RegistrationError,
-    View, elect_uncleanly, fence, remove_expired_tokens, unregister,
+    View, elect_uncleanly, fence, unregister,
 };
 
 /// A tick fences no further broker once it has written this many records, so that Raft runs

@@ -5,7 +5,7 @@ use crate::words::{self, does};
 
 /// The largest batch that is buffered; a larger declared size counts as corruption. Brokers accept
 /// 1 MiB by default.
-pub const MAX_BATCH_BYTES: usize = 256 << 20;
+const MAX_BATCH_BYTES: usize = 256 << 20;
 
 /// The combined size of a batch's `BaseOffset` and `BatchLength` fields (Kafka's `LOG_OVERHEAD`).
 /// `BatchLength` does not count these bytes.

@@ -5,7 +5,7 @@ use super::table::{Align, Cell, Style, Table};
 use crate::fields::fields;
 
 /// Formats the schema of a message version, with nested fields indented.
-pub fn schema_text(schema: &'static Schema, version: i16, look: Look) -> String {
+pub(super) fn schema_text(schema: &'static Schema, version: i16, look: Look) -> String {
     let mut table = Table::new(&[
         ("FIELD", Align::Left),
         ("TYPE", Align::Wrap),

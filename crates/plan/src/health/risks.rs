@@ -237,7 +237,7 @@ fn slow_follower(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
 impl BrokerState {
     /// Whether the broker's log directories were read, and are all online and empty. Unlike the
     /// metadata, they also list hidden and excluded partitions.
-    pub fn hosts_no_replica(&self) -> bool {
+    pub(crate) fn hosts_no_replica(&self) -> bool {
         let is_empty = |dir: &LogDir| dir.error.is_none() && dir.replicas.is_empty();
         self.log_dirs
             .as_ref()

@@ -33,7 +33,7 @@ impl RollPlan {
     }
 
     /// Iterates over the brokers that have failed their checks, and may have compacted replicas.
-    pub fn awaiting_copy(&self) -> impl Iterator<Item = BrokerId> {
+    pub(super) fn awaiting_copy(&self) -> impl Iterator<Item = BrokerId> {
         self.nodes
             .iter()
             .filter(|node| node.failure.is_some() && self.refusals.may_be_compacted(node.id))

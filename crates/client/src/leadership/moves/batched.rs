@@ -82,8 +82,7 @@ impl Default for WaveOptions {
 
 /// Yields partitions in waves, which are groups that are changed together. Pauses between waves and
 /// reports progress.
-#[derive(Debug)]
-pub struct Waves<'a, T, F> {
+struct Waves<'a, T, F> {
     remaining: Chunks<'a, T>,
     current: &'a [T],
     pause: Duration,
@@ -93,7 +92,7 @@ pub struct Waves<'a, T, F> {
 impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
     /// Divides `partitions` into groups of at most `size`. `pause` is the delay between groups, and
     /// `notify` receives progress events.
-    pub fn new(partitions: &'a [T], size: NonZeroUsize, pause: Duration, mut notify: F) -> Self {
+    fn new(partitions: &'a [T], size: NonZeroUsize, pause: Duration, mut notify: F) -> Self {
         let remaining = partitions.chunks(size.get());
         notify(Event::Scheduled {
             waves: remaining.len(),
@@ -109,7 +108,7 @@ impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
 
     /// Returns the next wave (group of partitions), or `None` after the last. Sleeps for the
     /// configured pause before every wave except the first.
-    pub async fn next(&mut self) -> Option<&'a [T]> {
+    async fn next(&mut self) -> Option<&'a [T]> {
         if !self.current.is_empty() && self.remaining.len() > 0 && !self.pause.is_zero() {
             (self.notify)(Event::Pausing(self.pause));
             sleep(self.pause).await;
@@ -121,7 +120,7 @@ impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
 
     /// Reports that the current group of partitions is finished. `failed` counts those that did not
     /// reach the requested state.
-    pub fn finish(&mut self, failed: usize) {
+    fn finish(&mut self, failed: usize) {
         (self.notify)(Event::WaveFinished {
             partitions: self.current.len(),
             failed,

@@ -338,7 +338,7 @@ impl<'a> Election<'a> {
 
     /// Polls the metadata of `topics` until it shows the new leaders, for at most three seconds.
     /// `before` is the view from before the run, and is returned if nothing can have changed.
-    pub async fn observe_result(
+    async fn observe_result(
         &self,
         topics: &TopicSelection,
         before: &Cluster,

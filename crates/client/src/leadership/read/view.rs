@@ -51,7 +51,7 @@ pub use quorum::{confirm_quorum, fetch_age};
 pub(crate) use quorum::{confirm_voters, find_replica};
 pub(crate) use readiness::read_readiness;
 pub(crate) use refresh::{Coverage, Focus, Reading, Refresher};
-pub use replication::compare_followers;
+pub(crate) use replication::compare_followers;
 pub(crate) use replication::wait_for_followers;
 pub(crate) use scope::{Scope, partitions_where};
 pub(crate) use settings::MIN_ISR;

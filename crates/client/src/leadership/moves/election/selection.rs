@@ -115,9 +115,9 @@ impl Election<'_> {
         self.read_selection(selection).await
     }
 
-    /// Returns the [result](Self::observe_result) of a run, and the selected topics that were
-    /// deleted since `before`. Their failures are removed from the outcomes, unless they were
-    /// named.
+    /// Polls the metadata until it shows the new leaders, for at most three seconds. Returns it, and
+    /// the selected topics that were deleted since `before`. Their failures are removed from the
+    /// outcomes, unless they were named.
     pub async fn conclude(
         &mut self,
         selection: &impl Selection,

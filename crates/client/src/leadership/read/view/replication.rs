@@ -15,7 +15,7 @@ use klamm_plan::{BrokerState, BrokerStatus, LagTracker, Partition, Unverified, V
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::time::{Instant, sleep_until};
 
-pub use self::followers::compare_followers;
+pub(crate) use self::followers::compare_followers;
 
 use self::sampler::{PartitionSample, Sample, Sampler};
 use self::shrinks::IsrShrinks;

@@ -37,7 +37,7 @@ const MIN_RATIO: usize = 4;
 ///
 /// This takes 0.1 s in an idle cluster, 1 s in a busy one, and 6 s if a broker is suspected. The
 /// offsets must be read within a moment, so a large cluster is represented by 6,000 partitions.
-pub async fn compare_followers(admin: &Admin, view: &mut View) {
+pub(crate) async fn compare_followers(admin: &Admin, view: &mut View) {
     let partitions = choose_partitions(&view.cluster);
     let mut replicas = Vec::new();
     for &(name, _, partition) in &partitions {
