@@ -5,10 +5,10 @@
 //!
 //! | Inference | Rules out | Used to |
 //! | --- | --- | --- |
-//! | [`drained_by_order`] | Nothing | Avoid a broker as a new leader |
-//! | [`Cluster::drained_below_share`] | Too few partitions for the broker to lead more | Decide whether a drain has ended |
-//! | [`View::drained_to_report`] | The same, hidden partitions, and a running reassignment | Report a drain as a risk |
-//! | [`drained_unless_busy`] | An empty broker, and one with at least the mean load | Keep a drain through a balance |
+//! | [`drained_by_order`] | Nothing | Avoid a new leader |
+//! | [`Cluster::drained_below_share`] | Too few partitions to lead more | See if a drain has ended |
+//! | [`View::drained_to_report`] | The same, hidden partitions, and new replicas | Report a risk |
+//! | [`drained_unless_busy`] | An empty broker, or at least the mean load | Keep a drain in a balance |
 
 use std::collections::{BTreeMap, BTreeSet};
 
