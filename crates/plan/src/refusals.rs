@@ -41,9 +41,7 @@ impl Refusals {
             .get(&broker.0)
             .is_some_and(|refusal| refusal.may_be_compacted)
     }
-}
 
-impl Refusals {
     /// Records the refusal of a broker with a shorter retention, or of one that `compacts`.
     pub(crate) fn insert(&mut self, broker: BrokerId, compacts: bool) {
         self.0.entry(broker.0).or_default().may_be_compacted |= compacts;

@@ -9,7 +9,6 @@ use super::admission::logs::{followed, read_gaps, reference, unverified};
 use super::admission::{Finding, Incoming, Part, Policy, Role, compare};
 use super::boxed;
 use super::read::retention::{LogError, TopicConfigs};
-use super::simulation::wall_clock;
 use crate::{Admin, BrokerId};
 
 /// The result of [`list_gaps`].
@@ -117,8 +116,5 @@ fn followers<'a>(
 }
 
 fn policy() -> Policy {
-    Policy {
-        zookeeper_topic_configs: TopicConfigs::Always,
-        ..Policy::new(Rules::default(), wall_clock)
-    }
+    Policy::new(Rules::default(), TopicConfigs::Always)
 }

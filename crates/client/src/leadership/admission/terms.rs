@@ -8,6 +8,7 @@ use klamm_plan::policy::Rules;
 
 use super::{Admission, Incoming};
 use crate::leadership::read::retention::TopicConfigs;
+use crate::leadership::simulation::wall_clock;
 use crate::leadership::topic_partition;
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -39,8 +40,6 @@ pub(crate) struct Terms {
 #[derive(Clone, Debug)]
 pub(crate) struct Policy {
     pub(crate) rules: Rules,
-    /// The wall clock, from which retention counts.
-    pub(crate) clock: fn() -> SystemTime,
     /// When topic configs are read in ZooKeeper mode.
     pub(crate) zookeeper_topic_configs: TopicConfigs,
     /// The replicas whose logs this step has compared already, so that a retry reads no segment.
@@ -79,17 +78,16 @@ impl Default for Terms {
 }
 
 impl Policy {
-    pub(crate) fn new(rules: Rules, clock: fn() -> SystemTime) -> Self {
+    pub(crate) fn new(rules: Rules, zookeeper_topic_configs: TopicConfigs) -> Self {
         Self {
             rules,
-            clock,
-            zookeeper_topic_configs: TopicConfigs::AfterProbe,
+            zookeeper_topic_configs,
             compared: Replicas::new(),
         }
     }
 
     pub(super) fn now_ms(&self) -> i64 {
-        let now = (self.clock)().duration_since(SystemTime::UNIX_EPOCH);
+        let now = wall_clock().duration_since(SystemTime::UNIX_EPOCH);
         i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
     }
 

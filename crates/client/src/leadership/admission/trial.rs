@@ -8,20 +8,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_net::seconds;
-use klamm_plan::policy::Rules;
 use klamm_plan::{BrokerStatus, Obstacle, Partition, View};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::Policy;
 use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
-use super::logs::read_gaps;
+use super::logs::read_gaps_within;
 use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
 use super::untested::{NoTrial, Untested};
 use super::{AdmissionStep, Traffic};
 use crate::leadership::Pacing;
-use crate::leadership::boxed;
-use crate::leadership::session::with_own_pool;
-use crate::leadership::simulation::wall_clock;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The longest time for which a follower with the default backoff may fetch nothing.
@@ -292,17 +287,9 @@ impl Trial {
             .iter()
             .filter(|&&id| self.before.leader != Some(id));
         let incoming = followers.map(|&id| (id, vec![self.name.clone()])).collect();
-        let policy = Policy::new(Rules::default(), wall_clock);
 
-        // Responses are ordered, so an abandoned lookup must not share the trial's connections.
-        let separate = Admin {
-            client: with_own_pool(&admin.client),
-        };
-        let reports = boxed(read_gaps(&separate, view, &incoming, &policy));
-        for (id, report) in timeout(READ_TIMEOUT, reports).await.unwrap_or_default() {
-            if !report.gaps.is_empty() {
-                self.eligible.remove(&id);
-            }
+        for gap in read_gaps_within(admin, view, &incoming, READ_TIMEOUT).await {
+            self.eligible.remove(&gap.broker);
         }
     }
 

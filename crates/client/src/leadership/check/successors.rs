@@ -10,7 +10,6 @@ use crate::leadership::admission::{
     Comparison, Finding, Part, Policy, Role, compare, split_by_urgency, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::simulation::wall_clock;
 use crate::leadership::{AdmissionStep, Deferral};
 use crate::{Admin, BrokerId};
 
@@ -25,12 +24,12 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
             overrides: options.overrides.clone(),
             is_urgent,
         };
-        let mut policy = Policy::new(rules, wall_clock);
-        policy.zookeeper_topic_configs = if options.reads_zookeeper_topic_configs() {
+        let topic_configs = if options.reads_zookeeper_topic_configs() {
             TopicConfigs::Always
         } else {
             TopicConfigs::Never
         };
+        let policy = Policy::new(rules, topic_configs);
 
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
         if !is_urgent {

@@ -12,8 +12,8 @@ use tokio::time::{sleep, sleep_until};
 use super::health::{Gate, Stage};
 use crate::Admin;
 use crate::leadership::admission::Policy;
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading};
-use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Event, LeadershipError};
 use crate::raw::Deadline;
 
@@ -60,7 +60,7 @@ impl WaveOptions {
             overrides: self.overrides.clone(),
             is_urgent: false,
         };
-        Policy::new(rules, wall_clock)
+        Policy::new(rules, TopicConfigs::AfterProbe)
     }
 }
 

@@ -6,19 +6,17 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use klamm_plan::policy::Rules;
 use klamm_plan::{
-    BrokerStatus, Cluster, DrainReason, Gap, Partition, PartitionId, Plan, PlanError, View,
+    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, View,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::paced::PacedWork;
-use crate::leadership::admission::{
-    DrainRecord, Incoming, Policy, Role, Terms, compare, incoming, logs,
-};
-use crate::leadership::session;
+use crate::leadership::admission::{DrainRecord, Policy, Role, Terms, compare, incoming, logs};
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{
     BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, ViewOptions, read_view,
 };
@@ -38,7 +36,6 @@ pub(crate) struct Evacuation {
     pub(crate) lagging: BTreeSet<BrokerId>,
     /// The brokers that may have the same fault, because their checks are unfinished.
     pub(crate) unverified: BTreeSet<BrokerId>,
-    pub(crate) clock: fn() -> SystemTime,
 }
 
 impl Evacuation {
@@ -163,7 +160,7 @@ async fn with_fit_successors(
     evacuation: &Evacuation,
     failed: &BTreeSet<BrokerId>,
 ) -> Cluster {
-    let Evacuation { brokers, clock, .. } = evacuation;
+    let brokers = &evacuation.brokers;
     let led: Vec<_> = view
         .cluster
         .partitions()
@@ -177,7 +174,12 @@ async fn with_fit_successors(
             elections.push((name, follower));
         }
     }
-    let (deleting, gaps) = find_deleting(admin, view, &incoming(view, elections), *clock).await;
+    let incoming = incoming(view, elections);
+
+    let policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
+    let comparison = Box::pin(compare(admin, view, &incoming, &policy, Role::Leader)).await;
+    let deleting = comparison.deleting().into_keys().collect();
+    let gaps = logs::read_gaps_within(admin, view, &incoming, MAX_LOG_COMPARISON).await;
 
     let mut cluster = view.cluster.clone();
     cluster.mark_incomplete(&gaps);
@@ -203,28 +205,6 @@ async fn with_fit_successors(
         }
     }
     cluster
-}
-
-/// Returns the brokers whose settings would delete records of their `incoming` partitions, and the
-/// gaps in those.
-async fn find_deleting(
-    admin: &Admin,
-    view: &View,
-    incoming: &Incoming,
-    clock: fn() -> SystemTime,
-) -> (BTreeSet<BrokerId>, Vec<Gap>) {
-    let policy = Policy::new(Rules::default(), clock);
-    let comparison = Box::pin(compare(admin, view, incoming, &policy, Role::Leader)).await;
-    let deleting = comparison.deleting().into_keys().collect();
-
-    // Responses are ordered, so an abandoned lookup must not share the drain's connections.
-    let separate = Admin {
-        client: session::with_own_pool(&admin.client),
-    };
-    let reports = logs::read_gaps(&separate, view, incoming, &policy);
-    let reports = timeout(MAX_LOG_COMPARISON, reports).await;
-    let reports = reports.unwrap_or_default().into_values();
-    (deleting, reports.flat_map(|report| report.gaps).collect())
 }
 
 /// Whether the drain of `brokers` could give `partition` only to a broker that `is_unfit`.

@@ -13,7 +13,6 @@ use crate::leadership::admission::{
 };
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Admission, AdmissionStep, topic_partition};
 
 /// The reasons for which a comparison refuses brokers.
@@ -224,7 +223,6 @@ impl Reassigner<'_> {
                 overrides: self.options.overrides.clone(),
                 is_urgent: false,
             },
-            clock: wall_clock,
             zookeeper_topic_configs: TopicConfigs::Always,
             compared: self.compared.clone(),
         }

@@ -15,7 +15,6 @@ use super::run::Run;
 use super::{RollEvent, RollWait, StopCause, WaitReason};
 use crate::leadership::admission::DrainRecord;
 use crate::leadership::moves::evacuation::Evacuation;
-use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Admission, AdmissionResult, AdmissionStep, LeadershipError};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -225,7 +224,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             is_urgent: is_not_replicating,
             lagging: self.failed_with(StopCause::Expired(WaitReason::NotInSync)),
             unverified: self.roll.select(|node| node.state == RollState::Restarted),
-            clock: wall_clock,
         }
     }
 

@@ -16,7 +16,6 @@ use crate::leadership::admission::{
     successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, find_gaps, topic_partition};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -232,10 +231,7 @@ impl Roll<'_> {
             overrides,
             is_urgent: false,
         };
-        Policy {
-            zookeeper_topic_configs: TopicConfigs::Always,
-            ..Policy::new(rules, wall_clock)
-        }
+        Policy::new(rules, TopicConfigs::Always)
     }
 
     /// Iterates over the limits that the roll has only relaxed, from one common value. A correction

@@ -2,15 +2,17 @@
 //! whole broker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use klamm_plan::policy::Evidence;
+use klamm_plan::policy::{Evidence, Rules};
 use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::{Finding, Part};
 use crate::leadership::admission::{Incoming, Policy, find};
-use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References};
-use crate::leadership::topic_partition;
+use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References, TopicConfigs};
+use crate::leadership::{boxed, session, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
 /// Compares the `incoming` replicas. A broker in `refusals` is compared in full, and its record
@@ -125,6 +127,23 @@ pub(crate) async fn read_gaps(
         reports.insert(broker, report);
     }
     reports
+}
+
+/// Returns the gaps for a change that cannot wait, or none if their comparison exceeds `limit`.
+pub(crate) async fn read_gaps_within(
+    admin: &Admin,
+    view: &View,
+    incoming: &Incoming,
+    limit: Duration,
+) -> Vec<Gap> {
+    // Responses are ordered, so an abandoned lookup must not share the command's connections.
+    let client = session::with_own_pool(&admin.client);
+    let separate = Admin { client };
+    let policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
+
+    let reports = timeout(limit, boxed(read_gaps(&separate, view, incoming, &policy))).await;
+    let reports = reports.unwrap_or_default().into_values();
+    reports.flat_map(|report| report.gaps).collect()
 }
 
 /// Returns the broker with whose log that of `follower` is compared. Another in-sync follower

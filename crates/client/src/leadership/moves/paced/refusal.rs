@@ -48,7 +48,7 @@ pub(super) async fn drain_refused(work: &mut impl PacedWork, terms: &Terms, brok
 
     let admin = work.admin().clone();
     let latest = work.view().clone();
-    let (Some(record), Some(policy)) = (work.drains(), &terms.policy) else {
+    let Some(record) = work.drains().filter(|_| terms.policy.is_some()) else {
         return;
     };
 
@@ -68,7 +68,6 @@ pub(super) async fn drain_refused(work: &mut impl PacedWork, terms: &Terms, brok
         is_urgent: true,
         lagging: BTreeSet::new(),
         unverified: BTreeSet::new(),
-        clock: policy.clock,
     };
     let drained = evacuation.run(&admin, record, &latest, is_selected).await;
 

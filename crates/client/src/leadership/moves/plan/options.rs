@@ -10,7 +10,6 @@ use crate::BrokerId;
 use crate::leadership::admission::Policy;
 use crate::leadership::moves::health::RECOVERY_WAIT;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::simulation::wall_clock;
 
 /// Options of [`Executor::run`](super::Executor::run). By default, a run is paced, refuses a
 /// harmful broker, and tests one that is not known to work.
@@ -54,10 +53,7 @@ impl ExecuteOptions {
             overrides: self.overrides.clone(),
             is_urgent: false,
         };
-        Policy {
-            zookeeper_topic_configs: TopicConfigs::Always,
-            ..Policy::new(rules, wall_clock)
-        }
+        Policy::new(rules, TopicConfigs::Always)
     }
 }
 
