@@ -93,6 +93,7 @@ async fn read(
 
     let mut options = ViewOptions::default();
     options.for_changes = false;
+    options.topic_configs = false;
     let view = reading(&admin, out, read_view(&admin, options)).await;
     let view = view.map_err(read_problem)?;
     require_matches(&view, &args.topic)?;

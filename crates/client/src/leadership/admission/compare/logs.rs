@@ -34,7 +34,13 @@ pub(super) async fn compare(
     let mut findings = Vec::new();
     let mut reports = read_gaps(admin, view, &compared, policy).await;
     for (&broker, names) in incoming {
-        let report = reports.remove(&broker).unwrap_or_default();
+        let mut report = reports.remove(&broker).unwrap_or_default();
+
+        // The broker cannot be elected for an offline or unfinished replica.
+        report.unreadable.retain(|name, _| {
+            find(&view.cluster, name).is_some_and(|partition| partition.isr.contains(&broker))
+        });
+
         let known = findings.len();
         findings.extend(
             unverified(broker, &report).map(|(evidence, item)| Finding::Unverified {
@@ -118,12 +124,10 @@ pub(crate) async fn read_gaps(
     }
 
     for (broker, mut report) in queries.join_all().await {
-        // The broker cannot be elected for a deleted topic, or for an offline or unfinished replica.
-        report.unreadable.retain(|name, error| {
-            let partition = find(&view.cluster, name);
-            let is_in_sync = partition.is_some_and(|partition| partition.isr.contains(&broker));
-            is_in_sync && error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-        });
+        // The topic has been deleted.
+        report
+            .unreadable
+            .retain(|_, error| error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         reports.insert(broker, report);
     }
     reports

@@ -136,6 +136,23 @@ async fn election_describes_no_topic_while_zookeeper_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn list_describes_no_topic_while_zookeeper_is_down() {
+    for retention in [None, Some("-1")] {
+        let site = Site::with_follower_start(5);
+        site.set_own_retention(retention);
+
+        let admin = site.cluster.admin().await;
+        let view = read_view(&admin, ViewOptions::METADATA).await.unwrap();
+        let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
+
+        let is_up = retention.is_some();
+        assert_eq!(site.has_described_topics(), is_up);
+        assert_eq!(list.gaps.len(), usize::from(is_up), "{list:?}");
+        assert_eq!(list.unverified.is_empty(), is_up, "{list:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn election_honours_a_recorded_compaction() {
     for (may_be_compacted, leader) in [(false, 2), (true, 1)] {
         let site = Site::with_follower_start(0);

@@ -98,6 +98,23 @@ async fn list_says_if_it_may_lack_replicas() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn offline_replica_is_not_verified_but_refuses_no_other() {
+    let cluster = two_topics(|id, topic, timestamp| match (id, topic) {
+        (2, "u") => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+        _ => offset(false, timestamp),
+    });
+    set_isr(&cluster, 1, &[1]);
+
+    let admin = cluster.admin().await;
+    let view = view(&cluster).await;
+    let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
+    assert_eq!(list.unverified.len(), 1, "{list:?}");
+    assert!(list.unverified[0].reason.contains("u-0"), "{list:?}");
+
+    assert_eq!(preview(&cluster, true).await, []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn logs_of_a_faulty_successor_are_not_verified() {
     let (cluster, lookups) = emptied(ErrorCode::NONE);
     set_replicas(&cluster, 0, &[1, 2, 3]);
