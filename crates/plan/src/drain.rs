@@ -108,7 +108,8 @@ fn selected_topics(
 }
 
 /// Returns the move that puts the `drained` brokers last, and makes `successor` the leader if one
-/// of them leads or is preferred. Returns `None` if the partition needs no change.
+/// of them leads, or if the preferred replica is drained or incomplete. Returns `None` if the
+/// partition needs no change.
 fn demote(
     cluster: &Cluster,
     name: &SmallString,
@@ -124,11 +125,12 @@ fn demote(
     }
 
     let is_leader = partition.leader.is_some_and(|id| drained.contains(&id));
-    let is_preferred = drained.contains(&partition.replicas[0]);
+    let preferred = partition.replicas[0];
+    let is_unfit = drained.contains(&preferred) || !cluster.is_complete(name, partition, preferred);
 
     change.target.sort_by_key(|id| drained.contains(id));
     if let Some(successor) = successor.filter(|id| !drained.contains(id))
-        && (is_leader || is_preferred)
+        && (is_leader || is_unfit)
     {
         change = change.led_by(successor);
     }

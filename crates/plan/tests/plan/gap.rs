@@ -137,6 +137,14 @@ fn drain_chooses_a_complete_replica_and_puts_the_others_last() {
 }
 
 #[test]
+fn drain_demotes_an_incomplete_preferred_replica_and_keeps_the_leader() {
+    let mut cluster = with_gaps(&[&[3, 1, 2]]);
+    cluster.partition_mut("t", 0).unwrap().replicas = ids(&[2, 1, 3]);
+    let plan = klamm_plan::drain(&cluster, &ids(&[1]), &ids(&[]), None).unwrap();
+    assert_eq!(targets(&plan), [[3, 1, 2]]);
+}
+
+#[test]
 fn balance_chooses_only_complete_replicas() {
     let cluster = with_gaps(&[&[1, 2, 3][..]; 6]);
     let plan = crate::balance(&cluster, &BalanceOptions::default()).unwrap();
