@@ -6,7 +6,7 @@
 //!   records;
 //! - it is offline, so that a new replica may have the best surviving log;
 //! - the cancellation would elect a faulty broker, or leave only faulty brokers in the ISR;
-//! - it would replace a new leader with a replica that has a gap;
+//! - it would make a replica that has a gap the leader, or the preferred leader;
 //! - it needs a new replica to reach its min ISR. If that cannot be read, this is not verified;
 //! - the user may not describe the topic, so that its ISR is unknown.
 //!
@@ -209,35 +209,44 @@ impl CancelResult {
     }
 }
 
-/// Finds those of `partitions` whose cancellation would elect a replica that has a gap. Kafka
-/// replaces a leader that is being added with the first original replica that is in sync.
+/// Finds those of `partitions` whose cancellation would promote a replica that has a gap. Kafka
+/// replaces a leader that is being added with the first original replica that is in sync, and a
+/// preferred one with the first original replica, which its rebalancer then elects.
 async fn incomplete_successors(
     admin: &Admin,
     view: &View,
     partitions: &BTreeSet<PartitionId>,
 ) -> BTreeMap<PartitionId, String> {
-    let successor = |id: &PartitionId| {
-        let partition = view.cluster.partition(&id.0, id.1)?;
-        let adding = &view.reassignments.get(id)?.adding;
-        let is_replaced = partition
-            .leader
-            .is_some_and(|leader| adding.contains(&leader));
-        let may_succeed =
-            |broker: &_| !adding.contains(broker) && partition.reported_isr.contains(broker);
-        let first = partition.replicas.iter().copied().find(may_succeed)?;
-        is_replaced.then(|| (id.clone(), first))
-    };
-    let successors: BTreeMap<_, _> = partitions.iter().filter_map(successor).collect();
+    let mut successors = BTreeMap::<_, Vec<BrokerId>>::new();
+    for (id, running) in &view.reassignments {
+        let partition = view.cluster.partition(&id.0, id.1);
+        let Some(now) = partition.filter(|_| partitions.contains(id)) else {
+            continue;
+        };
+
+        let is_new = |broker: BrokerId| running.adding.contains(&broker);
+        let mut originals = now.replicas.iter().filter(|&&broker| !is_new(broker));
+        if now.preferred_leader().is_some_and(is_new) {
+            successors
+                .entry(id)
+                .or_default()
+                .extend(originals.clone().next());
+        }
+        if now.leader.is_some_and(is_new) {
+            let first = originals.find(|broker| now.reported_isr.contains(broker));
+            successors.entry(id).or_default().extend(first);
+        }
+    }
 
     let is_selected = |topic: &str, partition: &Partition| {
         successors.contains_key(&(topic.into(), partition.index))
     };
     let mut hazards = BTreeMap::new();
     for gap in find_gaps(admin, view, is_selected).await {
-        if successors[&gap.partition] == gap.broker {
+        if successors[&gap.partition].contains(&gap.broker) {
             let hazard = format!(
-                "broker {} would become the leader, and delete the records that it lacks; run \
-                 'klamm check --gaps'",
+                "broker {} would become the leader or the preferred leader, and delete the records \
+                 that it lacks; run 'klamm check --gaps' for the repair",
                 gap.broker
             );
             hazards.insert(gap.partition, hazard);

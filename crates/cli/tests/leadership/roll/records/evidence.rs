@@ -375,3 +375,28 @@ async fn cancellation_elects_no_incomplete_replica() {
     case.run("", 1, "broker 2 would become the leader").await;
     assert_eq!(case.f.partitions().await[0].leader, Some(BrokerId(3)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancellation_makes_no_incomplete_replica_the_preferred_leader() {
+    let mut case = Case::new("reassignments --cancel --all", true).await;
+    case.set_retention(7).await;
+    case.f.kill(3).await;
+    let change = [(TopicPartition::new("t", 0), Some(ids(&[3, 2])))].into();
+    let admin = &case.f.admin;
+    let started = admin.alter_partition_reassignments(&change, Default::default());
+    started.await.unwrap();
+    case.f
+        .wait(|it| it.partition("t", 0).unwrap().replicas == ids(&[3, 2, 1]))
+        .await;
+
+    case.keep("", 1, "klamm check --gaps").await;
+    assert_eq!(case.f.partitions().await[0].replicas, ids(&[3, 2, 1]));
+
+    case.f.stop_node(BrokerId(2)).await;
+    fs::remove_dir_all(case.f.expand("@broker-2/t-0")).unwrap();
+    case.f.start_node(BrokerId(2)).await;
+    case.f
+        .wait(|it| it.partition("t", 0).unwrap().isr.len() == 2)
+        .await;
+    case.keep("", 0, "cancelled 1 of 1").await;
+}
