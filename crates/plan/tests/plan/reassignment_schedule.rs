@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use klamm_plan::TemporaryConfig::{LeaderRate, LeaderReplicas};
 use klamm_plan::{
-    BrokerStatus, LogDir, PartitionId, PlacementObstacle, Reassignment, ReassignmentJournal,
-    ReassignmentPlan, ReassignmentSchedule, ReassignmentState, ScheduleOptions, View,
+    BrokerStatus, Gap, LogDir, PartitionId, PlacementObstacle, Reassignment, ReassignmentJournal,
+    ReassignmentPlan, ReassignmentSchedule, ReassignmentState, ScheduleOptions, TimedOffset, View,
 };
 
 use super::*;
@@ -289,6 +289,51 @@ fn unadmitted_leader_hands_its_partition_back() {
     run.observe(1);
     assert_eq!(run.schedule.stranded(&run.view), [id(0)].into());
     assert_eq!((run.next_leaders(), run.removals()), (vec![], vec![]));
+}
+
+impl Run {
+    fn avoid_gap_of(&mut self, broker: i32) {
+        let covered = TimedOffset {
+            offset: 0,
+            timestamp_ms: 0,
+        };
+        let gap = Gap::find(BrokerId(broker), id(0), covered, 1, 0).unwrap();
+        self.view.cluster.mark_incomplete(&[gap]);
+        self.schedule.avoid_gaps(&self.view);
+    }
+}
+
+#[test]
+fn only_a_faulty_leader_hands_back_to_an_incomplete_replica() {
+    for is_faulty in [false, true] {
+        let mut run = copied();
+        assert!(run.schedule.returning(&run.view).is_empty());
+        run.set_replicas(0, &[4, 1, 2]);
+        assert_eq!(run.schedule.returning(&run.view), [id(0)].into());
+
+        run.avoid_gap_of(1);
+        assert_eq!(run.next_leaders(), list(&[2]));
+
+        if is_faulty {
+            run.view.brokers.get_mut(&BrokerId(4)).unwrap().status = BrokerStatus::Hung;
+        }
+        run.avoid_gap_of(2);
+        assert_eq!(run.next_leaders().is_empty(), !is_faulty);
+        assert_eq!(run.schedule.open_count(), usize::from(is_faulty));
+        assert!(run.removals().is_empty());
+    }
+}
+
+#[test]
+fn restored_order_has_an_incomplete_replica_last() {
+    let mut run = copied();
+    run.set_replicas(0, &[2, 1, 4]);
+    run.schedule.abort(&run.view);
+    assert_eq!(run.schedule.returning(&run.view), [id(0)].into());
+    assert_eq!(run.removals(), [list(&[1, 2])]);
+
+    run.avoid_gap_of(1);
+    assert_eq!(run.removals(), [list(&[2, 1])]);
 }
 
 #[test]

@@ -119,6 +119,9 @@ pub(super) async fn back_out<'a>(
     let mut reassigner = open(admin, &path, out).await?;
     let result = reassigner.back_out(is_selected).await;
     cancel::record_back_out(&mut report.rows, &reassigner.report());
+    for warning in reassigner.warnings() {
+        out.warn(warning);
+    }
     result.map_err(restoration_problem)?;
     Ok(Some(reassigner))
 }

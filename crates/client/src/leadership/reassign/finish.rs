@@ -34,6 +34,7 @@ impl Reassigner<'_> {
             self.read_with_replication().await?;
         }
         self.check_cordons().await?;
+        self.avoid_gaps().await;
 
         // Take-backs come first, then removals, and then further hand-overs.
         let removals = self.schedule.removals(&self.view);

@@ -108,7 +108,9 @@ impl Reassigner<'_> {
             ReassignmentSchedule::interrupted_trials(view, &journal, &is_selected, options)
         };
         let mut take_back_result = Ok(());
-        if let Some(hand_over) = trials(&self.view).hand_over(&self.view) {
+        self.schedule = trials(&self.view);
+        self.avoid_gaps().await;
+        if let Some(hand_over) = self.schedule.hand_over(&self.view) {
             let result = Box::pin(self.hand_over(hand_over, &mut |_| {})).await;
             take_back_result = result.map(|_has_advanced| ());
             self.read().await?;
@@ -160,6 +162,8 @@ impl Reassigner<'_> {
         &mut self,
         notify: &mut impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
+        self.avoid_gaps().await;
+
         let mut open = self.schedule.open_count();
         while open > 0 {
             self.run_rounds(BACK_OUT_TIMEOUT, notify).await?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Rules};
-use klamm_plan::{Partition, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
+use klamm_plan::{Gap, Partition, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
 
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
@@ -13,7 +13,7 @@ use crate::leadership::admission::{
 };
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{Admission, AdmissionStep, topic_partition};
+use crate::leadership::{Admission, AdmissionStep, find_gaps, topic_partition};
 
 /// The reasons for which a comparison refuses brokers.
 #[derive(Default)]
@@ -112,6 +112,30 @@ impl Reassigner<'_> {
         let shrinking: BTreeSet<_> = complete.into_iter().map(|(name, _)| name).collect();
         kept.retain(|(name, _)| shrinking.contains(name));
         self.screen(incoming(view, kept), Role::Leader).await
+    }
+
+    /// Compares the logs of the partitions that return to their old replicas. The result holds for
+    /// the present view. Missing evidence must not leave a partition with a refused broker.
+    pub(super) async fn avoid_gaps(&mut self) {
+        let returning = self.schedule.returning(&self.view);
+        if returning.is_empty() {
+            return;
+        }
+
+        let is_returning = |topic: &str, partition: &Partition| {
+            returning.contains(&(topic.into(), partition.index))
+        };
+        let mut gaps = find_gaps(self.admin, &self.view, is_returning).await;
+        for gaps in gaps.chunk_by(|a, b| a.broker == b.broker) {
+            let description = Gap::describe(gaps);
+            self.warn(format!(
+                "{description}. Run 'klamm check --gaps' for the repair"
+            ));
+        }
+
+        gaps.retain(|gap| !self.options.overrides.brokers.contains(&gap.broker));
+        self.view.cluster.mark_incomplete(&gaps);
+        self.schedule.avoid_gaps(&self.view);
     }
 
     /// Compares the brokers, and journals those that add a compaction.

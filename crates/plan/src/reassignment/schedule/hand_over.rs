@@ -15,11 +15,13 @@ use crate::reassignment::execution::OLD_REPLICAS_DOWN;
 use crate::reassignment::fault;
 use crate::reassignment::meter::is_internal;
 use crate::reassignment::relocation::{Relocation, Stage};
-use crate::{Move, Operation, Partition, PartitionId, Plan, ReassignmentJournal, View};
+use crate::{Move, Obstacle, Operation, Partition, PartitionId, Plan, ReassignmentJournal, View};
 
 /// The time between two hand-overs while copies are running. Each one can stall applications, and
 /// no copy starts during it.
 const INTERVAL: Duration = Duration::from_secs(30);
+
+type Leaders<'a> = BTreeMap<&'a PartitionId, BrokerId>;
 
 /// Leader changes to execute with pacing.
 #[derive(Clone, Debug)]
@@ -60,16 +62,7 @@ enum Action {
 impl ReassignmentSchedule {
     /// Returns the leader changes that are due. Old leaders get their partitions back first.
     pub fn hand_over(&self, view: &View) -> Option<HandOver> {
-        let mut back = BTreeMap::new();
-        let mut forward = BTreeMap::new();
-        for (relocation, action) in self.actions(view) {
-            match action {
-                Action::HandBack(leader) => back.insert(&relocation.id, leader),
-                Action::HandOver(leader) => forward.insert(&relocation.id, leader),
-                Action::Remove(_) | Action::Wait(_) => None,
-            };
-        }
-
+        let (back, mut forward) = self.new_leaders(view);
         let returning = back.values().copied().collect();
         let leaders = if back.is_empty() {
             self.hold_coordinators(&mut forward);
@@ -99,6 +92,53 @@ impl ReassignmentSchedule {
             returning,
             written,
         })
+    }
+
+    /// Returns the partitions that are to get an old leader, or their original order, back.
+    pub fn returning(&self, view: &View) -> BTreeSet<PartitionId> {
+        let (back, _) = self.new_leaders(view);
+        let undone = self.relocations.iter().filter(|(_, relocation)| {
+            relocation.is_undo && (relocation.is_underway() || relocation.is_pending())
+        });
+        let undone = undone.map(|(id, _)| id);
+        undone.chain(back.into_keys()).cloned().collect()
+    }
+
+    /// Restores no order that begins with an [incomplete](crate::Cluster::mark_incomplete) replica,
+    /// and gives up a partition whose working leader only such a replica could replace.
+    pub fn avoid_gaps(&mut self, view: &View) {
+        let (back, _) = self.new_leaders(view);
+        let back: BTreeMap<_, _> = back.into_iter().map(|(id, to)| (id.clone(), to)).collect();
+
+        for (id, relocation) in &mut self.relocations {
+            let Some(now) = relocation.partition(view) else {
+                continue;
+            };
+
+            let is_incomplete = |broker: &BrokerId| !view.cluster.is_complete(&id.0, now, *broker);
+            if relocation.is_undo && is_incomplete(&relocation.target[0]) {
+                relocation.target.sort_by_key(is_incomplete);
+            }
+            if let Some(broker) = back.get(id).copied().filter(is_incomplete)
+                && !view.needs_new_leader(now)
+            {
+                relocation.stage = Stage::Failed(Obstacle::Gap(broker).to_string());
+            }
+        }
+    }
+
+    /// Returns the new leaders of the hand-backs, and those of the hand-overs.
+    fn new_leaders(&self, view: &View) -> (Leaders<'_>, Leaders<'_>) {
+        let mut back = BTreeMap::new();
+        let mut forward = BTreeMap::new();
+        for (relocation, action) in self.actions(view) {
+            match action {
+                Action::HandBack(leader) => back.insert(&relocation.id, leader),
+                Action::HandOver(leader) => forward.insert(&relocation.id, leader),
+                Action::Remove(_) | Action::Wait(_) => None,
+            };
+        }
+        (back, forward)
     }
 
     /// Returns the schedule of the selected partitions that a killed run has left with an untested
@@ -164,13 +204,8 @@ impl ReassignmentSchedule {
 
     /// Returns the partitions whose next step is to elect their new leader.
     pub(super) fn awaiting_hand_over(&self, view: &View) -> BTreeSet<PartitionId> {
-        let mut awaiting = BTreeSet::new();
-        for (relocation, action) in self.actions(view) {
-            if let Action::HandOver(_) = action {
-                awaiting.insert(relocation.id.clone());
-            }
-        }
-        awaiting
+        let (_, forward) = self.new_leaders(view);
+        forward.into_keys().cloned().collect()
     }
 
     pub(super) fn note_obstacles_after_copy(&mut self, view: &View) {
@@ -191,7 +226,7 @@ impl ReassignmentSchedule {
     /// Leaves the coordinators for each broker's last hand-over. By then, the broker has had its
     /// trial if any of its partitions is written, and a refusal has affected no group or
     /// transaction.
-    fn hold_coordinators(&self, leaders: &mut BTreeMap<&PartitionId, BrokerId>) {
+    fn hold_coordinators(&self, leaders: &mut Leaders<'_>) {
         let may_start = !self.is_overruled();
         let earlier = self
             .relocations
@@ -210,7 +245,7 @@ impl ReassignmentSchedule {
     }
 
     /// Keeps the new `leaders` that should not wait for more copies to finish.
-    fn retain_due(&self, view: &View, leaders: &mut BTreeMap<&PartitionId, BrokerId>) {
+    fn retain_due(&self, view: &View, leaders: &mut Leaders<'_>) {
         let copying: Vec<_> = self
             .in_stage(&Stage::Copying)
             .filter(|relocation| relocation.obstacle.is_none())
@@ -412,6 +447,7 @@ fn hand_back(
     online.retain(|id| relocation.old_replicas().contains(id) && view.cluster.is_online(now, *id));
     // A stalled follower lacks the latest records that were written with `acks=1`.
     online.sort_by_key(|&id| view.evidence().is_stalled(leader, id));
+    online.sort_by_key(|&id| !view.cluster.is_complete(&relocation.id.0, now, id));
 
     for &id in &online {
         if replica_obstacle(view, now, id).is_none() {

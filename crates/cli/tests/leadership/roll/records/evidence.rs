@@ -400,3 +400,26 @@ async fn cancellation_makes_no_incomplete_replica_the_preferred_leader() {
         .await;
     case.keep("", 0, "cancelled 1 of 1").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn back_out_returns_no_partition_to_an_incomplete_replica() {
+    let mut case = Case::new(REASSIGN, true).await;
+    case.set_retention(7).await;
+    case.f.reassign(0, &[2, 1]).await;
+    case.plan_reassignment(&[3, 1]);
+
+    // The run ends during the copy, and a trial then seems to have been interrupted.
+    case.f.cluster.part(BrokerId(1), BrokerId(3)).unwrap();
+    case.run("--wait 1ms", 1, "still running").await;
+    case.f.cluster.heal_all();
+    case.f.run("reassignments --wait 2m").await;
+    case.f
+        .run("transfer --topic t --partition 0 --to 3 --plan @e -y")
+        .await;
+
+    case.command = "reassignments --cancel --all --journal @p";
+    case.keep("", 0, GAP).await;
+    let partitions = case.f.partitions().await;
+    assert_eq!(partitions[0].replicas, ids(&[1, 2]));
+    assert_eq!(partitions[0].leader, Some(BrokerId(1)));
+}
