@@ -216,8 +216,8 @@ impl<'a> Roll<'a> {
         self.plan.drained()
     }
 
-    /// The gaps that have kept the latest run from a stop, or from returning a partition. They are
-    /// sorted by broker and partition.
+    /// The gaps that have kept the latest run from a stop or would block a later one, or that have
+    /// kept it from returning a partition. They are grouped by broker, and sorted by partition.
     pub fn gaps(&self) -> &[Gap] {
         &self.gaps
     }

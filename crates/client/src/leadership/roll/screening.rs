@@ -67,7 +67,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Err(self.refuse(refusal.clone(), stopping).into());
         }
 
-        self.record_gaps(&admissions, &compared, stopping)?;
+        self.record_gaps(&admissions, &compared, stopping).await?;
 
         // A retry repeats only the lookups of the brokers that are not verified.
         for admission in admissions {
@@ -92,21 +92,27 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// Updates [`Roll::gaps`], and stops the roll if one of them is in a successor of `stopping`.
-    fn record_gaps(
+    async fn record_gaps(
         &mut self,
         admissions: &[Admission],
         passed: &Replicas,
         stopping: Option<BrokerId>,
     ) -> Result<(), LeadershipError> {
-        let found: Vec<_> = admissions.iter().flat_map(|one| one.gaps.clone()).collect();
+        let mut found: Vec<_> = admissions.iter().flat_map(|one| one.gaps.clone()).collect();
         let replica = |gap: &Gap| (gap.broker, topic_partition(&gap.partition));
 
         if let Some(node) = stopping
-            && !found.is_empty()
+            && let Some(&Gap { broker: first, .. }) = found.first()
         {
+            // One cure must complete the roll, so it includes the successors of the later steps.
+            for admission in Box::pin(self.roll.compare_leaders()).await {
+                found.extend(admission.gaps);
+            }
+            found.sort_by_key(|gap| (gap.broker != first, replica(gap)));
+            found.dedup_by_key(|gap| replica(gap));
             self.roll.gaps = found;
-            self.roll.gaps.sort_by_key(replica);
-            let what = format!("a successor of node {node} is incomplete");
+
+            let what = format!("incomplete successors block node {node}, and possibly later ones");
             return Err(self.stop_for_gaps(node, &what));
         }
 

@@ -69,3 +69,30 @@ async fn force_covers_no_gap_of_a_restart_that_an_earlier_run_has_begun() {
         .await;
     assert_eq!(leaders(&case).await[0], Some(2));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn printed_deletion_includes_the_gaps_of_later_nodes() {
+    let mut case = Case::new(ROLL, true).await;
+
+    // Broker 2 is also the only follower of a partition that broker 3 leads.
+    case.f.create("u", &[&[3, 2]]).await;
+    let config = case.f.config.clone();
+    let producer = Producer::connect(config, Default::default()).await.unwrap();
+    let timestamp = jiff::Timestamp::now().as_millisecond() - 2 * DAY_MS;
+    let record = ProducerRecord::new("u").value("x").timestamp(timestamp);
+    producer.send(record).await.unwrap().await.unwrap();
+    eventually("the deletion", async || {
+        case.offset_in("u", 2, 0, LogStart).await == Some(1)
+    })
+    .await;
+    case.set_retention(7).await;
+
+    let stopped = case.keep("", 1, "(t-0, t-1, u-0)").await;
+    let mut lines = stopped.stderr.lines();
+    let document = lines.find_map(|line| line.trim().strip_prefix("echo '"));
+    let document = document.unwrap().split_once('\'').unwrap().0;
+    let document: serde_json::Value = document.parse().unwrap();
+    let entries = document["partitions"].as_array().unwrap().iter();
+    let topics: Vec<_> = entries.map(|entry| entry["topic"].clone()).collect();
+    assert_eq!(topics, ["t", "t", "u"], "{stopped}");
+}
