@@ -9,7 +9,6 @@ use super::admission::logs::{followed, read_gaps, reference, unverified};
 use super::admission::{Finding, Incoming, Part, Policy, Role, compare};
 use super::boxed;
 use super::read::retention::{LogError, TopicConfigs};
-use super::simulation::wall_clock;
 use crate::{Admin, BrokerId};
 
 /// The result of [`list_gaps`].
@@ -59,8 +58,10 @@ pub async fn list_gaps(
     is_selected: impl Fn(&str) -> bool,
 ) -> GapList {
     let followers = followers(view, brokers.iter(), |topic, _| is_selected(topic));
-    let policy = policy();
     let mut list = GapList::default();
+
+    // A list may be scheduled.
+    let policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
 
     // Until its correction, a broker's logs are complete by its own standard.
     let settings = boxed(compare(admin, view, &followers, &policy, Role::Leader)).await;
@@ -117,8 +118,5 @@ fn followers<'a>(
 }
 
 fn policy() -> Policy {
-    Policy {
-        zookeeper_topic_configs: TopicConfigs::Always,
-        ..Policy::new(Rules::default(), wall_clock)
-    }
+    Policy::new(Rules::default(), TopicConfigs::Always)
 }

@@ -2,15 +2,17 @@
 //! whole broker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use klamm_plan::policy::Evidence;
+use klamm_plan::policy::{Evidence, Rules};
 use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::{Finding, Part};
 use crate::leadership::admission::{Incoming, Policy, find};
-use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References};
-use crate::leadership::topic_partition;
+use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References, TopicConfigs};
+use crate::leadership::{boxed, session, topic_partition};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
 /// Compares the `incoming` replicas. A broker in `refusals` is compared in full, and its record
@@ -32,7 +34,13 @@ pub(super) async fn compare(
     let mut findings = Vec::new();
     let mut reports = read_gaps(admin, view, &compared, policy).await;
     for (&broker, names) in incoming {
-        let report = reports.remove(&broker).unwrap_or_default();
+        let mut report = reports.remove(&broker).unwrap_or_default();
+
+        // The broker cannot be elected for an offline or unfinished replica.
+        report.unreadable.retain(|name, _| {
+            find(&view.cluster, name).is_some_and(|partition| partition.isr.contains(&broker))
+        });
+
         let known = findings.len();
         findings.extend(
             unverified(broker, &report).map(|(evidence, item)| Finding::Unverified {
@@ -116,15 +124,30 @@ pub(crate) async fn read_gaps(
     }
 
     for (broker, mut report) in queries.join_all().await {
-        // The broker cannot be elected for a deleted topic, or for an offline or unfinished replica.
-        report.unreadable.retain(|name, error| {
-            let partition = find(&view.cluster, name);
-            let is_in_sync = partition.is_some_and(|partition| partition.isr.contains(&broker));
-            is_in_sync && error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-        });
+        // The topic has been deleted.
+        report
+            .unreadable
+            .retain(|_, error| error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         reports.insert(broker, report);
     }
     reports
+}
+
+/// Returns the gaps for a change that cannot wait, or none if their comparison exceeds `limit`.
+pub(crate) async fn read_gaps_within(
+    admin: &Admin,
+    view: &View,
+    incoming: &Incoming,
+    limit: Duration,
+) -> Vec<Gap> {
+    // Responses are ordered, so an abandoned lookup must not share the command's connections.
+    let client = session::with_own_pool(&admin.client);
+    let separate = Admin { client };
+    let policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
+
+    let reports = timeout(limit, boxed(read_gaps(&separate, view, incoming, &policy))).await;
+    let reports = reports.unwrap_or_default().into_values();
+    reports.flat_map(|report| report.gaps).collect()
 }
 
 /// Returns the broker with whose log that of `follower` is compared. Another in-sync follower
