@@ -82,7 +82,7 @@ fn regression_seeds_pass() {
         9_308_365, 9_308_491, 9_309_060, 9_309_290, 9_402_528, 9_403_275, 9_700_548, 9_801_810,
         41_001_871, 41_003_450, 41_004_055, 41_004_137, 41_005_587, 41_006_431, 41_007_201,
         41_007_287, 41_007_554, 41_009_801, 41_010_366, 41_010_918, 41_011_001, 41_011_405,
-        41_011_984,
+        41_011_984, 9_200_002, 9_201_911, 9_204_121,
         // A restart command fails after another node has received the change.
         9_302_850,
         // A reorder times out on a paused broker, while another tool reassigns the partition.
