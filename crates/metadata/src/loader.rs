@@ -12,8 +12,8 @@ pub struct Loader {
     /// The records of the transaction that is open.
     open: Option<Vec<Record>>,
     /// Whether a transaction named "Bootstrap records" is open inside another metadata transaction.
-    /// Earlier klamm releases wrote such a nested transaction if the bootstrap records did not fit
-    /// in one batch.
+    /// A stored log can have such a nested transaction if its bootstrap records did not fit in one
+    /// batch.
     in_nested_bootstrap: bool,
 }
 

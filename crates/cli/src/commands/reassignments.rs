@@ -63,8 +63,8 @@ const MAX_NAMED: usize = 50;
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
 #[command(mut_group("OverrideArgs", |group| group
-    .requires("execute")
-    .conflicts_with_all(["list", "cancel", "generate", "ConfigArgs"])))]
+    .requires("change")
+    .conflicts_with_all(["list", "generate", "ConfigArgs"])))]
 #[command(after_long_help = "\
 More examples:
   klamm reassignments --bootstrap-server kafka-1:9092
@@ -389,7 +389,8 @@ async fn observe(
     let mut cancellation = None;
     if args.cancel {
         let selected = BTreeSet::from_iter(rows.iter().map(Progress::key));
-        let prepared = Cancellation::new(admin, &mut view, &selected).await;
+        let overrides = args.overrides.overrides();
+        let prepared = Cancellation::new(admin, &mut view, &selected, &overrides).await;
         cancel::record(&mut rows, cancellation.insert(prepared));
     }
     args.strict.enforce(&view.unverified, out)?;

@@ -58,10 +58,8 @@ pub async fn list_gaps(
     is_selected: impl Fn(&str) -> bool,
 ) -> GapList {
     let followers = followers(view, brokers.iter(), |topic, _| is_selected(topic));
+    let policy = policy();
     let mut list = GapList::default();
-
-    // A list may be scheduled.
-    let policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
 
     // Until its correction, a broker's logs are complete by its own standard.
     let settings = boxed(compare(admin, view, &followers, &policy, Role::Leader)).await;

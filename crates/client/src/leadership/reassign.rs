@@ -12,6 +12,7 @@ mod cancel;
 pub(super) mod configs;
 mod differences;
 mod finish;
+mod originals;
 mod prepare;
 mod refresh;
 mod remove;

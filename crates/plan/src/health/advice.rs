@@ -2,7 +2,7 @@
 //!
 //! An operator takes the steps in order, skips those whose condition did not hold at the time of the
 //! check, and then checks again. `klamm-cli` only words the steps, and the toolkit's simulator
-//! executes them. This module is only for those two crates.
+//! executes them.
 //!
 //! Each cause has a procedure, which is a short sequence of steps. Causes with the same procedure
 //! share it. The procedures are ordered by urgency: offline partitions, blocked clients, and the

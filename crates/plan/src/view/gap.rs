@@ -172,6 +172,11 @@ impl Cluster {
         self.incomplete.extend(replicas);
     }
 
+    /// [Marks](Self::mark_incomplete) one replica, such as one whose retention deletes records.
+    pub fn mark_replica(&mut self, replica: (PartitionId, BrokerId)) {
+        self.incomplete.insert(replica);
+    }
+
     /// Whether a replica is not [marked](Self::mark_incomplete).
     pub fn is_complete(&self, topic: &SmallString, partition: &Partition, id: BrokerId) -> bool {
         let replica = ((topic.clone(), partition.index), id);

@@ -309,7 +309,7 @@ fn only_a_faulty_leader_hands_back_to_an_incomplete_replica() {
         let mut run = copied();
         assert!(run.schedule.returning(&run.view).is_empty());
         run.set_replicas(0, &[4, 1, 2]);
-        assert_eq!(run.schedule.returning(&run.view), [id(0)].into());
+        assert!(run.schedule.returning(&run.view).into_keys().eq([id(0)]));
 
         run.avoid_gap_of(1);
         assert_eq!(run.next_leaders(), list(&[2]));
@@ -329,7 +329,7 @@ fn restored_order_has_an_incomplete_replica_last() {
     let mut run = copied();
     run.set_replicas(0, &[2, 1, 4]);
     run.schedule.abort(&run.view);
-    assert_eq!(run.schedule.returning(&run.view), [id(0)].into());
+    assert!(run.schedule.returning(&run.view).into_keys().eq([id(0)]));
     assert_eq!(run.removals(), [list(&[1, 2])]);
 
     run.avoid_gap_of(1);

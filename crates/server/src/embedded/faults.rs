@@ -1,8 +1,6 @@
 //! The faults that leave a node running: pauses, network partitions, stalled disks, and faults
 //! between a broker and its clients.
 
-use std::sync::atomic::Ordering;
-
 use klamm_protocol::BrokerId;
 
 use super::{EmbeddedCluster, EmbeddedError};
@@ -54,6 +52,8 @@ impl EmbeddedCluster {
     /// How many times a pause or a disk stall has held up a running broker's work.
     #[cfg(feature = "testing")]
     pub fn hold_count(&self, id: BrokerId) -> Result<u64, EmbeddedError> {
+        use std::sync::atomic::Ordering;
+
         let stalled = &self.disk_stall(id)?.held;
         let paused = &self.brokers[&id].client_faults.held_by_pause;
         Ok(stalled.load(Ordering::Relaxed) + paused.load(Ordering::Relaxed))

@@ -182,7 +182,7 @@ impl Operator {
 
     async fn cancel(&self, admin: &Admin) -> Exit {
         let mut reassigner = self.open_journal(admin).await?;
-        reassigner.back_out(|_| true).await?;
+        reassigner.back_out(|_| true, &Default::default()).await?;
         let (mut report, cordoned) = (reassigner.report(), self.scenario.cluster.cordoned);
         // Only the rollback file returns a replica to the broker that was cordoned.
         report.partitions.retain(|_, state| {

@@ -6,7 +6,8 @@
 //!   records;
 //! - it is offline, so that a new replica may have the best surviving log;
 //! - the cancellation would elect a faulty broker, or leave only faulty brokers in the ISR;
-//! - it would make a replica that has a gap the leader, or the preferred leader;
+//! - the leader or the preferred leader would become a replica that has a gap or a shorter
+//!   retention, or that cannot be read;
 //! - it needs a new replica to reach its min ISR. If that cannot be read, this is not verified;
 //! - the user may not describe the topic, so that its ISR is unknown.
 //!
@@ -16,10 +17,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::{Evidence, Overrides};
 use klamm_plan::{Partition, PartitionId, Unverified, View};
 
+use super::originals::{Originals, compare_originals};
 use super::prepare::read_min_isrs;
-use crate::leadership::{LeadershipError, Poller, find_gaps, observe, topic_partition};
+use crate::leadership::{LeadershipError, Poller, observe, topic_partition};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicSelection,
@@ -56,8 +59,13 @@ pub enum CancelResult {
 
 impl Cancellation {
     /// Decides which of the running reassignments of `partitions` can be cancelled safely, and
-    /// changes nothing. If a min ISR matters and cannot be read, `view` records that as unverified.
-    pub async fn new(admin: &Admin, view: &mut View, partitions: &BTreeSet<PartitionId>) -> Self {
+    /// changes nothing. `view` records the evidence that matters and cannot be read as unverified.
+    pub async fn new(
+        admin: &Admin,
+        view: &mut View,
+        partitions: &BTreeSet<PartitionId>,
+        overrides: &Overrides,
+    ) -> Self {
         let shrinking_topics: BTreeSet<_> = partitions
             .iter()
             .filter(|id| shrinks_isr(view, id))
@@ -70,7 +78,7 @@ impl Cancellation {
             view.unverified.push(Unverified::new(None, subject, error));
         }
 
-        let mut incomplete = incomplete_successors(admin, view, partitions).await;
+        let mut harmful = harmful_successors(admin, view, partitions, overrides).await;
         let mut results = BTreeMap::new();
         let mut originals = BTreeMap::new();
         for (id, running) in &view.reassignments {
@@ -79,7 +87,7 @@ impl Cancellation {
             }
 
             let hazard = running.cancellation_hazard(view, id);
-            let result = match hazard.or_else(|| incomplete.remove(id)) {
+            let result = match hazard.or_else(|| harmful.remove(id)) {
                 Some(hazard) => CancelResult::Skipped(hazard),
                 None => CancelResult::Pending,
             };
@@ -209,50 +217,70 @@ impl CancelResult {
     }
 }
 
-/// Finds those of `partitions` whose cancellation would promote a replica that has a gap. Kafka
-/// replaces a leader that is being added with the first original replica that is in sync, and a
-/// preferred one with the first original replica, which its rebalancer then elects.
-async fn incomplete_successors(
+/// Finds those of `partitions` whose cancellation would promote a replica that deletes records, or
+/// one that cannot be read. `view` records the other comparisons that have no result.
+async fn harmful_successors(
     admin: &Admin,
-    view: &View,
+    view: &mut View,
     partitions: &BTreeSet<PartitionId>,
+    overrides: &Overrides,
 ) -> BTreeMap<PartitionId, String> {
-    let mut successors = BTreeMap::<_, Vec<BrokerId>>::new();
+    let mut promotions = Vec::new();
+    let mut originals = Originals::new();
     for (id, running) in &view.reassignments {
         let partition = view.cluster.partition(&id.0, id.1);
         let Some(now) = partition.filter(|_| partitions.contains(id)) else {
             continue;
         };
 
-        let is_new = |broker: BrokerId| running.adding.contains(&broker);
-        let mut originals = now.replicas.iter().filter(|&&broker| !is_new(broker));
-        if now.preferred_leader().is_some_and(is_new) {
-            successors
-                .entry(id)
-                .or_default()
-                .extend(originals.clone().next());
-        }
-        if now.leader.is_some_and(is_new) {
-            let first = originals.find(|broker| now.reported_isr.contains(broker));
-            successors.entry(id).or_default().extend(first);
+        let mut kept = now.replicas.to_vec();
+        kept.retain(|broker| !running.adding.contains(broker));
+        for broker in successors(now, &kept) {
+            promotions.push((id.clone(), broker));
+            originals.insert(id.clone(), kept.clone());
         }
     }
 
-    let is_selected = |topic: &str, partition: &Partition| {
-        successors.contains_key(&(topic.into(), partition.index))
-    };
+    let found = compare_originals(admin, view, &originals, overrides).await;
+    let mut unreadable = BTreeMap::new();
+    for (evidence, item) in found.unverified {
+        if let Some(broker) = item.broker
+            && evidence == Evidence::Unreadable
+            && !overrides.brokers.contains(&broker)
+        {
+            let remedies = format!("repeat the command, or add --force-broker {broker}");
+            unreadable.insert(broker, format!("{}; {remedies}", item.reason));
+        }
+        view.unverified.push(item);
+    }
+
     let mut hazards = BTreeMap::new();
-    for gap in find_gaps(admin, view, is_selected).await {
-        if successors[&gap.partition].contains(&gap.broker) {
-            let hazard = format!(
-                "broker {} would become the leader or the preferred leader, and delete the records \
-                 that it lacks; run 'klamm check --gaps' for the repair",
-                gap.broker
-            );
-            hazards.insert(gap.partition, hazard);
+    for replica in promotions {
+        let cause = found.replicas.get(&replica);
+        let (id, broker) = replica;
+        if let Some(cause) = cause.or(unreadable.get(&broker)) {
+            let effect = "would become the leader or the preferred leader";
+            hazards.insert(id, format!("broker {broker} {effect}: {cause}"));
         }
     }
     hazards
+}
+
+/// Returns the `originals` that a cancellation promotes. Kafka replaces a leader that is being
+/// added with the first original replica that is in sync, and a preferred one with the first
+/// original replica, which its rebalancer then elects.
+fn successors(partition: &Partition, originals: &[BrokerId]) -> Vec<BrokerId> {
+    let is_new = |broker: BrokerId| !originals.contains(&broker);
+
+    let mut successors = Vec::new();
+    if partition.preferred_leader().is_some_and(is_new) {
+        successors.extend(originals.first());
+    }
+    if partition.leader.is_some_and(is_new) {
+        let is_in_sync = |broker: &&BrokerId| partition.reported_isr.contains(broker);
+        successors.extend(originals.iter().find(is_in_sync));
+    }
+    successors
 }
 
 /// Whether one of a partition's new replicas is in sync.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_plan::policy::Overrides;
 use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, View};
 use tokio::time::{Instant, sleep};
 
@@ -98,7 +99,9 @@ impl Reassigner<'_> {
     pub async fn back_out(
         &mut self,
         is_selected: impl Fn(&PartitionId) -> bool,
+        overrides: &Overrides,
     ) -> Result<(), ReassignError> {
+        self.options.overrides = overrides.clone();
         let mut journal = self.file.journal().clone();
         let options = self.schedule_options();
 
@@ -224,8 +227,9 @@ impl Reassigner<'_> {
     ) -> Result<bool, ReassignError> {
         let cancellations = self.schedule.cancellations();
         if !cancellations.is_empty() {
+            let overrides = &self.options.overrides;
             let mut cancellation =
-                Cancellation::new(self.admin, &mut self.view, &cancellations).await;
+                Cancellation::new(self.admin, &mut self.view, &cancellations, overrides).await;
             cancellation.run().await?;
             for (id, result) in cancellation.results() {
                 if let Some(cause) = result.lasting_failure() {

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Rules};
-use klamm_plan::{Gap, Partition, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
+use klamm_plan::{Partition, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
 
+use super::originals::compare_originals;
 use super::{Incompatibility, ReassignError, Reassigner};
 use crate::BrokerId;
 use crate::leadership::admission::{
@@ -13,7 +14,7 @@ use crate::leadership::admission::{
 };
 use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{Admission, AdmissionStep, find_gaps, topic_partition};
+use crate::leadership::{Admission, AdmissionStep, topic_partition};
 
 /// The reasons for which a comparison refuses brokers.
 #[derive(Default)]
@@ -114,27 +115,24 @@ impl Reassigner<'_> {
         self.screen(incoming(view, kept), Role::Leader).await
     }
 
-    /// Compares the logs of the partitions that return to their old replicas. The result holds for
-    /// the present view. Missing evidence must not leave a partition with a refused broker.
+    /// Compares the old replicas of the partitions that return to them. The result holds for the
+    /// present view. Missing evidence must not leave a partition with a refused broker.
     pub(super) async fn avoid_gaps(&mut self) {
         let returning = self.schedule.returning(&self.view);
         if returning.is_empty() {
             return;
         }
 
-        let is_returning = |topic: &str, partition: &Partition| {
-            returning.contains(&(topic.into(), partition.index))
-        };
-        let mut gaps = find_gaps(self.admin, &self.view, is_returning).await;
-        for gaps in gaps.chunk_by(|a, b| a.broker == b.broker) {
-            let description = Gap::describe(gaps);
-            self.warn(format!(
-                "{description}. Run 'klamm check --gaps' for the repair"
-            ));
+        let overrides = &self.options.overrides;
+        let hazards = compare_originals(self.admin, &self.view, &returning, overrides).await;
+        for (_, item) in hazards.unverified {
+            self.warn(format!("not verified: {item}"));
+        }
+        for (replica, cause) in hazards.replicas {
+            self.view.cluster.mark_replica(replica);
+            self.warn(cause);
         }
 
-        gaps.retain(|gap| !self.options.overrides.brokers.contains(&gap.broker));
-        self.view.cluster.mark_incomplete(&gaps);
         self.schedule.avoid_gaps(&self.view);
     }
 

@@ -27,8 +27,8 @@ pub(super) const CHECKPOINTS: [OffsetCheckpoint; 3] = [
 ];
 
 /// The name of an empty marker file. If the file exists, all logs in the log directory have
-/// complete transaction indexes. The marker is needed because earlier klamm releases replicated
-/// transactions without indexing them.
+/// complete transaction indexes. A directory without it can have replicated transactions that
+/// were never indexed.
 const TRANSACTIONS_INDEXED: &str = ".klamm_transactions_indexed";
 
 /// A log directory that this node has locked.

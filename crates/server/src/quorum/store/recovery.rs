@@ -66,8 +66,8 @@ impl Store {
         // The snapshot comes first, because it may replace the log.
         let latest = latest_snapshot(&*dir, &snapshots)?;
         let election = QuorumState::read(&*dir)?.map(election_state);
-        // If the epoch has advanced since the checkpoint, Apache Kafka or an earlier release may
-        // have used the directory, and truncated the log.
+        // If the epoch has advanced since the checkpoint, a node that writes no checkpoint, such
+        // as Apache Kafka, may have used the directory, and truncated the log.
         let checkpoint = VoterState::read(&*dir)?
             .filter(|state| is_controller && state.epoch >= election.unwrap_or_default().epoch);
         // The log is flushed before a snapshot is written.
@@ -184,7 +184,7 @@ fn latest_snapshot(dir: &dyn Dir, snapshots: &Snapshots) -> Result<SnapshotId, S
         let snapshot = snapshots.read(id)?.ok_or(Defect::Missing);
         match snapshot.and_then(|snapshot| validate(&snapshot)) {
             Ok(()) => return Ok(id),
-            // Earlier releases could write such a snapshot before the bootstrap records committed.
+            // Such a snapshot was written before the bootstrap records committed.
             Err(Defect::NoMetadataVersion) if segments(dir)?.contains(&Offset(0)) => {
                 snapshots.remove(id)?;
             }

@@ -376,10 +376,9 @@ async fn cancellation_elects_no_incomplete_replica() {
     assert_eq!(case.f.partitions().await[0].leader, Some(BrokerId(3)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn cancellation_makes_no_incomplete_replica_the_preferred_leader() {
+/// Starts a reassignment to the dead broker 3, whose cancellation would prefer broker 2.
+async fn stuck_reassignment() -> Case {
     let mut case = Case::new("reassignments --cancel --all", true).await;
-    case.set_retention(7).await;
     case.f.kill(3).await;
     let change = [(TopicPartition::new("t", 0), Some(ids(&[3, 2])))].into();
     let admin = &case.f.admin;
@@ -388,6 +387,27 @@ async fn cancellation_makes_no_incomplete_replica_the_preferred_leader() {
     case.f
         .wait(|it| it.partition("t", 0).unwrap().replicas == ids(&[3, 2, 1]))
         .await;
+    case
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancellation_needs_the_override_for_a_short_retention_or_a_gap() {
+    for (days, cause, flag) in [(1, SHORTER, EXPECT), (7, GAP, FORCE)] {
+        let mut case = stuck_reassignment().await;
+        case.set_retention(days).await;
+
+        let refused = case.keep("", 1, cause).await;
+        assert!(refused.to_string().contains(flag), "{refused}");
+        assert_eq!(case.f.partitions().await[0].replicas, ids(&[3, 2, 1]));
+
+        case.run(flag, 0, "cancelled 1 of 1").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancellation_makes_no_incomplete_replica_the_preferred_leader() {
+    let mut case = stuck_reassignment().await;
+    case.set_retention(7).await;
 
     case.keep("", 1, "klamm check --gaps").await;
     assert_eq!(case.f.partitions().await[0].replicas, ids(&[3, 2, 1]));

@@ -2,7 +2,9 @@
 //! Broker 2 is the preferred leader of `t-0`, and broker 1 leads it.
 
 use klamm_client::leadership::{LeadershipError, PlanFile};
-use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use klamm_protocol::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+};
 
 use super::*;
 
@@ -135,21 +137,25 @@ async fn election_describes_no_topic_while_zookeeper_is_down() {
     }
 }
 
+/// The test of ZooKeeper needs ALTER on the cluster, which an observer lacks.
 #[tokio::test(start_paused = true)]
-async fn list_describes_no_topic_while_zookeeper_is_down() {
-    for retention in [None, Some("-1")] {
-        let site = Site::with_follower_start(5);
-        site.set_own_retention(retention);
-
-        let admin = site.cluster.admin().await;
-        let view = read_view(&admin, ViewOptions::METADATA).await.unwrap();
-        let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
-
-        let is_up = retention.is_some();
-        assert_eq!(site.has_described_topics(), is_up);
-        assert_eq!(list.gaps.len(), usize::from(is_up), "{list:?}");
-        assert_eq!(list.unverified.is_empty(), is_up, "{list:?}");
+async fn list_needs_no_permission_to_alter() {
+    let site = Site::with_follower_start(5);
+    site.set_own_retention(Some("-1"));
+    for server in &site.cluster.brokers {
+        server.on(|_, _: AlterPartitionReassignmentsRequest| {
+            Reply::Answer(AlterPartitionReassignmentsResponse {
+                error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0,
+                ..Default::default()
+            })
+        });
     }
+
+    let admin = site.cluster.admin().await;
+    let view = read_view(&admin, ViewOptions::METADATA).await.unwrap();
+    let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
+
+    assert_eq!((list.gaps.len(), list.unverified), (1, vec![]));
 }
 
 #[tokio::test(start_paused = true)]

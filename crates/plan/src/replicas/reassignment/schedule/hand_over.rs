@@ -94,14 +94,19 @@ impl ReassignmentSchedule {
         })
     }
 
-    /// Returns the partitions that are to get an old leader, or their original order, back.
-    pub fn returning(&self, view: &View) -> BTreeSet<PartitionId> {
+    /// Returns the old replicas of the partitions that are to get an old leader, or their original
+    /// order, back.
+    pub fn returning(&self, view: &View) -> BTreeMap<PartitionId, Vec<BrokerId>> {
         let (back, _) = self.new_leaders(view);
-        let undone = self.relocations.iter().filter(|(_, relocation)| {
-            relocation.is_undo && (relocation.is_underway() || relocation.is_pending())
-        });
-        let undone = undone.map(|(id, _)| id);
-        undone.chain(back.into_keys()).cloned().collect()
+
+        let mut returning = BTreeMap::new();
+        for (id, relocation) in &self.relocations {
+            let is_open = relocation.is_underway() || relocation.is_pending();
+            if back.contains_key(id) || (relocation.is_undo && is_open) {
+                returning.insert(id.clone(), relocation.old_replicas().to_vec());
+            }
+        }
+        returning
     }
 
     /// Restores no order that begins with an [incomplete](crate::Cluster::mark_incomplete) replica,
