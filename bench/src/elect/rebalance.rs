@@ -120,7 +120,13 @@ fn rebalance(scenario: Scenario, options: &Options, report: &mut Report) -> Resu
     for _ in 0..options.samples.get() {
         planned.push((false, before.after(&testbed.generate_with_apache_tool()?)?));
     }
-    report_files(scenario, &before, &planned, options.rack_size * RACKS, report);
+    report_files(
+        scenario,
+        &before,
+        &planned,
+        options.rack_size * RACKS,
+        report,
+    );
     let estimate = testbed.estimate(&file)?;
 
     let mut clients = Clients::start(&testbed.nodes, LOAD, true)?;

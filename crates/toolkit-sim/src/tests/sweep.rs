@@ -47,27 +47,6 @@ fn pattern_selects_cases_and_observer_ends_them() {
     assert_eq!(runs("elect-plain/*/*", ControlFlow::Break(())), 1);
 }
 
-/// Each of these cases has found a fault in the toolkit.
-#[test]
-fn regression_cases_pass() {
-    for name in [
-        // The run is killed between the take-backs of a trial's two partitions.
-        "elect-RejectsWrites/6/Kill-Continue",
-        // The node that has the bad change is restarted, but not verified.
-        "roll-no-drain/16/Kill-Revert",
-        "roll-RejectsWrites-correct/35/Crash-1-late",
-    ] {
-        let campaign = Campaign {
-            seeds: 0..0,
-            cases: Cases::Matching(name.to_owned()),
-        };
-        let report = campaign.run(|_| ControlFlow::Continue(()));
-
-        assert_eq!(report.runs(), 1, "{name}");
-        assert!(report.has_passed(), "{name}: {report}");
-    }
-}
-
 /// Runs a base undisturbed.
 fn pass(name: &str) -> Report {
     let base = bases().into_iter().find(|it| it.name == name).unwrap();
@@ -141,6 +120,9 @@ fn regression_cases_pass() {
         "reassign-RejectsWrites/19/LostJournal",
         "retire-cordoned-Isolates/20/Kill-Undo",
         "restore-RejectsWrites+combined/15/ControllerCut-3-late",
+        "elect-RejectsWrites/6/Kill-Continue",
+        "roll-no-drain/16/Kill-Revert",
+        "roll-RejectsWrites-correct/35/Crash-1-late",
     ] {
         let campaign = Campaign {
             seeds: 0..0,
