@@ -43,6 +43,7 @@ pub fn decode_commented(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     // Concatenating files leaves a byte order mark at the start of a line.
     if text.contains('\u{feff}') {
         text = text
+            .trim_start_matches('\u{feff}')
             .replace("\n\u{feff}", "\n")
             .replace("\r\u{feff}", "\r")
             .into();
@@ -102,6 +103,8 @@ mod tests {
 
     #[test]
     fn byte_order_mark_of_a_concatenated_file_is_removed() {
+        assert_eq!(decode_text("\u{feff}\u{feff}a".as_bytes()).unwrap(), "a");
+
         for end in LINE_ENDS {
             let text = format!("a{end}\u{feff}b");
             assert_eq!(decode_text(text.as_bytes()).unwrap(), format!("a{end}b"));

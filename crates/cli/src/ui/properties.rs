@@ -28,6 +28,11 @@ pub(crate) fn read_client(path: &Path, flag: &str) -> Result<Properties, Problem
 fn problem(path: &Path, flag: &str, error: LoadError) -> Problem {
     let name = path.display();
     match error {
+        LoadError::Read { cause, .. } if cause.kind() == std::io::ErrorKind::InvalidData => {
+            Problem::misuse(format!("{name} cannot be read"))
+                .because(cause.to_string())
+                .next(format!("give {flag} a properties file in UTF-8"))
+        }
         LoadError::Read { cause, .. } => Problem::misuse(format!("{name} cannot be read"))
             .because(cause.to_string())
             .next(format!("check the path given with {flag}")),
