@@ -50,12 +50,12 @@ async fn refusal_prints_the_repair_and_then_the_override() {
     expect![[r#"
             # 1. drain broker 2, because Kafka's rebalancer can elect it
             klamm drain 2 --no-pace --bootstrap-server SERVERS
-            # 2. correct the setting on broker 2
+            # 2. correct the setting on broker 2, and restart it if its file has changed
             # 3. list its incomplete replicas
             klamm check --gaps 2 --bootstrap-server SERVERS
             # 4. if this check passes, stop broker 2, and move any listed replicas out of its log.dirs
             klamm check --stop 2 --bootstrap-server SERVERS
-            #    then start it, and wait until it is in sync
+            #    then start it, and wait until it is in sync; continue only once the list exits with 0
             # 5. restore it, and then repeat this command
             klamm restore 2 --no-pace --bootstrap-server SERVERS
             # alternative: repeat this command with --expect log.retention.ms

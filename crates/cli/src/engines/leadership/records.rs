@@ -227,7 +227,9 @@ impl<'a> Procedure<'a> {
                     "make sure that broker {broker} keeps the correct retention after a restart"
                 )
             }
-            _ => format!("correct the setting on broker {broker}"),
+            _ => format!(
+                "correct the setting on broker {broker}, and restart it if its file has changed"
+            ),
         };
         let correction = (correction, Vec::new());
 
@@ -254,11 +256,14 @@ impl<'a> Procedure<'a> {
              log.dirs"
         );
         let check = command::planned(&format!("check --stop {broker}"));
-        let start = "#    then start it, and wait until it is in sync";
+        let mut start = "#    then start it, and wait until it is in sync".to_owned();
+        if let Fault::Retention | Fault::Gaps(_) = self.fault {
+            start += "; continue only once the list exits with 0";
+        }
         vec![
             correction,
             (comment.to_owned(), vec![listing]),
-            (copy, vec![check, start.to_owned()]),
+            (copy, vec![check, start]),
         ]
     }
 
