@@ -10,7 +10,7 @@ use klamm_harness::java::Java;
 use klamm_harness::{Cluster, Partition, Process, binary};
 use tempfile::TempDir;
 
-/// The README's election.
+/// The strictest election of all partitions.
 pub(crate) const ELECT: &str =
     "klamm elect --all-topic-partitions --pace --strict --plan elect.json";
 
@@ -68,7 +68,7 @@ impl<'a> Operator<'a> {
         })
     }
 
-    /// Requires that broker 1 may stop, and runs the README's election. Returns both outputs.
+    /// Requires that broker 1 may stop, and runs [`ELECT`]. Returns both outputs.
     pub(crate) fn check_and_elect(&self) -> [String; 2] {
         let outputs = ["klamm check --stop 1 --strict", ELECT].map(|line| self.run(line, 0));
         wait_for_preferred_leaders(self.cluster);
@@ -101,7 +101,7 @@ impl<'a> Operator<'a> {
             .args(["-c", &format!("exec {line} 2>&1")])
             .current_dir(self.dir.path())
             .env("PATH", format!("{}:{path}", self.dir.path().display()))
-            .env("XDG_STATE_HOME", self.dir.path())
+            .env("XDG_STATE_HOME", self.dir.path().join("state"))
             .env("KLAMM_BOOTSTRAP_SERVER", self.cluster.bootstrap())
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
