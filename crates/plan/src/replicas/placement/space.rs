@@ -111,12 +111,15 @@ impl DiskSpace {
     }
 
     fn of(broker: &BrokerState) -> Option<Self> {
-        let volumes = open_volumes(broker);
+        let dirs = broker.log_dirs.iter().flatten();
+        let dirs: Vec<_> = dirs.map(|dir| (dir, log_bytes(dir))).collect();
+
+        let volumes = open_volumes(&dirs);
         let free = volumes.iter().map(|volume| volume.free_bytes);
         let most_free = volumes
             .iter()
             .map(|volume| volume.free_bytes.saturating_mul(volume.most_disks()));
-        let stored = broker.log_dirs.iter().flatten().map(log_bytes);
+        let stored = dirs.iter().map(|&(_, bytes)| bytes);
 
         Some(Self {
             least_free_bytes: free.clone().min()?,

@@ -3,7 +3,7 @@
 //! Kafka reports the size and the free space of a directory's whole volume, but no volume id. The
 //! directories of one volume therefore report the same figures, and so do equal, empty disks.
 
-use crate::{BrokerState, LogDir};
+use crate::LogDir;
 
 /// Kafka measures the directories in turn, so their free space can differ by a part of the size.
 const TOLERANCE_DIVISOR: u64 = 1_000;
@@ -39,13 +39,14 @@ impl Volume {
     }
 }
 
-/// Returns the volumes of those directories of a broker that accept replicas.
-pub(super) fn open_volumes(broker: &BrokerState) -> Vec<Volume> {
-    let dirs = broker.log_dirs.iter().flatten();
-    let open = dirs.filter(|dir| dir.error.is_none() && !dir.is_cordoned);
+/// Returns the volumes of those `dirs` that accept replicas. Each comes with the size of its logs.
+pub(super) fn open_volumes(dirs: &[(&LogDir, u64)]) -> Vec<Volume> {
+    let open = dirs
+        .iter()
+        .filter(|(dir, _)| dir.error.is_none() && !dir.is_cordoned);
 
     let mut groups: Vec<Vec<Volume>> = Vec::new();
-    for volume in open.filter_map(own_volume) {
+    for volume in open.filter_map(|&(dir, bytes)| own_volume(dir, bytes)) {
         match groups
             .iter_mut()
             .find(|group| group[0].has_figures_of(&volume))
@@ -61,12 +62,12 @@ pub(super) fn log_bytes(dir: &LogDir) -> u64 {
     dir.replicas.values().copied().fold(0, u64::saturating_add)
 }
 
-fn own_volume(dir: &LogDir) -> Option<Volume> {
+fn own_volume(dir: &LogDir, log_bytes: u64) -> Option<Volume> {
     Some(Volume {
         total_bytes: dir.total_bytes,
         free_bytes: dir.usable_bytes?,
         directories: 1,
-        log_bytes: log_bytes(dir),
+        log_bytes,
     })
 }
 

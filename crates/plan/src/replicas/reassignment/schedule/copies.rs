@@ -28,11 +28,12 @@ const DELETION_TIME: Duration = Duration::from_secs(120);
 /// What the running copies leave of the limits that apply even without pacing.
 struct Capacity {
     batch_size: usize,
-    /// The bytes that each broker can still receive, if it reports its space.
-    room: BTreeMap<BrokerId, u64>,
     copies: BTreeMap<BrokerId, usize>,
     list_lengths: BTreeMap<SmallString, usize>,
 }
+
+/// The bytes that each broker can still receive, if it reports its space.
+struct Room(BTreeMap<BrokerId, u64>);
 
 impl ReassignmentSchedule {
     /// Returns the replica lists to request next: the copies that fit, and the changes of order.
@@ -51,7 +52,8 @@ impl ReassignmentSchedule {
             .map(|relocation| (relocation.id.clone(), relocation.target.clone()))
             .collect();
 
-        let mut capacity = Capacity::new(view, self.options.batch_size);
+        let mut room = Room::new(view);
+        let mut capacity = Capacity::new(self.options.batch_size);
         for relocation in self.in_stage(&Stage::Copying) {
             capacity.add(view, relocation, &self.meter.demand(view, relocation));
         }
@@ -90,7 +92,7 @@ impl ReassignmentSchedule {
             }
 
             let demand = self.meter.demand(view, relocation);
-            if let Some(broker) = capacity.full_broker(&demand) {
+            if let Some(broker) = room.full_broker(&demand) {
                 relocation.obstacle = Some(format!(
                     "the fullest log directory of broker {broker} has too little free space, and \
                      Kafka may choose it"
@@ -108,7 +110,7 @@ impl ReassignmentSchedule {
             }
 
             capacity.add(view, relocation, &demand);
-            capacity.reserve_space(&demand);
+            room.reserve(&demand);
             self.meter
                 .record_remaining(&relocation.id, demand.remaining_bytes());
 
@@ -139,7 +141,7 @@ impl ReassignmentSchedule {
             .collect();
         waiting.sort_by_cached_key(|relocation| start_rank(&relocation.id, &untested, &self.meter));
 
-        let mut capacity = Capacity::new(view, self.options.batch_size);
+        let mut capacity = Capacity::new(self.options.batch_size);
         let mut windows = self.windows.emptied();
         let mut next = BTreeSet::new();
         for relocation in waiting {
@@ -365,30 +367,35 @@ fn may_lower_min_isr(view: &View, journal: &ReassignmentJournal, name: &str) -> 
     })
 }
 
-impl Capacity {
-    fn new(view: &View, batch_size: Option<NonZeroUsize>) -> Self {
+impl Room {
+    fn new(view: &View) -> Self {
         let space = view.disk_space().into_iter();
-        Self {
-            batch_size: batch_size.map_or(usize::MAX, NonZeroUsize::get),
-            room: space.map(|(id, space)| (id, space.room())).collect(),
-            copies: BTreeMap::new(),
-            list_lengths: BTreeMap::new(),
-        }
+        Self(space.map(|(id, space)| (id, space.room())).collect())
     }
 
     fn full_broker(&self, demand: &Demand) -> Option<BrokerId> {
         demand
             .remaining
             .iter()
-            .find(|(id, bytes)| self.room.get(id).is_some_and(|room| bytes >= room))
+            .find(|(id, bytes)| self.0.get(id).is_some_and(|room| bytes >= room))
             .map(|&(id, _)| id)
     }
 
-    fn reserve_space(&mut self, demand: &Demand) {
+    fn reserve(&mut self, demand: &Demand) {
         for (id, bytes) in &demand.remaining {
-            if let Some(room) = self.room.get_mut(id) {
+            if let Some(room) = self.0.get_mut(id) {
                 *room = room.saturating_sub(*bytes);
             }
+        }
+    }
+}
+
+impl Capacity {
+    fn new(batch_size: Option<NonZeroUsize>) -> Self {
+        Self {
+            batch_size: batch_size.map_or(usize::MAX, NonZeroUsize::get),
+            copies: BTreeMap::new(),
+            list_lengths: BTreeMap::new(),
         }
     }
 

@@ -5,6 +5,7 @@
 //! cordoned broker has the only in-sync replica, the run waits for an old replica that the target
 //! keeps.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -289,15 +290,16 @@ impl ReassignmentSchedule {
             return BTreeSet::new();
         }
 
-        let trusted = &self.forced | &self.leaders_except(view, |_| true);
+        // This scans the whole cluster, which a plan without promotions must not do in each round.
+        let trusted = LazyCell::new(|| &self.forced | &self.leaders_except(view, |_| true));
         let is_untested = |relocation: &&Relocation| {
             let first = relocation.target[0];
             let is_promotion = |now: &Partition| {
                 now.preferred_leader() != Some(first) && now.leader != Some(first)
             };
             !relocation.is_undo
-                && !trusted.contains(&first)
                 && relocation.partition(view).is_some_and(is_promotion)
+                && !trusted.contains(&first)
         };
 
         self.in_stage(&Stage::Waiting)
