@@ -161,6 +161,8 @@ pub struct LogDir {
     pub is_cordoned: bool,
     /// The size in bytes of each replica, without the future replicas of moves between directories.
     pub replicas: BTreeMap<PartitionId, u64>,
+    /// The size in bytes of each future replica, which a move from another directory is filling.
+    pub future_replicas: BTreeMap<PartitionId, u64>,
     /// The size of the directory's volume, which Kafka 3.3 and later report.
     pub total_bytes: Option<u64>,
     /// The free space on the directory's volume, which Kafka 3.3 and later report.

@@ -189,13 +189,19 @@ fn log_dir(result: &DescribeLogDirsResult) -> LogDir {
     dir.total_bytes = result.total_bytes.try_into().ok();
     dir.usable_bytes = result.usable_bytes.try_into().ok();
 
-    let replicas = result.topics.iter().flat_map(|topic| {
-        let logs = topic.partitions.iter().filter(|log| !log.is_future_key);
-        logs.map(|log| {
-            let id = (topic.name.clone(), log.partition_index);
-            (id, log.partition_size.max(0).unsigned_abs())
-        })
-    });
-    dir.replicas = replicas.collect();
+    dir.replicas = log_sizes(result, false);
+    dir.future_replicas = log_sizes(result, true);
     dir
+}
+
+fn log_sizes(result: &DescribeLogDirsResult, is_future: bool) -> BTreeMap<PartitionId, u64> {
+    let sizes = result.topics.iter().flat_map(|topic| {
+        let logs = topic.partitions.iter();
+        logs.filter(move |log| log.is_future_key == is_future)
+            .map(|log| {
+                let id = (topic.name.clone(), log.partition_index);
+                (id, log.partition_size.max(0).unsigned_abs())
+            })
+    });
+    sizes.collect()
 }

@@ -55,11 +55,13 @@ impl<'a> Sizes<'a> {
                 };
                 for partition in self.partitions {
                     old.replicas.remove(partition);
+                    old.future_replicas.remove(partition);
                 }
 
                 // The few sizes that were read are inserted among the many others.
                 let read = std::mem::replace(&mut dir.replicas, old.replicas);
                 dir.replicas.extend(read);
+                dir.future_replicas.extend(old.future_replicas);
             }
 
             if let Some(broker) = view.brokers.get_mut(&id) {
