@@ -338,8 +338,45 @@ fn unselected_partitions_stay_but_count_as_bytes() {
     let mut goal = goal();
     goal.excluded_topics = vec!["pinned".into()];
 
-    // Broker 1 has 1.67 times its share. It keeps a few replicas, for the sake of the counts.
-    assert!(rebalance(&layout, &goal).after.fullest_over_share() < 1.2);
+    let after = rebalance(&layout, &goal).after;
+    assert!(after.fullest_over_share() < 1.05, "{:?}", after.stored());
+    assert_eq!(place(&after.view(), &goal).assignments, []);
+}
+
+#[test]
+fn broker_with_a_large_excluded_topic_comes_close_to_its_share() {
+    let mut goal = goal();
+    goal.excluded_topics = vec!["pinned".into()];
+
+    let mut peaks = Vec::new();
+    for seed in 0..20 {
+        let mut rng = Rng::with_seed(seed);
+        let racks = "-".repeat(rng.usize(3..=8));
+        let mut layout = Layout::empty(&racks);
+        for topic in 0..30 * racks.len() {
+            let lists = striped(&mut rng, &racks, 1, 2);
+            layout.add(&format!("t{topic}"), &lists, || rng.u64(50..150));
+        }
+        let bytes = total(&layout) / racks.len() as u64 * rng.u64(60..=100) / 100;
+        layout.add("pinned", &[vec![1]], || bytes);
+
+        let after = rebalance(&layout, &goal).after;
+        assert_eq!(place(&after.view(), &goal).assignments, [], "seed {seed}");
+        peaks.push(after.fullest_over_share());
+    }
+    assert!(peaks.iter().all(|&peak| peak < 1.05), "{peaks:?}");
+}
+
+#[test]
+fn selected_topic_stays_spread_beside_uneven_unselected_ones() {
+    let mut layout = Layout::empty("----");
+    layout.add("pinned", &ring(&[1, 2, 3, 4], 9, 1), || 5_000);
+    layout.add("t", &ring(&[1, 2, 3, 4], 80, 1), || 250);
+    let mut goal = goal();
+    goal.topics = vec!["t".into()];
+
+    let after = rebalance(&layout, &goal).after;
+    assert!(count(&after, 1, 1) >= 3 + 15, "{:?}", after.stored());
 }
 
 #[test]

@@ -54,6 +54,9 @@ pub(super) struct Broker {
     pub(super) is_bloated: bool,
     /// Whether it has a replica whose size is unknown.
     pub(super) is_unmeasured: bool,
+    /// The further weight of its bytes above its share, if it has more than its part of the bytes
+    /// that must stay.
+    burden: f64,
     /// Its stored and its free bytes, if all brokers report them.
     pub(super) capacity: Option<u64>,
     /// The bytes that it can still receive. Old replicas stay until the copies end, so they free
@@ -242,9 +245,11 @@ impl Model<'_> {
 
     /// Returns the most that a step which begins with this replica is expected to gain.
     pub(super) fn highest_gain(&self, list: usize, giver: usize) -> f64 {
-        self.guides(list, giver)
+        let of_measures: f64 = self
+            .guides(list, giver)
             .map(|(measure, amount)| measure.highest_gain(&self.shares, giver, amount))
-            .sum()
+            .sum();
+        of_measures + self.burden_gain(giver, -self.lists[list].bytes_on(giver))
     }
 
     /// Like [`Self::highest_gain`], for the exchanges with one taker.
@@ -289,7 +294,7 @@ impl Model<'_> {
 
         let mut gain = 0.0;
         for (broker, change) in self.changes_of_bytes(step) {
-            gain += self.bytes.gain(shares, broker, change);
+            gain += self.bytes.gain(shares, broker, change) + self.burden_gain(broker, change);
         }
 
         let mut net_bytes = self.lists[list].settled_bytes as f64;
@@ -300,6 +305,13 @@ impl Model<'_> {
             gain += topic.replicas.transfer_gain(shares, giver, taker, 1.0);
         }
         gain + topic.bytes.transfer_gain(shares, giver, taker, net_bytes)
+    }
+
+    /// A broker with large replicas that must stay can reach its share of the bytes only with less
+    /// than its share of the replicas. This gain lets the bytes prevail over that count.
+    fn burden_gain(&self, broker: usize, change: f64) -> f64 {
+        let excess = self.bytes.amount(broker) - self.bytes.share(&self.shares, broker);
+        self.brokers[broker].burden * (excess.max(0.0) - (excess + change).max(0.0))
     }
 
     pub(super) fn cost(&self, step: Step) -> f64 {

@@ -18,6 +18,9 @@ use crate::{Partition, View};
 const REPLICAS_WEIGHT: f64 = 0.1;
 const TOPIC_BYTES_WEIGHT: f64 = 1.0;
 const TOPIC_REPLICAS_WEIGHT: f64 = 2.0;
+/// The [burden](Broker::burden) of a broker whose pinned bytes exceed its part of them by a whole
+/// share. It is well below the weights of a topic, so that the selected topics stay spread.
+const BURDEN_WEIGHT: f64 = 0.5;
 /// The [fee](Model::fee), as a part of the mean replica.
 const FEE: f64 = 0.1;
 /// A broker is bloated if its replicas exceed their peers by this part.
@@ -48,6 +51,8 @@ struct Usage {
     replicas: f64,
     own_bytes: f64,
     settled_bytes: f64,
+    /// The part of its own bytes that must stay.
+    pinned_bytes: f64,
 }
 
 struct Builder<'a, 't> {
@@ -141,6 +146,7 @@ impl<'a> Builder<'a, '_> {
                 if (self.terms.is_counted)(&id.0, id.1) {
                     let bytes = replica_bytes(state, id).unwrap_or_default();
                     usage.add(bytes, bytes);
+                    usage.pinned_bytes += bytes as f64;
                 }
             }
         }
@@ -160,6 +166,7 @@ impl<'a> Builder<'a, '_> {
         let lower_median = in_sync.get(in_sync.len().saturating_sub(1) / 2);
         let settled_bytes = lower_median.copied().unwrap_or(copy_bytes);
 
+        let is_movable = (self.terms.is_movable)(name, partition);
         let mut stored = Vec::with_capacity(partition.replicas.len());
         for id in &partition.replicas {
             let Ok(index) = self.brokers.binary_search_by_key(id, |broker| broker.id) else {
@@ -173,6 +180,9 @@ impl<'a> Builder<'a, '_> {
             }
             stored.push((index, own_bytes));
             self.usage[index].add(own_bytes, settled_bytes);
+            if !is_movable {
+                self.usage[index].pinned_bytes += own_bytes as f64;
+            }
             self.brokers[index].is_unmeasured |= size.is_none();
         }
         if size.is_none() && !stored.is_empty() {
@@ -186,6 +196,15 @@ impl<'a> Builder<'a, '_> {
             settled_bytes,
             replicas: stored.iter().map(|&(broker, _)| broker).collect(),
             stored,
+        }
+    }
+
+    fn weigh_burdens(&mut self, shares: &Shares, bytes: &Measure) {
+        let pinned: f64 = self.usage.iter().map(|usage| usage.pinned_bytes).sum();
+        let mean = pinned / self.brokers.len().max(1) as f64;
+        for (index, broker) in self.brokers.iter_mut().enumerate() {
+            let excess = self.usage[index].pinned_bytes - mean * shares.of_broker[index];
+            broker.burden = BURDEN_WEIGHT * excess.max(0.0) / bytes.scale(shares, index);
         }
     }
 
@@ -214,6 +233,10 @@ impl<'a> Builder<'a, '_> {
         for (broker, usage) in self.usage.iter().enumerate() {
             bytes.add(&shares, broker, usage.own_bytes);
             replicas.add(&shares, broker, usage.replicas);
+        }
+
+        if !self.terms.is_fill {
+            self.weigh_burdens(&shares, &bytes);
         }
 
         let has_new_brokers = !self.terms.new.is_empty();
@@ -260,6 +283,7 @@ fn brokers(view: &View, terms: &Terms<'_>) -> Vec<Broker> {
             is_new: terms.new.contains(id),
             is_bloated: false,
             is_unmeasured: false,
+            burden: 0.0,
             capacity: capacity(id).filter(|_| has_capacities),
             room: space.get(id).map_or(u64::MAX, DiskSpace::placement_limit),
             was_short_of_space: Cell::new(false),
