@@ -6,7 +6,7 @@ mod rebalance;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
-use klamm_client::leadership::read_view;
+use klamm_client::leadership::{Reassigner, read_view};
 use klamm_plan::{
     Assignment, BrokerId, BrokerStatus, Filling, PartitionId, PlacementObstacle, ReassignmentGoal,
     View,
@@ -158,6 +158,16 @@ async fn generate(
     for warning in volume.warnings() {
         out.warn(&warning);
     }
+    let rack_losses = view.rack_losses(assignments);
+    if !rack_losses.is_empty() {
+        let names = rack_losses
+            .iter()
+            .map(|(name, index)| format!("{name}-{index}"));
+        out.warn(&format!(
+            "the file puts partitions into fewer racks, so --execute refuses it: {}",
+            abridged(names, MAX_NAMED)
+        ));
+    }
     if let Some(factor) = args.placement.replication_factor {
         warn_if_too_low(&view, assignments, factor, out);
     }
@@ -175,7 +185,7 @@ async fn generate(
     let text = format!(
         "{table}\n{summary}{} to reassign; the cluster is unchanged. {}",
         plural(assignments.len(), "partition"),
-        next_step(args, out.talk_look().width)
+        next_step(args, !rack_losses.is_empty(), out.talk_look().width)
     );
     Ok((file, text))
 }
@@ -212,7 +222,7 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
     goal
 }
 
-fn next_step(args: &ReassignmentsArgs, width: Option<usize>) -> String {
+fn next_step(args: &ReassignmentsArgs, loses_racks: bool, width: Option<usize>) -> String {
     let throttle = args.throttle_or_default();
     let flags = args.kept_flags();
 
@@ -225,7 +235,18 @@ fn next_step(args: &ReassignmentsArgs, width: Option<usize>) -> String {
     let execute = command::klamm(&format!(
         "reassignments --execute {file} --throttle {throttle}{flags}"
     ));
-    format!("{advice}\n{}", command::wrapped(&execute, "    ", width))
+    if !loses_racks {
+        return format!("{advice}\n{}", command::wrapped(&execute, "    ", width));
+    }
+
+    let commands = [
+        "# to keep the racks, add or repair a broker in the missing one, and generate again"
+            .to_owned(),
+        "# alternative: to accept fewer racks, and so less protection if one fails".to_owned(),
+        format!("{execute} --expect {}", Reassigner::RACK_KEY),
+    ];
+    let lines = commands.map(|line| command::wrapped(&line, "    ", width));
+    format!("{advice}\n{}", lines.concat())
 }
 
 /// Returns the file to which standard output is redirected. Only Linux reveals it.

@@ -73,6 +73,11 @@ async fn fewer_racks_need_an_override_that_the_printed_undo_has() {
     f.wait(|cluster| cluster.partition("t", 0).unwrap().replicas == ids(&[1, 3]))
         .await;
 
+    let generated = klamm(&f.line(&format!("{GENERATE} --remove-broker 3"))).await;
+    for text in ["fewer racks", "--expect broker.rack"] {
+        assert!(generated.stderr.contains(text), "{text}\n{generated}");
+    }
+
     f.write_file(1, &[1, 2]);
     f.expect(EXECUTE, 1, "add --expect broker.rack").await;
     assert_eq!(replicas().await, ids(&[1, 3]));

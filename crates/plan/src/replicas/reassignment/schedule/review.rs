@@ -167,15 +167,23 @@ impl View {
 
         rack_count(new) < rack_count(old).min(new.len())
     }
+
+    /// Returns the partitions that would [lose racks](Self::loses_racks).
+    pub fn rack_losses(&self, assignments: &[Assignment]) -> Vec<PartitionId> {
+        let loses_racks = |new: &&Assignment| {
+            let (name, index) = &new.partition;
+            let now = self.cluster.partition(name, *index);
+            now.is_some_and(|now| self.loses_racks(&now.replicas, &new.replicas))
+        };
+        let losses = assignments.iter().filter(loses_racks);
+        losses.map(|new| new.partition.clone()).collect()
+    }
 }
 
 impl ReassignmentPlan {
     /// Returns the pending partitions that would [lose racks](View::loses_racks).
     pub fn rack_losses(&self, view: &View) -> Vec<PartitionId> {
-        self.changes(view)
-            .filter(|(new, old)| view.loses_racks(old, &new.replicas))
-            .map(|(new, _)| new.partition.clone())
-            .collect()
+        view.rack_losses(&self.pending)
     }
 
     /// Returns the brokers that [appear to be drained](drained_by_order), and that a pending
