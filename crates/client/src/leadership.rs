@@ -85,7 +85,7 @@ pub use pacing::Pacing;
 pub use pending::{PendingChange, pending_change};
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
-pub use read::progress::report_download;
+pub use read::progress::{comparison_progress, report_download};
 pub use read::quorums::separate_quorums;
 pub use read::view::fetch_age;
 pub use read::view::{

@@ -5,6 +5,7 @@
 //! - [`Client`]: sends raw requests, without version negotiation or retries.
 //! - [`ScriptedBroker`]: registers and sends heartbeats on command, and hosts no replicas.
 //! - [`MetadataFollower`]: fetches the metadata log as a broker does.
+//! - [`SegmentedLog`]: models Apache Kafka's lookups by timestamp.
 //! - [`UnusedPort`]: refuses connections.
 //!
 //! A method that does not return a `Result` panics on failure.
@@ -14,9 +15,11 @@ mod client;
 mod follower;
 mod poll;
 mod port;
+mod segments;
 
 pub use broker::{Incarnation, ScriptedBroker, closing_port};
 pub use client::{Client, Error, call, describe_quorum_request};
 pub use follower::MetadataFollower;
 pub use poll::{Observation, Poll, TIMEOUT, TimedOut, eventually, eventually_blocking};
 pub use port::UnusedPort;
+pub use segments::{LogRecord, Segment, SegmentedLog};

@@ -140,8 +140,11 @@ pub(crate) struct ClusterSpec {
     pub(crate) defect_at: Option<Duration>,
     /// A broker whose short retention was corrected before the command.
     pub(crate) corrected: Option<BrokerId>,
-    /// Whether the topics have the cleanup policy `compact,delete`. Their keys are all distinct.
+    /// Whether the topics have the cleanup policy `compact,delete`. Compaction has emptied the
+    /// segment of their expired records.
     pub(crate) has_compacted_topics: bool,
+    /// Whether the first record of each log has a retained timestamp, but has been deleted.
+    pub(crate) has_deleted_records: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -350,6 +353,7 @@ impl Default for ClusterSpec {
             defect_at: None,
             corrected: None,
             has_compacted_topics: false,
+            has_deleted_records: false,
         }
     }
 }

@@ -2,6 +2,7 @@ mod admissions;
 mod drains;
 mod incidents;
 mod light_traffic;
+mod lookups;
 mod lost_reorders;
 mod pairs;
 mod pauses;

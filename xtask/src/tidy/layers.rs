@@ -50,7 +50,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "klamm-transaction",
         ],
     ),
-    ("klamm-toolkit-sim", &["klamm-client", "klamm-controller"]),
+    (
+        "klamm-toolkit-sim",
+        &["klamm-client", "klamm-controller", "klamm-testkit"],
+    ),
     (
         "klamm-cli",
         &[

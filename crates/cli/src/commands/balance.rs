@@ -25,6 +25,7 @@ use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::patterns::{TopicArg, none_matches};
+use crate::ui::progress::reading;
 
 /// The default of `--sample`. Each half must cover a cycle of the producers' bursts, which often
 /// takes up to a minute.
@@ -165,7 +166,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
 
         let may_move =
             |topic: &str, _: &_| selected.topics.contains_key(topic) && is_movable(topic);
-        let gaps = find_gaps(admin, latest, may_move).await;
+        let gaps = reading(admin, out, find_gaps(admin, latest, may_move)).await;
         warn_about_gaps(&gaps, out);
         selected.mark_incomplete(&gaps);
 

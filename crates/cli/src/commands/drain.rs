@@ -20,6 +20,7 @@ use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::patterns::TopicArg;
+use crate::ui::progress::reading;
 use crate::ui::table::{named_brokers, plural};
 
 /// Move leadership off brokers, for example before a restart.
@@ -97,7 +98,7 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
             let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
             is_hosted && is_selected(topic, partition.index)
         };
-        let gaps = find_gaps(admin, view, is_drained).await;
+        let gaps = reading(admin, out, find_gaps(admin, view, is_drained)).await;
         warn_about_gaps(&gaps, out);
         let mut cluster = view.cluster.clone();
         cluster.mark_incomplete(&gaps);

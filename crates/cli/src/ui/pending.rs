@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_client::leadership::{PendingChange, pending_change};
+use klamm_client::leadership::{PendingChange, comparison_progress, pending_change};
 use klamm_client::{Admin, ApiKey};
 use tokio::time::timeout;
 
@@ -14,8 +14,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The controller normally responds within milliseconds.
 const LATE: Duration = Duration::from_secs(5);
 
-/// Runs `work`, which changes the cluster through `admin`, and shows its waits for a late response.
-/// Afterwards, warns of a change that can still take effect, so `work` must end on a signal.
+/// Runs `work`, which changes the cluster through `admin`, and shows its waits for a late response
+/// or a comparison of logs. Afterwards, warns of a change that can still take effect, so `work`
+/// must end on a signal.
 pub(crate) async fn changing<T>(admin: &Admin, out: &Output, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let mut progress = None;
@@ -24,11 +25,14 @@ pub(crate) async fn changing<T>(admin: &Admin, out: &Output, work: impl Future<O
             break result;
         }
 
-        match pending_change(admin) {
-            Some(change) if !change.has_failed && change.sent_at.elapsed() >= LATE => {
+        match (pending_change(admin), comparison_progress(admin)) {
+            (Some(change), _) if !change.has_failed && change.sent_at.elapsed() >= LATE => {
                 let progress = progress.get_or_insert_with(|| Progress::new(out));
                 progress.show_late_response(change.sent_at.elapsed());
             }
+            (_, Some(event)) => progress
+                .get_or_insert_with(|| Progress::new(out))
+                .update(event),
             _ => progress = None,
         }
     };

@@ -23,7 +23,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest remaining time that the progress of a paced run shows.
 const SHORTEST_SHOWN: Duration = Duration::from_secs(2);
 
-/// Runs `read`, and shows its progress if the cluster is large.
+/// Runs `read`, and shows its progress if the cluster is large, or its logs are slow to compare.
 pub(crate) async fn reading<T>(admin: &Admin, out: &Output, read: impl Future<Output = T>) -> T {
     let mut progress = Progress::new(out);
     report_download(admin, read, |event| progress.update(event)).await
@@ -135,6 +135,10 @@ impl<'a> Progress<'a> {
                 self.show_wait(&line, event);
             }
             Event::Reading { bytes, .. } => self.show_read(bytes),
+            Event::Comparing { replicas, .. } => {
+                let replicas = plural(replicas, "replica");
+                self.show_counter(&format!("comparing logs: {replicas} left"));
+            }
             Event::Scheduled { waves, partitions } => {
                 (self.waves, self.total) = (waves, partitions)
             }

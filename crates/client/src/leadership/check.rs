@@ -255,7 +255,8 @@ impl<'a> Check<'a> {
 
             let mut outcome = result?;
             let had_passed = outcome.passed;
-            self.complete(admin, &mut outcome).await;
+            let progress = |event| notify(CheckEvent::Progress(event));
+            report_download(admin, self.complete(admin, &mut outcome), progress).await;
 
             if had_passed && successors::may_pass_later(&outcome) {
                 self.retries.postpone(RETRY_PAUSE);

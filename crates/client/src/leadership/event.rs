@@ -64,6 +64,12 @@ pub enum Event {
         /// The number of bytes that the read has downloaded so far.
         bytes: u64,
     },
+    /// A comparison of logs waits for lookups by timestamp.
+    #[non_exhaustive]
+    Comparing {
+        /// The number of replicas that are left.
+        replicas: usize,
+    },
     /// A broker's [admission](super::Admission) has begun. It changes nothing before
     /// [`Self::Trial`].
     #[non_exhaustive]

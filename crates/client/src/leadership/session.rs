@@ -1,10 +1,11 @@
-//! The toolkit's state for one [`Admin`] and its clones: which brokers work, and which changes are
-//! pending. It steers the client's calls as their [`CallPolicy`].
+//! The toolkit's state for one [`Admin`] and its clones: which brokers work, which changes are
+//! pending, and what lookups have found. It steers the client's calls as their [`CallPolicy`].
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::pending::PendingChanges;
+use super::read::retention::Lookups;
 use crate::raw::{AttemptTracker, CallPolicy, Client, Listing};
 use crate::{Admin, BrokerId, ServerAddress};
 
@@ -14,6 +15,8 @@ pub(super) struct Session {
     servers: Arc<Mutex<Servers>>,
     /// Shared by all clients that derive from the same [`Admin`].
     pub(super) pending_changes: PendingChanges,
+    /// Shared likewise.
+    pub(super) lookups: Lookups,
     /// The brokers that forward a request only if no other working one can.
     suspect_forwarders: BTreeSet<BrokerId>,
     extends_timeouts: bool,
@@ -83,6 +86,11 @@ pub(super) fn avoid_forwarders(admin: &Admin, brokers: HashSet<ServerAddress>) {
 /// Returns a client that shares neither connections nor metadata with `client`.
 pub(super) fn with_own_pool(client: &Client) -> Client {
     derive(client, |session| session.servers = Arc::default()).detached()
+}
+
+/// Like [`with_own_pool`], but the client shares no session either, so a session can own it.
+pub(super) fn isolated(client: &Client) -> Client {
+    client.with_policy(Session::default()).detached()
 }
 
 /// Returns a client that waits for a response for as long as it is arriving.

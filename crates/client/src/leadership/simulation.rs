@@ -30,6 +30,12 @@ pub(super) fn wall_clock() -> SystemTime {
     (CURRENT.get().clock)()
 }
 
+/// Returns the wall clock in Unix milliseconds.
+pub(super) fn wall_clock_ms() -> i64 {
+    let now = wall_clock().duration_since(SystemTime::UNIX_EPOCH);
+    i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
+}
+
 /// The factor by which a cluster's number of partitions is multiplied.
 pub(super) fn scale() -> usize {
     CURRENT.get().scale

@@ -6,12 +6,14 @@
 //! retention leaves the same logs as a corrected fault, so the rule does not distinguish them.
 
 mod describe;
+mod search;
 
 use std::ops::Range;
 use std::time::Duration;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+pub use self::search::{FirstCovered, RecordSearch};
 use crate::{Cluster, Partition, PartitionId};
 
 /// Twice the default interval of Kafka's retention checks. This also absorbs clock skew.
@@ -32,6 +34,8 @@ pub struct Gap {
     pub age: Duration,
     /// The time within which these records expire, unless the topic has no time limit.
     pub ends_in: Option<Duration>,
+    /// Whether Kafka accepts DeleteRecords for the partition, which would end the gap.
+    pub is_deletable: bool,
 }
 
 /// The result of a lookup by timestamp.
@@ -44,9 +48,10 @@ pub struct TimedOffset {
 }
 
 /// A topic's limits, as one broker applies them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogLimits {
     compacts: bool,
+    deletes: bool,
     is_tiered: bool,
     retention_ms: Option<i64>,
     retention_bytes: Option<i64>,
@@ -61,6 +66,15 @@ impl LogLimits {
         "retention.ms",
     ];
 
+    /// The limits of a topic that keeps every record.
+    pub const UNLIMITED: Self = Self {
+        compacts: false,
+        deletes: false,
+        is_tiered: false,
+        retention_ms: None,
+        retention_bytes: None,
+    };
+
     /// Reads the limits from the effective `value` of each topic config.
     pub fn of_topic<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Self {
         let policy = value("cleanup.policy").unwrap_or_default();
@@ -70,6 +84,7 @@ impl LogLimits {
         let limit = |key| value(key)?.parse().ok().filter(|&limit: &i64| limit >= 0);
         Self {
             compacts: policy.contains("compact"),
+            deletes,
             is_tiered: value("remote.storage.enable") == Some("true"),
             retention_ms: limit("retention.ms").filter(|_| deletes),
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
@@ -83,11 +98,19 @@ impl LogLimits {
 
     /// Whether a later log start can be a gap.
     pub fn is_comparable(&self) -> bool {
-        // A healthy replica deletes by size, and then compacts its log to below that limit.
-        let may_shrink_below_limit = self.compacts && self.retention_bytes.is_some();
-
         // The remote log keeps the records, and a lookup by timestamp would download a segment.
-        !self.is_tiered && !may_shrink_below_limit
+        !self.is_tiered
+    }
+
+    /// Whether a healthy replica can delete by size, and then compact its log to below that limit.
+    /// What looks like a gap is then one only if the broker has a gap in another topic.
+    pub fn may_shrink(&self) -> bool {
+        self.compacts && self.has_size_limit()
+    }
+
+    /// Whether the cleanup policy allows DeleteRecords.
+    pub fn allows_deletion(&self) -> bool {
+        self.deletes || !self.compacts
     }
 
     /// Returns the earliest timestamp that the time limit covers for ten more minutes.
@@ -138,7 +161,7 @@ impl LogLimits {
 impl Gap {
     /// Returns the gap of a follower whose log begins at `start`, if it has one. `covered` is the
     /// leader's first record [that the follower's limits cover](LogLimits::first_covered). The
-    /// caller sets [`Self::ends_in`].
+    /// caller sets [`Self::ends_in`] and [`Self::is_deletable`].
     pub fn find(
         broker: BrokerId,
         partition: PartitionId,
@@ -156,6 +179,7 @@ impl Gap {
             offsets: covered.offset..start,
             age,
             ends_in: None,
+            is_deletable: false,
         })
     }
 }

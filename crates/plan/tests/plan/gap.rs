@@ -104,15 +104,20 @@ fn size_limit_explains_only_a_full_log() {
 }
 
 #[test]
-fn only_tiered_topics_and_compacted_ones_with_a_size_limit_are_not_compared() {
-    for (own, is_comparable) in [
-        ("retention.bytes=500", true),
-        ("cleanup.policy=compact,delete", true),
-        ("cleanup.policy=compact retention.bytes=500", true),
-        ("cleanup.policy=compact,delete retention.bytes=500", false),
-        ("remote.storage.enable=true", false),
+fn only_tiered_topics_are_not_compared() {
+    assert!(limits("cleanup.policy=compact,delete retention.bytes=500").is_comparable());
+    assert!(!limits("remote.storage.enable=true").is_comparable());
+}
+
+#[test]
+fn only_a_compacted_log_shrinks_below_its_size_limit() {
+    for (own, may_shrink) in [
+        ("retention.bytes=500", false),
+        ("cleanup.policy=compact,delete", false),
+        ("cleanup.policy=compact retention.bytes=500", false),
+        ("cleanup.policy=compact,delete retention.bytes=500", true),
     ] {
-        assert_eq!(limits(own).is_comparable(), is_comparable, "{own}");
+        assert_eq!(limits(own).may_shrink(), may_shrink, "{own}");
     }
 }
 

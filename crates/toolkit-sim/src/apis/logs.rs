@@ -16,11 +16,13 @@ use klamm_protocol::messages::list_offsets::{
 use klamm_protocol::{ErrorCode, LeaderEpoch, PartitionIndex};
 
 use super::{Context, Handler};
-use crate::cluster::{Cluster, Replica};
+use crate::cluster::Replica;
 use crate::fault::{Boundary, Fault, Read};
 
 const DEBUGGING_REPLICA: i32 = -2;
 const EARLIEST_TIMESTAMP: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const NO_RESULT: (i64, i64, i32) = (-1, -1, -1);
 /// The fetch session epochs that open and close a session (KIP-227).
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
@@ -30,12 +32,9 @@ impl Handler for ListOffsetsRequest {
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
                 let found = find_offset(&context, &topic.name, requested, self.replica_id);
-                let (offset, leader_epoch) = found.unwrap_or((-1, -1));
-                let record = usize::try_from(offset)
-                    .ok()
-                    .filter(|_| requested.timestamp >= 0);
+                let (offset, timestamp, leader_epoch) = found.unwrap_or(NO_RESULT);
                 ListOffsetsPartitionResponse {
-                    timestamp: record.map_or(-1, Cluster::timestamp_at),
+                    timestamp,
                     partition_index: requested.partition_index,
                     error_code: found.err().map_or(0, |code| code.0),
                     offset,
@@ -56,13 +55,13 @@ impl Handler for ListOffsetsRequest {
     }
 }
 
-/// Returns an offset and the current leader epoch.
+/// Returns an offset, the timestamp of its record if one was looked up, and the leader epoch.
 fn find_offset(
     context: &Context<'_>,
     topic: &str,
     requested: &ListOffsetsPartition,
     replica_id: i32,
-) -> Result<(i64, i32), ErrorCode> {
+) -> Result<(i64, i64, i32), ErrorCode> {
     let replica = find_replica(context, topic, requested.partition_index)?;
     if context.fails(Read::Offsets, topic, Some(requested.partition_index)) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -70,14 +69,16 @@ fn find_offset(
     if !replica.is_leader() && replica_id != DEBUGGING_REPLICA {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
+    let epoch = replica.state.leader_epoch().0;
     let offset = match (requested.timestamp, replica_id) {
         (EARLIEST_TIMESTAMP, _) => replica.log_start,
-        (timestamp @ 0.., _) => {
-            let mut offsets = replica.log_start..replica.log.end();
-            match offsets.find(|&offset| Cluster::timestamp_at(offset) >= timestamp) {
-                Some(offset) => offset,
-                None => return Ok((-1, -1)),
-            }
+        (timestamp @ (MAX_TIMESTAMP | 0..), _) => {
+            let log = context.cluster.segments(replica);
+            let found = match timestamp {
+                MAX_TIMESTAMP => log.newest(),
+                _ => log.look_up(timestamp),
+            };
+            return Ok(found.map_or(NO_RESULT, |it| (it.offset, it.timestamp_ms, epoch)));
         }
         (_, DEBUGGING_REPLICA) => replica.log.end(),
         // A new leader's high watermark may be lower than its predecessor's (KIP-207).
@@ -86,7 +87,7 @@ fn find_offset(
         }
         _ => replica.high_watermark,
     };
-    Ok((offset as i64, replica.state.leader_epoch().0))
+    Ok((offset as i64, -1, epoch))
 }
 
 fn find_replica<'a>(

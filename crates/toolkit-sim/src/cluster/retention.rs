@@ -3,8 +3,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use klamm_protocol::BrokerId;
+use klamm_testkit::{LogRecord, Segment, SegmentedLog};
 
-use super::{Cluster, Node, Partition};
+use super::{Cluster, Node, Partition, Replica};
 use crate::fault::BadChange;
 use crate::scenario::{Restart, START};
 use crate::world::wall_clock;
@@ -20,6 +21,8 @@ const CORRECTED_RETENTION_DAYS: usize = 4;
 const SEGMENT_DAYS: usize = 3;
 /// How long a broker serves before it first deletes records.
 const INITIAL_DELAY: Duration = Duration::from_secs(2);
+/// How long the segments below a log start remain: until the first retention check of a run.
+const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Node {
     pub(crate) fn retention_ms(&self) -> i64 {
@@ -56,8 +59,51 @@ impl Partition {
 }
 
 impl Cluster {
+    /// Returns the log in which a lookup by timestamp searches. It has one segment for the expired
+    /// records, and one for each day. The later records are all new, so the first stands for them.
+    pub(crate) fn segments(&self, replica: &Replica) -> SegmentedLog {
+        let first_retained = OLD_RECORDS - RETENTION_DAYS;
+        // This is within the retention, and so ends a lookup of that before the retained records.
+        let late_ms = Self::timestamp_at(first_retained) - HOUR_MS / 2;
+
+        let mut log = SegmentedLog::default();
+        for offset in 0..replica.log.end().min(OLD_RECORDS + 1) {
+            let is_late = offset == 0 && self.spec.has_deleted_records;
+            let record = LogRecord {
+                offset: offset as i64,
+                timestamp_ms: if is_late {
+                    late_ms
+                } else {
+                    Self::timestamp_at(offset)
+                },
+                key: offset as i64,
+            };
+
+            match log.segments.last_mut() {
+                Some(expired) if offset < first_retained => expired.records.push(record),
+                _ => log.segments.push(Segment {
+                    base: record.offset,
+                    records: vec![record],
+                    modified_ms: record.timestamp_ms.max(late_ms),
+                }),
+            }
+        }
+
+        if let [expired, _, ..] = &mut log.segments[..]
+            && self.spec.has_compacted_topics
+        {
+            expired.records.clear();
+        }
+
+        log.start = replica.log_start as i64;
+        if self.now > CHECK_INTERVAL {
+            log.delete_segments();
+        }
+        log
+    }
+
     /// Returns the timestamp of the record at `offset`. No record is about to expire.
-    pub(crate) fn timestamp_at(offset: usize) -> i64 {
+    fn timestamp_at(offset: usize) -> i64 {
         let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
         let days = OLD_RECORDS.saturating_sub(offset) as i64;
         now.as_millis() as i64 - (days * DAY_MS - HOUR_MS).max(0)

@@ -83,6 +83,25 @@ fn corrected_broker_is_refused_without_a_file() {
 }
 
 #[test]
+fn emptied_or_deleted_segment_hides_no_gap() {
+    let command = Command::Elect(ElectSpec {
+        runs: 1,
+        has_plan: false,
+    });
+    for is_emptied in [true, false] {
+        let mut elect = Scenario::new(command, &[2], &[3]);
+        elect.cluster.returned = Some(BrokerId(2));
+        elect.cluster.corrected = Some(BrokerId(2));
+        elect.cluster.has_compacted_topics = is_emptied;
+        elect.cluster.has_deleted_records = !is_emptied;
+
+        let run = next_run(&simulate(0, |_| elect));
+        assert!(run.contains("broker 2 lacks records of"), "{run}");
+        assert!(!run.contains("(leader 2,"), "{run}");
+    }
+}
+
+#[test]
 fn no_command_elects_an_incomplete_replica() {
     let campaign = Campaign {
         seeds: 0..0,

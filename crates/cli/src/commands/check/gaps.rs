@@ -106,7 +106,7 @@ async fn read(
 
     let is_selected =
         |name: &str| any_matches(&args.topic, name) && none_matches(&args.exclude_topic, name);
-    let list = list_gaps(&admin, &view, &brokers, is_selected).await;
+    let list = reading(&admin, out, list_gaps(&admin, &view, &brokers, is_selected)).await;
     Ok((view, list))
 }
 

@@ -14,6 +14,7 @@ use crate::engines::leadership::{
 };
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::Interrupt;
+use crate::ui::progress::reading;
 use crate::ui::unverified;
 
 impl PlannedElection<'_> {
@@ -53,10 +54,11 @@ impl PlannedElection<'_> {
 
     async fn show_preferred(&self, before: &Cluster) -> Result<(), Problem> {
         let view = self.election.read_view().await.map_err(read_problem)?;
-        let admissions = self
+        let options = self.request.wave_options();
+        let comparison = self
             .election
-            .compare_leaders(&view, &self.partitions, &self.request.wave_options())
-            .await;
+            .compare_leaders(&view, &self.partitions, &options);
+        let admissions = reading(self.admin, self.out, comparison).await;
 
         let find_obstacle = |name: &TopicPartition| self.find_obstacle(&view, &admissions, name);
         let mut forecast = dry_run(self.request, &self.partitions, before, find_obstacle);

@@ -291,6 +291,9 @@ fn advise(admission: &Admission, cluster: &Cluster) -> (String, Vec<String>) {
         None if admission.deferral == Some(Deferral::MissingPermission) => {
             format!("{GRANT}, remove any other cause above, and repeat this command")
         }
+        None if admission.deferral == Some(Deferral::FailedRead) => {
+            "check the broker on which the read has failed, and repeat this command".to_owned()
+        }
         _ => format!(
             "run 'klamm check', remove the cause, and repeat this command. If a follower does not \
              fetch, check its connection to the inter-broker listener of broker {broker}"

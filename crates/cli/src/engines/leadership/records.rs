@@ -142,6 +142,9 @@ impl<'a> Procedure<'a> {
             Fault::Compacted(_) => {
                 format!("broker {broker} must copy these records again before it leads:")
             }
+            Fault::Gaps(gaps) if !gaps.iter().any(|gap| gap.is_deletable) => {
+                format!("broker {broker} must copy these records again before it leads them:")
+            }
             Fault::Gaps(_) => format!(
                 "a raised retention leaves such a gap on a healthy broker too, until the records \
                  expire. If you have raised it for the topic or the whole cluster, and do not need \
@@ -299,7 +302,27 @@ pub(super) fn numbered(steps: Vec<(String, Vec<String>)>) -> Vec<String> {
 }
 
 /// Returns the commands that delete the records of `gaps` on every replica, which ends the gaps.
+/// A comment names the partitions for which Kafka would reject that.
 pub(crate) fn deletion(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
+    let (deletable, rejected): (Vec<_>, Vec<_>) =
+        gaps.iter().cloned().partition(|gap| gap.is_deletable);
+
+    let mut lines = Vec::new();
+    if !deletable.is_empty() {
+        lines = deletion_commands(broker, &deletable);
+    }
+    if !rejected.is_empty() {
+        lines.push(format!(
+            "# Kafka rejects DeleteRecords for an internal topic, or one that is only compacted. \
+             For {}, copy the replica again, or accept the loss with --force-broker {broker} in the \
+             refused command",
+            Gap::names(&rejected)
+        ));
+    }
+    lines
+}
+
+fn deletion_commands(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
     let mut comment =
         "# alternative: to give up these records, delete them on all replicas".to_owned();
     if gaps.len() > MAX_DELETIONS {
@@ -328,7 +351,32 @@ pub(crate) fn deletion(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use klamm_plan::TimedOffset;
+
     use super::*;
+
+    fn gap(topic: &str, is_deletable: bool) -> Gap {
+        let first = TimedOffset {
+            offset: 0,
+            timestamp_ms: 0,
+        };
+        let mut gap = Gap::find(BrokerId(2), (topic.into(), 0), first, 5, 0).unwrap();
+        gap.is_deletable = is_deletable;
+        gap
+    }
+
+    #[test]
+    fn deletion_omits_the_partitions_that_kafka_rejects() {
+        let gaps = [gap("orders", true), gap("table", false)];
+        let lines = deletion(BrokerId(2), &gaps);
+        assert!(lines[1].contains("orders") && !lines[1].contains("table"));
+        assert!(lines[3].contains("For table-0, copy the replica again"));
+
+        let procedure = Procedure::new(BrokerId(2), Fault::Gaps(&gaps[1..]), false);
+        let text = procedure.advice() + &procedure.lines().join("\n");
+        assert!(!text.contains("kafka-delete-records.sh"), "{text}");
+        assert!(text.contains("--force-broker 2"), "{text}");
+    }
 
     #[test]
     fn missing_permission_is_the_first_step() {

@@ -275,7 +275,7 @@ impl<'a> Session<'a> {
         executor.read_registrations().await;
         let prompts = !self.args.yes && self.out.can_ask();
         if self.args.dry_run || prompts {
-            executor.compare_leaders(&self.options()).await;
+            reading(admin, self.out, executor.compare_leaders(&self.options())).await;
             // The operator may correct a broker after this preview, before any run has refused it.
             plan.set_refusals(executor.forecast(&self.options()).plan.refusals().clone());
             self.store.save_refusals(plan.refusals())?;

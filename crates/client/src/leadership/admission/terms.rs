@@ -1,14 +1,13 @@
 //! The terms on which a command gives brokers leadership.
 
 use std::collections::BTreeSet;
-use std::time::SystemTime;
 
 use klamm_plan::View;
 use klamm_plan::policy::Rules;
 
 use super::{Admission, Incoming};
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::simulation::wall_clock;
+use crate::leadership::simulation::wall_clock_ms;
 use crate::leadership::topic_partition;
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -87,8 +86,7 @@ impl Policy {
     }
 
     pub(super) fn now_ms(&self) -> i64 {
-        let now = wall_clock().duration_since(SystemTime::UNIX_EPOCH);
-        i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
+        wall_clock_ms()
     }
 
     pub(super) fn topic_configs(&self, admin: &Admin, view: &View) -> TopicConfigs {

@@ -5,26 +5,28 @@
 //! | Partitions | Reads |
 //! | --- | --- |
 //! | All | Both log starts, which brokers serve from memory |
-//! | The follower starts later | Its topic configs, and a lookup by timestamp on the leader |
+//! | The follower starts later | Its topic configs, and the leader's [lookups](lookups) by timestamp |
 //! | It lacks a covered record | Its size and first timestamp, and the leader's log start |
 
-mod covered;
 mod error;
 mod logs;
+mod lookups;
+mod topic_configs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use klamm_plan::advice::is_internal_topic;
 use klamm_plan::{Cluster, Gap, LogLimits};
-use klamm_protocol::{BrokerId, SmallString};
+use klamm_protocol::{BrokerId, LeaderEpoch, SmallString, Uuid};
 use tokio::task::JoinSet;
 
-use self::covered::first_covered;
 pub(crate) use self::error::LogError;
-use self::logs::{EARLIEST, LATEST, Logs, StartResults, Unreadable};
-use super::view::evidence_timeout;
-use crate::leadership::session::with_own_pool;
-use crate::{Admin, AlterReassignmentsOptions, ConfigSource, ErrorCode, ItemError, TopicPartition};
+use self::logs::{Logs, OffsetResults, Unreadable};
+pub(crate) use self::lookups::Lookups;
+pub(crate) use self::topic_configs::TopicConfigs;
+use crate::leadership::session::Session;
+use crate::{Admin, ConfigSource, ErrorCode, ItemError, ReplicaOffsetKind, TopicPartition};
 
 /// The compared partitions, by the broker that has their reference logs: usually the leader.
 pub(crate) type References = BTreeMap<BrokerId, Vec<TopicPartition>>;
@@ -37,22 +39,14 @@ pub(crate) struct LogQuery {
     pub(crate) topic_configs: TopicConfigs,
 }
 
-/// When a comparison reads the configs of a topic. While ZooKeeper is down, each such request
-/// blocks one of the broker's request handlers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TopicConfigs {
-    /// For a check that is scheduled.
-    Never,
-    /// Only for a later log start, and once ZooKeeper has responded. An election may be scheduled.
-    AfterProbe,
-    Always,
-}
-
 /// The result of a [`LogQuery`].
 #[derive(Debug, Default)]
 pub(crate) struct LogReport {
     /// Sorted by partition.
     pub(crate) gaps: Vec<Gap>,
+    /// The gaps in logs that [may have shrunk](LogLimits::may_shrink) below their size limit. They
+    /// count only if the broker has another one.
+    pub(crate) doubtful_gaps: Vec<Gap>,
     /// Why some partitions were not compared.
     pub(crate) failure: Option<LogError>,
     /// The partitions for which a broker has returned an error. They have no gap.
@@ -60,11 +54,16 @@ pub(crate) struct LogReport {
 }
 
 /// A replica that starts later than its reference.
+#[derive(Clone)]
 struct LateReplica {
     /// From the reference's log start to its own.
     missing: Range<i64>,
     limits: LogLimits,
+    version: LogVersion,
 }
+
+/// A topic id and a leader epoch. While both last, a log only grows, or loses its oldest records.
+type LogVersion = (Option<Uuid>, Option<LeaderEpoch>);
 
 type ReferenceLogs = Vec<(Logs, Vec<TopicPartition>)>;
 type LateReplicas = BTreeMap<TopicPartition, LateReplica>;
@@ -81,6 +80,11 @@ impl LogQuery {
         references: References,
     ) -> impl Future<Output = LogReport> + Send + use<> {
         let follower = Logs::new(admin, cluster, self.follower);
+        let versions: BTreeMap<_, _> = references
+            .values()
+            .flatten()
+            .map(|name| (name.clone(), log_version(cluster, name)))
+            .collect();
         let references: Vec<_> = references
             .into_iter()
             .map(|(id, partitions)| (Logs::new(admin, cluster, id), partitions))
@@ -90,7 +94,7 @@ impl LogQuery {
         async move {
             let mut report = LogReport::default();
             let result = self
-                .compare(&admin, follower, references, &mut report)
+                .compare(&admin, follower, references, &versions, &mut report)
                 .await;
             report.keep(result);
             report.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
@@ -103,6 +107,7 @@ impl LogQuery {
         admin: &Admin,
         follower: Logs,
         references: ReferenceLogs,
+        versions: &BTreeMap<TopicPartition, LogVersion>,
         report: &mut LogReport,
     ) -> Result<(), LogError> {
         let later = later_starts(&follower, references, report).await?;
@@ -112,7 +117,7 @@ impl LogQuery {
             return Ok(());
         }
 
-        self.require_topic_configs(admin).await?;
+        self.topic_configs.permit(admin).await?;
         let mut limits = BTreeMap::new();
         for (topic, result) in follower.topic_limits(&topics).await? {
             match result {
@@ -126,15 +131,21 @@ impl LogQuery {
         let mut searches = JoinSet::new();
         for (leader, starts) in later {
             let replicas = starts.into_iter().filter_map(|(name, missing)| {
-                let limits = *limits.get(&name.topic)?;
-                Some((name, LateReplica { missing, limits }))
+                let replica = LateReplica {
+                    missing,
+                    limits: *limits.get(&name.topic)?,
+                    version: *versions.get(&name)?,
+                };
+                Some((name, replica))
             });
-            searches.spawn(self.find_gaps(follower.clone(), leader, replicas.collect()));
+            let lookups = Session::of(admin).lookups.clone();
+            searches.spawn(self.find_gaps(lookups, follower.clone(), leader, replicas.collect()));
         }
 
         for result in searches.join_all().await {
             if let Some(found) = report.keep(result) {
                 report.gaps.extend(found.gaps);
+                report.doubtful_gaps.extend(found.doubtful_gaps);
                 report.unreadable.extend(found.unreadable);
                 report.failure = report.failure.take().max(found.failure);
             }
@@ -142,36 +153,38 @@ impl LogQuery {
         Ok(())
     }
 
-    /// Fails if a request for topic configs could block a request handler.
-    async fn require_topic_configs(self, admin: &Admin) -> Result<(), LogError> {
-        match self.topic_configs {
-            TopicConfigs::Always => Ok(()),
-            TopicConfigs::AfterProbe => probe_zookeeper(admin).await,
-            TopicConfigs::Never => Err(LogError::Denied(
-                "it starts later than its leaders, and the topic configs were not read".to_owned(),
-            )),
-        }
-    }
-
     async fn find_gaps(
         self,
+        lookups: Lookups,
         follower: Logs,
         leader: Logs,
         replicas: LateReplicas,
     ) -> Result<LogReport, LogError> {
         let mut report = LogReport::default();
         let mut gaps = BTreeMap::new();
-        for (name, covered) in first_covered(&leader, &replicas, self.now_ms, &mut report).await? {
+        let mut inconclusive = Vec::new();
+        for (name, covered) in lookups.first_covered(&leader, &replicas, &mut report).await {
+            let LateReplica {
+                missing, limits, ..
+            } = &replicas[&name];
             let partition = (name.topic.clone(), name.partition.0);
-            let start = replicas[&name].missing.end;
-            let gap = Gap::find(self.follower, partition, covered, start, self.now_ms);
-            gaps.extend(gap.map(|gap| (name, gap)));
+            let gap = covered.record.and_then(|record| {
+                Gap::find(self.follower, partition, record, missing.end, self.now_ms)
+            });
+
+            if let Some(gap) = gap {
+                gaps.insert(name, gap);
+            } else if covered.is_inconclusive && !limits.may_shrink() {
+                inconclusive.push(name);
+            }
+        }
+        if let Some((first, others)) = inconclusive.split_first() {
+            report.fail(LogError::inconclusive(leader.broker(), first, others.len()));
         }
 
-        let unreadable = &mut report.unreadable;
         let mut limited = gaps.clone();
         limited.retain(|name, _| replicas[name].limits.has_size_limit());
-        let sizes = follower.sizes(&limited, unreadable).await?;
+        let sizes = follower.sizes(&limited, &mut report.unreadable).await?;
         gaps.retain(|name, _| {
             let size = sizes.get(name);
             size.is_none_or(|&size| !replicas[name].limits.is_full(size))
@@ -179,24 +192,32 @@ impl LogQuery {
 
         // The missing records precede the follower's first one, so they expire no later. Only the
         // message depends on this lookup.
-        let ignored = &mut Unreadable::new();
-        let first = follower.look_up(&gaps, |_| 0, ignored).await;
-        let first = first.unwrap_or_default();
+        let whole_logs = gaps
+            .keys()
+            .map(|name| (name.clone(), replicas[name].own_log()))
+            .collect();
+        let ignored = &mut LogReport::default();
+        let first = lookups.first_covered(&follower, &whole_logs, ignored).await;
 
         // The leader may have deleted the records since the first lookup.
-        let starts = leader.look_up(&gaps, |_| EARLIEST, unreadable).await?;
+        let starts = report.keep_starts(leader.starts(gaps.keys().cloned().collect()).await?);
         for (name, mut gap) in gaps {
-            let is_deleted = starts
-                .get(&name)
-                .is_some_and(|start| start.offset >= gap.offsets.end);
-            if is_deleted || unreadable.contains_key(&name) {
+            let is_deleted = starts.get(&name) >= Some(&gap.offsets.end);
+            if is_deleted || report.unreadable.contains_key(&name) {
                 continue;
             }
 
-            let newest_ms = first.get(&name).map_or(self.now_ms, |own| own.timestamp_ms);
+            let own = first.get(&name).and_then(|covered| covered.record);
+            let newest_ms = own.map(|own| own.timestamp_ms).filter(|&ms| ms >= 0);
             let limits = replicas[&name].limits;
-            gap.ends_in = limits.time_to_expiry(newest_ms, self.now_ms);
-            report.gaps.push(gap);
+            gap.ends_in = limits.time_to_expiry(newest_ms.unwrap_or(self.now_ms), self.now_ms);
+            gap.is_deletable = limits.allows_deletion() && !is_internal_topic(&name.topic);
+
+            if limits.may_shrink() {
+                report.doubtful_gaps.push(gap);
+            } else {
+                report.gaps.push(gap);
+            }
         }
         Ok(report)
     }
@@ -219,6 +240,7 @@ impl LogQuery {
         let logs = Logs::new(admin, cluster, self.follower);
         let topics = hosted.values().copied().cloned().collect();
         if self.topic_configs == TopicConfigs::Always
+            && self.topic_configs.permit(admin).await.is_ok()
             && let Ok(described) = logs.topic_limits(&topics).await
         {
             let mut own_policies = BTreeSet::new();
@@ -232,17 +254,37 @@ impl LogQuery {
             hosted.retain(|_, topic| !own_policies.contains(*topic));
         }
 
-        let ignored = &mut Unreadable::new();
-        let starts = logs.look_up(&hosted, |_| EARLIEST, ignored).await;
-        let ends = logs.look_up(&hosted, |_| LATEST, ignored).await;
+        let names: Vec<_> = hosted.keys().cloned().collect();
+        let starts = logs.starts(names.clone()).await;
+        let ends = logs.offsets(names, ReplicaOffsetKind::LogEnd).await;
         if let (Ok(starts), Ok(ends)) = (starts, ends) {
-            hosted.retain(|name, _| !ends.contains_key(name) || starts.get(name) != ends.get(name));
+            hosted.retain(|name, _| match (starts.get(name), ends.get(name)) {
+                (Some(Ok(start)), Some(Ok(end))) => start.offset != end.offset,
+                _ => true,
+            });
         }
         Some(hosted.into_keys().collect())
     }
 }
 
+impl LateReplica {
+    /// Describes the replica's own log, so that a search finds its first record.
+    fn own_log(&self) -> Self {
+        Self {
+            missing: self.missing.end..self.missing.end,
+            limits: LogLimits::UNLIMITED,
+            version: self.version,
+        }
+    }
+}
+
 impl LogReport {
+    /// Makes gaps of the [doubtful](Self::doubtful_gaps) ones.
+    pub(crate) fn confirm_gaps(&mut self) {
+        self.gaps.append(&mut self.doubtful_gaps);
+        self.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
+    }
+
     /// Returns the value of `result`, or records its error.
     fn keep<T>(&mut self, result: Result<T, LogError>) -> Option<T> {
         result.map_err(|error| self.fail(error)).ok()
@@ -253,7 +295,7 @@ impl LogReport {
         self.failure = self.failure.take().max(Some(error));
     }
 
-    fn keep_starts(&mut self, results: StartResults) -> Starts {
+    fn keep_starts(&mut self, results: OffsetResults) -> Starts {
         let mut starts = Starts::new();
         for (name, result) in results {
             match result {
@@ -265,26 +307,10 @@ impl LogReport {
     }
 }
 
-/// Fails unless ZooKeeper responds. The controller serves a reassignment of no partitions on its
-/// event thread, so that this request waits for ZooKeeper without holding a request handler.
-async fn probe_zookeeper(admin: &Admin) -> Result<(), LogError> {
-    // Responses are ordered, so a request that waits must not share the command's connections.
-    let separate = Admin {
-        client: with_own_pool(&admin.client),
-    };
-    let options = AlterReassignmentsOptions {
-        timeout: Some(evidence_timeout(admin)),
-        allow_replication_factor_change: true,
-    };
-
-    let nothing = BTreeMap::new();
-    let result = separate.alter_partition_reassignments(&nothing, options);
-    let text = "it starts later than its leaders, and the topic configs were not read, because a \
-                test of ZooKeeper has failed";
-    result
-        .await
-        .map(drop)
-        .map_err(|error| LogError::new(text, &error))
+fn log_version(cluster: &Cluster, name: &TopicPartition) -> LogVersion {
+    let topic_id = cluster.topics.get(&name.topic).and_then(|topic| topic.id);
+    let partition = cluster.partition(&name.topic, name.partition.0);
+    (topic_id, partition.and_then(|found| found.leader_epoch))
 }
 
 /// Whether a topic's configs are unavailable for a harmless reason: the topic has been deleted, or

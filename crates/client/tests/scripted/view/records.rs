@@ -2,6 +2,7 @@
 
 mod compacted;
 mod denied;
+mod lookups;
 mod orders;
 mod retries;
 mod unread;
@@ -250,20 +251,67 @@ async fn waiting_check_compares_the_logs_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tiered_topics_and_compacted_ones_with_a_size_limit_are_skipped() {
-    for mut configs in [
-        vec![("remote.storage.enable", "true")],
-        vec![
-            ("cleanup.policy", "compact,delete"),
-            ("retention.bytes", "500"),
-        ],
-    ] {
-        let (cluster, lookups) = emptied(ErrorCode::NONE);
-        configs.push(("min.insync.replicas", "1"));
-        set_configs(&cluster, 2, Ok(configs));
-        assert!(check(&cluster.admin().await, strict_stop).await.passed);
-        assert_eq!(lookups(), 0);
+async fn tiered_topic_is_skipped() {
+    let (cluster, lookups) = emptied(ErrorCode::NONE);
+    let configs = vec![
+        ("remote.storage.enable", "true"),
+        ("min.insync.replicas", "1"),
+    ];
+    set_configs(&cluster, 2, Ok(configs));
+    assert!(check(&cluster.admin().await, strict_stop).await.passed);
+    assert_eq!(lookups(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn compacted_topic_with_a_size_limit_counts_once_its_broker_has_another_gap() {
+    for has_other_gap in [false, true] {
+        let cluster = two_topics(move |id, topic, timestamp| {
+            offset(id == 2 && (topic == "t" || has_other_gap), timestamp)
+        });
+        set_described(&cluster, |_, resource| {
+            match resource.resource_name.as_str() {
+                "t" => Ok(vec![
+                    ("cleanup.policy", "compact,delete", 1),
+                    ("retention.bytes", "500", 1),
+                ]),
+                _ => Ok(Vec::new()),
+            }
+        });
+
+        // Only `t-0` is to move.
+        let admissions = preview(&cluster, false).await;
+        let gaps: Vec<_> = admissions.iter().map(|found| names(&found.gaps)).collect();
+        assert_eq!(gaps, Vec::from_iter(has_other_gap.then_some(["t-0"])));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_topic_that_is_not_just_compacted_is_deletable() {
+    for (policy, is_deletable) in [
+        ("delete", true),
+        ("compact,delete", true),
+        ("compact", false),
+    ] {
+        let (cluster, _) = emptied(ErrorCode::NONE);
+        set_described(&cluster, move |_, _| {
+            Ok(vec![("cleanup.policy", policy, 1)])
+        });
+        let gap = &preview(&cluster, false).await[0].gaps[0];
+        assert_eq!(gap.is_deletable, is_deletable, "{policy}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn internal_topic_is_not_deletable() {
+    let cluster = healthy(&modern(), 1);
+    cluster.add_topic("__share_group_state", [1]);
+    set_offsets(&cluster, |id, _, timestamp| offset(id == 2, timestamp));
+
+    let admin = cluster.admin().await;
+    let view = read_view(&admin, ViewOptions::METADATA).await.unwrap();
+    let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
+    let deletable: Vec<_> = list.gaps.iter().map(|gap| gap.is_deletable).collect();
+    assert_eq!(deletable, [false, true]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,7 +24,7 @@ impl Gap {
              its retention covers; as their leader, it would delete them on the other replicas \
              too; {end}",
             gaps.len(),
-            names(gaps),
+            Self::names(gaps),
             records(gaps),
         )
     }
@@ -48,13 +48,14 @@ impl Gap {
     pub fn name(&self) -> String {
         format!("{}-{}", self.partition.0, self.partition.1)
     }
-}
 
-fn names(gaps: &[Gap]) -> String {
-    let named: Vec<_> = gaps.iter().take(MAX_NAMED).map(Gap::name).collect();
-    match gaps.len() - named.len() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
+    /// Names the first partitions of `gaps`, and counts the others.
+    pub fn names(gaps: &[Self]) -> String {
+        let named: Vec<_> = gaps.iter().take(MAX_NAMED).map(Self::name).collect();
+        match gaps.len() - named.len() {
+            0 => named.join(", "),
+            more => format!("{} and {more} more", named.join(", ")),
+        }
     }
 }
 

@@ -98,6 +98,44 @@ pub(crate) async fn read_gaps(
     incoming: &Incoming,
     policy: &Policy,
 ) -> BTreeMap<BrokerId, LogReport> {
+    let mut reports = run_queries(admin, view, incoming, policy).await;
+
+    // A doubtful gap counts if its broker has any other, even in a partition that does not move.
+    let mut others = Incoming::new();
+    for (&broker, report) in &mut reports {
+        if !report.gaps.is_empty() {
+            report.confirm_gaps();
+        } else if !report.doubtful_gaps.is_empty() {
+            let compared: BTreeSet<_> = incoming[&broker].iter().collect();
+            let mut names = followed(view, broker, |_, partition| partition.isr.contains(&broker));
+            names.retain(|name| !compared.contains(name));
+            others.insert(broker, names);
+        }
+    }
+
+    for (broker, elsewhere) in boxed(run_queries(admin, view, &others, policy)).await {
+        let report = reports.entry(broker).or_default();
+        if !elsewhere.gaps.is_empty() {
+            report.confirm_gaps();
+        } else if let Some((_, missing)) = unverified(broker, &elsewhere) {
+            // The fault of an unrelated partition must not refuse the broker.
+            report.fail(LogError::Denied(format!(
+                "it starts later in {}, which is a gap only if it has another one: {}",
+                report.doubtful_gaps[0].name(),
+                missing.reason
+            )));
+        }
+    }
+    reports
+}
+
+/// Compares only the `incoming` replicas.
+async fn run_queries(
+    admin: &Admin,
+    view: &View,
+    incoming: &Incoming,
+    policy: &Policy,
+) -> BTreeMap<BrokerId, LogReport> {
     let mut reports = BTreeMap::<_, LogReport>::new();
     let mut queries = JoinSet::new();
     for (&broker, names) in incoming {

@@ -136,12 +136,15 @@ pub(super) async fn compare(
     }
 
     let mut overrides = Overrides::new();
-    if policy.topic_configs(admin, view) == TopicConfigs::Always {
-        let topics = differences
-            .iter()
-            .flat_map(|difference| &difference.topics)
-            .cloned()
-            .collect();
+    let topics: BTreeSet<_> = differences
+        .iter()
+        .flat_map(|difference| &difference.topics)
+        .cloned()
+        .collect();
+    if !topics.is_empty()
+        && policy.topic_configs(admin, view) == TopicConfigs::Always
+        && TopicConfigs::Always.permit(admin).await.is_ok()
+    {
         overrides = read_overrides(admin, topics).await;
     }
     for difference in &differences {

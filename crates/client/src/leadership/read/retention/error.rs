@@ -2,12 +2,13 @@
 
 use std::fmt::Display;
 
-use crate::{BrokerId, ClientError, ErrorCode, ItemError};
+use crate::{BrokerId, ClientError, ErrorCode, ItemError, TopicPartition};
 
 /// The reason why a comparison has no result. The variants are in ascending order of severity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum LogError {
-    /// The user lacks a permission, or the broker a request. A healthy cluster can be like that.
+    /// The user lacks a permission, the broker a request, or a lookup cannot have a result. A
+    /// healthy cluster can be like that.
     #[error("{0}")]
     Denied(String),
     #[error("{0}")]
@@ -28,6 +29,19 @@ impl LogError {
         } else {
             Self::Failed(text)
         }
+    }
+
+    /// Returns the error of lookups on `broker` that cannot reach the oldest records of `first`,
+    /// and of `more` other partitions.
+    pub(super) fn inconclusive(broker: BrokerId, first: &TopicPartition, more: usize) -> Self {
+        let partitions = match more {
+            0 => first.to_string(),
+            _ => format!("{first} and {more} more"),
+        };
+        Self::Denied(format!(
+            "no lookup by timestamp finds the oldest records of {partitions} on broker {broker}, \
+             because an emptied or deleted segment hides them"
+        ))
     }
 
     /// Returns the error of a `broker` that gets no request.

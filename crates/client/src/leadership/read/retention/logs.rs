@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use klamm_plan::{Cluster, LogLimits, TimedOffset};
+use klamm_plan::{Cluster, LogLimits, RecordSearch, TimedOffset};
 use klamm_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
 use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -12,30 +12,25 @@ use klamm_protocol::messages::list_offsets::{
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::error::{Cause, LogError};
-use crate::ReplicaOffsetKind::LogStart;
 use crate::leadership::read::view::{describe_log_dirs, evidence_timeout, pinned};
-use crate::leadership::topic_partition;
+use crate::leadership::{session, topic_partition};
 use crate::raw::{Call, Effect, Route, Verdict, by_topic};
 use crate::{
     Admin, ConfigResource, ConfigSource, DescribeConfigsOptions, ErrorCode, ItemError,
-    PartitionError, ReplicaOffset, TopicPartition,
+    PartitionError, ReplicaOffset, ReplicaOffsetKind, ServerAddress, TopicPartition,
 };
 
-/// The ListOffsets timestamps that stand for the two ends of a log.
-pub(super) const EARLIEST: i64 = -2;
-pub(super) const LATEST: i64 = -1;
-
-/// The timestamp that stands for the record with the largest one (KIP-734), and its first version.
-pub(super) const NEWEST: i64 = -3;
+/// The first ListOffsets version that can find the newest record.
 const NEWEST_VERSION: i16 = 7;
 
 /// The replica id for which a follower serves ListOffsets too.
 const DEBUGGING_REPLICA: i32 = -2;
 
-/// The lookups in one request. Each reads an old segment, and blocks a request handler meanwhile.
-const MAX_LOOKUPS: usize = 50;
+/// A request gets the time of an ordinary read for each of its lookups, up to this number. Cached
+/// segments can make a broker seem fast, and a request that has timed out still blocks a handler.
+const MAX_TIMEOUT_FACTOR: usize = 6;
 
-pub(super) type StartResults = BTreeMap<TopicPartition, Result<ReplicaOffset, PartitionError>>;
+pub(super) type OffsetResults = BTreeMap<TopicPartition, Result<ReplicaOffset, PartitionError>>;
 
 /// The partitions for which a broker has returned an error.
 pub(super) type Unreadable = BTreeMap<TopicPartition, PartitionError>;
@@ -47,60 +42,86 @@ type TopicLimits = Result<(LogLimits, Option<ConfigSource>), ItemError>;
 #[derive(Clone)]
 pub(super) struct Logs {
     broker: BrokerId,
+    address: Option<ServerAddress>,
     admin: Option<Admin>,
 }
 
 impl Logs {
     pub(super) fn new(admin: &Admin, cluster: &Cluster, broker: BrokerId) -> Self {
-        let address = cluster
+        let address: Option<ServerAddress> = cluster
             .addresses
             .get(&broker)
             .and_then(|text| text.parse().ok());
-        let admin = address.map(|address| pinned(admin, address, evidence_timeout(admin)));
-        Self { broker, admin }
+        let pin = |address| pinned(admin, address, evidence_timeout(admin));
+        Self {
+            broker,
+            admin: address.clone().map(pin),
+            address,
+        }
+    }
+
+    pub(super) fn broker(&self) -> BrokerId {
+        self.broker
+    }
+
+    /// Returns these logs on a connection of their own. That of `earlier` is kept if it has the
+    /// same address.
+    pub(super) fn isolated(&self, earlier: Option<Self>) -> Self {
+        if let Some(earlier) = earlier.filter(|earlier| earlier.address == self.address) {
+            return earlier;
+        }
+
+        let admin = self.admin.as_ref().map(|admin| Admin {
+            client: session::isolated(&admin.client),
+        });
+        Self {
+            admin,
+            ..self.clone()
+        }
     }
 
     pub(super) async fn starts(
         &self,
         partitions: Vec<TopicPartition>,
-    ) -> Result<StartResults, LogError> {
+    ) -> Result<OffsetResults, LogError> {
+        self.offsets(partitions, ReplicaOffsetKind::LogStart).await
+    }
+
+    pub(super) async fn offsets(
+        &self,
+        partitions: Vec<TopicPartition>,
+        kind: ReplicaOffsetKind,
+    ) -> Result<OffsetResults, LogError> {
         if partitions.is_empty() {
-            return Ok(StartResults::new());
+            return Ok(OffsetResults::new());
         }
 
         let admin = self.admin()?;
         let timeout = admin.deadline(None).total();
         let results = admin
-            .replica_offsets(self.broker, &partitions, LogStart, timeout)
+            .replica_offsets(self.broker, &partitions, kind, timeout)
             .await;
         results.map_err(|error| self.failure("the log starts", &error))
     }
 
-    /// Finds the first record of each partition whose timestamp is at least `timestamp`. The result
-    /// omits a partition without such a record, and one that this adds to `unreadable`.
-    pub(super) async fn look_up<T>(
+    /// Looks up a timestamp in each partition, with one request. The result omits a partition whose
+    /// lookup finds no record, and one that this adds to `unreadable`.
+    pub(super) async fn look_up(
         &self,
-        partitions: &BTreeMap<TopicPartition, T>,
-        timestamp: impl Fn(&TopicPartition) -> i64,
+        lookups: &BTreeMap<TopicPartition, i64>,
         unreadable: &mut Unreadable,
     ) -> Result<BTreeMap<TopicPartition, TimedOffset>, LogError> {
-        let lookups: Vec<_> = partitions
-            .keys()
-            .map(|name| (name, timestamp(name)))
-            .collect();
         let mut responses = BTreeMap::new();
-        for chunk in lookups.chunks(MAX_LOOKUPS) {
-            for topic in self.list_offsets(chunk).await?.topics {
-                for found in topic.partitions {
-                    let name = TopicPartition::new(topic.name.clone(), found.partition_index);
-                    responses.insert(name, found);
-                }
+        for topic in self.list_offsets(lookups).await?.topics {
+            for found in topic.partitions {
+                let name = TopicPartition::new(topic.name.clone(), found.partition_index);
+                responses.insert(name, found);
             }
         }
 
         let mut records = BTreeMap::new();
-        for (name, timestamp) in lookups {
-            match found_record(responses.get(name), timestamp) {
+        for name in lookups.keys() {
+            match found_record(responses.get(name)) {
                 Ok(record) => records.extend(record.map(|record| (name.clone(), record))),
                 Err(error) => unreadable.extend([(name.clone(), error)]),
             }
@@ -110,14 +131,14 @@ impl Logs {
 
     async fn list_offsets(
         &self,
-        lookups: &[(&TopicPartition, i64)],
+        lookups: &BTreeMap<TopicPartition, i64>,
     ) -> Result<ListOffsetsResponse, LogError> {
-        let partition = |partition_index, timestamp| ListOffsetsPartition {
+        let partition = |partition_index, &timestamp| ListOffsetsPartition {
             partition_index,
             timestamp,
             ..Default::default()
         };
-        let topics: Vec<_> = by_topic(lookups.iter().copied(), partition)
+        let topics: Vec<_> = by_topic(lookups, partition)
             .into_iter()
             .map(|(name, partitions)| ListOffsetsTopic {
                 name,
@@ -133,17 +154,26 @@ impl Logs {
         };
 
         let admin = self.admin()?;
-        let mut call = Call::new(Route::Any, Effect::Read, admin.deadline(None));
-        if lookups.iter().any(|&(_, timestamp)| timestamp == NEWEST) {
+        let timeout = admin.deadline(None).total() * lookups.len().min(MAX_TIMEOUT_FACTOR) as u32;
+        let client = admin
+            .client
+            .configured(|config| config.request_timeout = timeout);
+
+        let mut call = Call::new(Route::Any, Effect::Read, admin.deadline(Some(timeout)));
+        call.is_polled = true;
+        if lookups.values().any(|&ms| ms == RecordSearch::NEWEST) {
             call = call.needing(NEWEST_VERSION, "finding the newest record");
         }
-        match call
-            .make(&admin.client, request, |_, _| Verdict::Take)
-            .await
-        {
-            Ok(reply) => Ok(reply.response),
-            Err(error) => Err(self.failure("the offsets", &error)),
-        }
+
+        let reply = call.make(&client, request, |_, _| Verdict::Take).await;
+        reply.map(|reply| reply.response).map_err(|error| {
+            let what = format_args!(
+                "a lookup by timestamp has failed on broker {}, which has the reference log (if \
+                 its disk is slow, raise --timeout)",
+                self.broker
+            );
+            LogError::new(what, &error)
+        })
     }
 
     /// Returns the size of each partition's log in bytes, or adds the partition to `unreadable`.
@@ -227,22 +257,15 @@ impl Logs {
     }
 }
 
-/// Interprets the `response` to a lookup of `timestamp`. Only an explicit response shows that the
-/// log has no such record.
+/// Interprets the `response` to a lookup. Only an explicit response shows that it has no result.
 fn found_record(
     response: Option<&ListOffsetsPartitionResponse>,
-    timestamp: i64,
 ) -> Result<Option<TimedOffset>, PartitionError> {
     let response = response.ok_or_else(PartitionError::left_out)?;
     PartitionError::check(response.error_code, None)?;
 
-    match (response.offset, timestamp) {
-        // Even an empty log has both ends.
-        (..0, EARLIEST | LATEST) => Err(PartitionError::left_out()),
-        (..0, _) => Ok(None),
-        (offset, _) => Ok(Some(TimedOffset {
-            offset,
-            timestamp_ms: response.timestamp,
-        })),
-    }
+    Ok((response.offset >= 0).then_some(TimedOffset {
+        offset: response.offset,
+        timestamp_ms: response.timestamp,
+    }))
 }

@@ -66,7 +66,24 @@ async fn emptied_or_expired_segments_alone_are_no_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn log_without_any_result_is_not_verified() {
-    let refusal = &preview(&site(5, &[(2, 10)]), false).await[0];
-    assert_eq!(refusal.deferral, Some(Deferral::FailedRead), "{refusal}");
+async fn recently_emptied_segment_hides_no_gap() {
+    let admissions = preview(&site(2, &[(2, 1), (9, 0)]), false).await;
+    assert_eq!(admissions[0].gaps[0].offsets, 2..5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hidden_newest_record_can_show_a_gap() {
+    let admissions = preview(&site(5, &[(2, 10)]), false).await;
+    assert_eq!(admissions[0].gaps[0].offsets, 2..5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_without_any_result_only_warns() {
+    let cluster = site(5, &[(2, 12), (7, 10)]);
+    let outcome = check(&cluster.admin().await, stop).await;
+    assert!(outcome.passed, "{:?}", outcome.assessment);
+
+    let reason = &outcome.assessment.unverified[0].reason;
+    assert!(reason.contains("records of t-0 on broker 1"), "{reason}");
+    assert!(is_admitted(&cluster).await);
 }

@@ -1,7 +1,7 @@
 //! Comparisons without a result, and the topic configs that a command reads in ZooKeeper mode.
 //! Broker 2 is the preferred leader of `t-0`, and broker 1 leads it.
 
-use klamm_client::leadership::{LeadershipError, PlanFile};
+use klamm_client::leadership::{LeadershipError, PlanFile, find_gaps};
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
@@ -135,6 +135,40 @@ async fn election_describes_no_topic_while_zookeeper_is_down() {
         assert_eq!(site.leader(), 1);
         assert!(!site.has_described_topics());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn list_describes_no_topic_while_zookeeper_is_down() {
+    for retention in [None, Some("-1")] {
+        let site = Site::with_follower_start(5);
+        site.set_own_retention(retention);
+
+        let admin = site.cluster.admin().await;
+        let view = read_view(&admin, ViewOptions::METADATA).await.unwrap();
+        let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
+
+        let is_up = retention.is_some();
+        assert_eq!(site.has_described_topics(), is_up);
+        assert_eq!(list.gaps.len(), usize::from(is_up), "{list:?}");
+        assert_eq!(list.unverified.is_empty(), is_up, "{list:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_describes_no_topic_while_zookeeper_is_down() {
+    let site = Site::with_follower_start(5);
+    site.set_own_retention(None);
+
+    let admin = site.cluster.admin().await;
+    let view = read_view(&admin, Default::default()).await.unwrap();
+    assert_eq!(find_gaps(&admin, &view, |_, _| true).await, []);
+
+    let plan = plan::drain(&view.cluster, &[BrokerId(1)].into(), &[].into(), None).unwrap();
+    let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());
+    let result = executor.run(ExecuteOptions::default(), drop).await;
+
+    assert!(matches!(result, Err(LeadershipError::NotAdmitted(_))));
+    assert!(!site.has_described_topics());
 }
 
 /// The test of ZooKeeper needs ALTER on the cluster, which an observer lacks.
