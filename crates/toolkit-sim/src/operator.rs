@@ -107,7 +107,7 @@ impl Operator {
     }
 
     async fn run_command(&self) {
-        let start = self.scenario.command.start();
+        let start = self.scenario.start();
         self.world.wait_until(|cluster| cluster.now >= start).await;
         match self.scenario.command {
             Command::Roll(spec) => self.roll(spec).await,

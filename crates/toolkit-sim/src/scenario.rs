@@ -145,6 +145,9 @@ pub(crate) struct ClusterSpec {
     pub(crate) has_compacted_topics: bool,
     /// Whether the first record of each log has a retained timestamp, but has been deleted.
     pub(crate) has_deleted_records: bool,
+    /// Whether each record's timestamp is the time of its append. No record is then old enough to
+    /// expire, and the command starts a minute later, so that the logs have a past.
+    pub(crate) has_append_times: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -315,6 +318,14 @@ impl Scenario {
         }
     }
 
+    /// When the command starts.
+    pub(crate) fn start(&self) -> Duration {
+        if self.cluster.has_append_times {
+            return self.command.start() + Duration::from_secs(60);
+        }
+        self.command.start()
+    }
+
     pub(crate) fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
         self.faults.push(ScheduledFault {
             fault,
@@ -354,6 +365,7 @@ impl Default for ClusterSpec {
             corrected: None,
             has_compacted_topics: false,
             has_deleted_records: false,
+            has_append_times: false,
         }
     }
 }

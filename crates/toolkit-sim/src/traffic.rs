@@ -16,6 +16,9 @@ pub(crate) enum Traffic {
     Acknowledged,
     /// Like `Steady`, until the producers leave the first partition whose leader changes.
     Sticky,
+    /// Like `Steady`, until a partition gets a leader that rejects writes. The application then
+    /// exits, and no producer writes until that broker is repaired.
+    Fragile,
     /// A periodic job writes for `burst`, and then waits for `pause`.
     Bursty {
         burst: Duration,
@@ -36,7 +39,7 @@ impl Traffic {
     pub(crate) fn writes_at(self, now: Duration) -> bool {
         match self {
             Self::Idle => false,
-            Self::Steady | Self::Acknowledged | Self::Sticky => true,
+            Self::Steady | Self::Acknowledged | Self::Sticky | Self::Fragile => true,
             Self::Bursty {
                 burst,
                 pause,

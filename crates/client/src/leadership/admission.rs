@@ -24,7 +24,7 @@
 //! | Logs | It may have compacted its logs. A gap refuses only its replica | `compare` |
 //! | Listeners | A listener that works on the present leaders stays broken | `compare` |
 //! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
-//! | Producers | Neither that partition nor a steady one receives a record | `examine`, `steady` |
+//! | Producers | A steady partition receives no record | `examine`, `steady`, `past` |
 //!
 //! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle.
 //! `search` chooses the partition of the trial, and `examine` elects and watches it. Unless the
@@ -37,6 +37,7 @@ mod compare;
 mod drains;
 mod examine;
 mod judge;
+mod past;
 mod result;
 mod sample;
 mod screen;

@@ -16,7 +16,7 @@ use klamm_protocol::messages::list_offsets::{
 use klamm_protocol::{ErrorCode, LeaderEpoch, PartitionIndex};
 
 use super::{Context, Handler};
-use crate::cluster::Replica;
+use crate::cluster::{Partition, Replica};
 use crate::fault::{Boundary, Fault, Read};
 
 const DEBUGGING_REPLICA: i32 = -2;
@@ -73,7 +73,8 @@ fn find_offset(
     let offset = match (requested.timestamp, replica_id) {
         (EARLIEST_TIMESTAMP, _) => replica.log_start,
         (timestamp @ (MAX_TIMESTAMP | 0..), _) => {
-            let log = context.cluster.segments(replica);
+            let partition = find_partition(context, topic, requested.partition_index)?;
+            let log = context.cluster.segments(partition, replica);
             let found = match timestamp {
                 MAX_TIMESTAMP => log.newest(),
                 _ => log.look_up(timestamp),
@@ -95,6 +96,16 @@ fn find_replica<'a>(
     topic: &str,
     index: i32,
 ) -> Result<&'a Replica, ErrorCode> {
+    find_partition(context, topic, index)?
+        .replica(context.node)
+        .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+}
+
+fn find_partition<'a>(
+    context: &'a Context<'_>,
+    topic: &str,
+    index: i32,
+) -> Result<&'a Partition, ErrorCode> {
     let topic = context.node().memory.metadata.image.topics().by_name(topic);
     let place = topic.map(|it| Place {
         topic: it.id(),
@@ -102,9 +113,7 @@ fn find_replica<'a>(
     });
     place
         .and_then(|it| context.cluster.partitions.get(&it))
-        .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?
-        .replica(context.node)
-        .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 impl Handler for DescribeLogDirsRequest {

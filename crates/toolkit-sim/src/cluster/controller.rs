@@ -111,8 +111,28 @@ impl Cluster {
         }
         if has_changes {
             self.apply_min_isrs();
+            self.update_fragile_producers();
         }
         decision.response
+    }
+
+    /// Stops a [fragile](Traffic::Fragile) application, or starts it again after the repair.
+    fn update_fragile_producers(&mut self) {
+        let partitions = self.partitions.values();
+        let fragile = partitions.filter(|partition| partition.traffic == Traffic::Fragile);
+        let leaders: Vec<_> = fragile.map(|partition| partition.state.leader()).collect();
+        if leaders.is_empty() {
+            return;
+        }
+
+        let rejecting = self.nodes.iter().find(|node| node.rejects_writes());
+        match rejecting {
+            Some(node) if leaders.contains(&node.id) => {
+                self.spec.producer_pause = self.now..Duration::MAX;
+            }
+            Some(_) => {}
+            None => self.spec.producer_pause = Default::default(),
+        }
     }
 
     fn move_sticky_producers(&mut self, left: Place) {

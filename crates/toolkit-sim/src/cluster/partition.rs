@@ -48,6 +48,8 @@ pub(crate) struct Partition {
     pub(crate) has_lost_records: bool,
     /// The last tick in which a record was committed.
     pub(crate) committed_at: Duration,
+    /// When a leader first appended a record at each offset.
+    pub(crate) append_times: Vec<Duration>,
     committed: Log,
 }
 
@@ -112,6 +114,7 @@ impl Partition {
             elected_by: None,
             reorders: Vec::new(),
             has_lost_records: false,
+            append_times: Vec::new(),
             committed: Log::default(),
         }
     }
@@ -258,6 +261,9 @@ impl Partition {
             && !node.rejects_writes()
         {
             leader.log.append(epoch);
+            if self.append_times.len() < leader.log.end() {
+                self.append_times.push(now);
+            }
         }
         for follower in before.iter_mut().chain(after) {
             let host = &nodes[follower.broker];

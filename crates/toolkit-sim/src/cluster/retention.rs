@@ -61,7 +61,11 @@ impl Partition {
 impl Cluster {
     /// Returns the log in which a lookup by timestamp searches. It has one segment for the expired
     /// records, and one for each day. The later records are all new, so the first stands for them.
-    pub(crate) fn segments(&self, replica: &Replica) -> SegmentedLog {
+    pub(crate) fn segments(&self, partition: &Partition, replica: &Replica) -> SegmentedLog {
+        if self.spec.has_append_times {
+            return self.log_with_append_times(&partition.append_times[..replica.log.end()]);
+        }
+
         let first_retained = OLD_RECORDS - RETENTION_DAYS;
         // This is within the retention, and so ends a lookup of that before the retained records.
         let late_ms = Self::timestamp_at(first_retained) - HOUR_MS / 2;
@@ -102,6 +106,26 @@ impl Cluster {
         log
     }
 
+    /// Returns a log of one segment, whose records were appended at these `times` of the run.
+    fn log_with_append_times(&self, times: &[Duration]) -> SegmentedLog {
+        let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let records = (0..).zip(times).map(|(offset, &time)| LogRecord {
+            offset,
+            timestamp_ms: (now - self.now + time).as_millis() as i64,
+            key: offset,
+        });
+
+        let segment = Segment {
+            base: 0,
+            records: records.collect(),
+            modified_ms: now.as_millis() as i64,
+        };
+        SegmentedLog {
+            start: 0,
+            segments: vec![segment],
+        }
+    }
+
     /// Returns the timestamp of the record at `offset`. No record is about to expire.
     fn timestamp_at(offset: usize) -> i64 {
         let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -110,6 +134,10 @@ impl Cluster {
     }
 
     pub(super) fn delete_expired_records(&mut self) {
+        if self.spec.has_append_times {
+            return;
+        }
+
         for replica in self.partitions.values_mut().flat_map(|it| &mut it.replicas) {
             let node = &self.nodes[replica.broker];
             if self.now > node.unavailable_at + INITIAL_DELAY && !node.is_stopping() {

@@ -1,8 +1,8 @@
 //! Light traffic must fail no healthy broker, and hide no broker that rejects its producers.
 //!
 //! `cargo test --release -p klamm-toolkit-sim --lib -- --ignored light_traffic` runs 200 elections
-//! for 1,000 partitions at each of eight rates, from a record every 5 s to one every 10 minutes on
-//! each partition.
+//! at each of nine rates, from a record every 5 s to one every 10 minutes on each partition. It does
+//! so for one partition, whose past decides, and for 1,000, among which one may look steady.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::traffic::Traffic;
 use crate::{Report, simulate};
 
 const SECOND: Duration = Duration::from_secs(1);
-const PARTITIONS: usize = 1_000;
+const MANY_PARTITIONS: usize = 1_000;
 
 /// Returns an election in which broker 1 is to lead a partition for each
 /// element of `traffic`.
@@ -32,15 +32,22 @@ fn election(traffic: impl IntoIterator<Item = Traffic>) -> Scenario {
     scenario
 }
 
+/// Like [`election`], but the timestamps show the past of each partition.
+fn election_with_past(traffic: impl IntoIterator<Item = Traffic>) -> Scenario {
+    let mut scenario = election(traffic);
+    scenario.cluster.has_append_times = true;
+    scenario
+}
+
 /// Runs the election of a healthy broker. Each partition receives a record every `seconds` on
 /// average.
-fn elect_under_random_traffic(seconds: u32, seed: u64) -> Report {
+fn elect_under_random_traffic(partitions: usize, seconds: u32, seed: u64) -> Report {
     simulate(seed, |rng| {
         let random = || Traffic::Random {
             interval: seconds * SECOND,
             seed: rng.u64(..),
         };
-        election(std::iter::repeat_with(random).take(PARTITIONS))
+        election_with_past(std::iter::repeat_with(random).take(partitions))
     })
 }
 
@@ -62,21 +69,31 @@ fn periodic_bursts(seconds: u32, burst: Duration, delay: Duration) -> Traffic {
 #[test]
 fn random_traffic_fails_no_healthy_broker() {
     // The first partition stays silent, while hundreds of others are written.
-    let report = elect_under_random_traffic(120, 0);
+    let report = elect_under_random_traffic(MANY_PARTITIONS, 120, 0);
     assert!(report.has_passed(), "{report}");
     assert_eq!(report.count(Admission("untested")), 1, "{report}");
 }
 
 #[test]
 #[ignore = "slow; `.ci/full toolkit_sim` runs it"]
-fn random_traffic_fails_under_one_percent_of_the_trials_at_any_rate() {
+fn random_traffic_on_one_partition_fails_under_one_percent_of_the_trials() {
+    assert_rare_failures_at_any_rate(1);
+}
+
+#[test]
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn random_traffic_on_many_partitions_fails_under_one_percent_of_the_trials() {
+    assert_rare_failures_at_any_rate(MANY_PARTITIONS);
+}
+
+fn assert_rare_failures_at_any_rate(partitions: usize) {
     const RUNS: u64 = 200;
 
     // A shorter interval leaves no minute of silence, and a longer one no steady partition.
-    for seconds in [5, 10, 20, 30, 45, 60, 120, 600] {
+    for seconds in [5, 10, 15, 20, 30, 45, 60, 120, 600] {
         let mut total = Report::default();
         for seed in 0..RUNS {
-            total.add(elect_under_random_traffic(seconds, seed));
+            total.add(elect_under_random_traffic(partitions, seconds, seed));
         }
 
         let [passed, untested] = ["passed", "untested"].map(|name| total.count(Admission(name)));
@@ -130,4 +147,59 @@ fn finished_job_fails_no_broker() {
         scenario.cluster.discovery_time = 2 * SECOND;
         assert_eq!(scenario.pass(0).count(Admission("untested")), 1);
     }
+}
+
+#[test]
+fn producer_that_exits_does_not_excuse_a_rejecting_broker() {
+    for partitions in [1, 3] {
+        let mut scenario = election_with_past(vec![Traffic::Fragile; partitions]);
+        scenario.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+
+        let report = simulate(0, |_| scenario);
+        let trace = report.trace.join("\n");
+        assert!(report.has_passed(), "{trace}\n{report}");
+        assert_eq!(report.count(Admission("failed")), 1, "{trace}");
+
+        let elected = report.time_of("-0 (leader 1").expect(&trace);
+        let failed = report.time_of("was written steadily").expect(&trace);
+        let silence = (failed - elected).as_secs();
+        assert!((60..65).contains(&silence), "{trace}");
+    }
+}
+
+#[test]
+fn steady_past_fails_no_broker_that_accepts_a_late_record() {
+    let mut scenario = election_with_past([Traffic::Steady]);
+    scenario.cluster.topics[0].traffic = Traffic::Bursty {
+        burst: scenario.start() + SECOND,
+        pause: 50 * SECOND,
+        phase: Duration::ZERO,
+    };
+
+    let report = scenario.pass(0);
+    assert_eq!(report.count(Admission("passed")), 1);
+    assert_eq!(report.time_of("AlterPartitionReassignments"), None);
+}
+
+#[test]
+fn steady_past_fails_no_broker_that_another_partition_clears() {
+    // The first partition is the last of those that grow together, and its job ends.
+    let mut scenario = election_with_past([Traffic::Steady; 2]);
+    scenario.cluster.topics[1].traffic = Traffic::Ending(scenario.start() + 2 * SECOND);
+    scenario.cluster.discovery_time = 3 * SECOND;
+
+    let report = scenario.pass(0);
+    report.assert_order("t1-0 (leader 1", "t0-0 (leader 1");
+    assert!(report.time_of("its followers replicate t0-0").is_some());
+}
+
+#[test]
+fn pause_in_the_last_minute_proves_no_steady_past() {
+    let mut scenario = election_with_past([Traffic::Steady]);
+    let start = scenario.start();
+    scenario.cluster.topics[0].traffic = Traffic::Ending(start + SECOND);
+    scenario.cluster.producer_pause = start - 45 * SECOND..start - 25 * SECOND;
+    scenario.cluster.discovery_time = 2 * SECOND;
+
+    assert_eq!(scenario.pass(0).count(Admission("untested")), 1);
 }

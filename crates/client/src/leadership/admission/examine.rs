@@ -9,15 +9,19 @@
 //! | No follower fetches, or the broker does not respond as the leader | Failed |
 //! | Some followers stall, and resume under another leader | Failed |
 //! | The first partition receives no record, and neither does a second, steady one | Failed |
+//! | The first partition receives no record, although it was steady until its election | Failed |
 //! | The first partition receives no record, and none is steady | Untested |
 //! | The stalled followers do not resume, a follower fails, or the leader changes | Deferred |
 //! | A read that the trial depends on keeps failing | Deferred |
 //!
 //! The first partition has only just grown, so its silence proves nothing. While it lasts, the
 //! search proves that another partition is steady under its present leader. There may be none: the
-//! broker may have only one written partition, or the silent one may block its producer. The first
-//! partition then returns to its previous leader, and is the second one if it is steady there.
-//! If Kafka rejects that reorder, the broker is untested.
+//! broker may have only one written partition, or its producer may be blocked or have exited. The
+//! [past](super::past) of the first partition can then prove it steady. That comes second, because
+//! another partition can clear a broker whose first one has merely lost its producer.
+//!
+//! Without either proof, the first partition returns to its previous leader, and is the second one
+//! if it is steady there. If Kafka rejects that reorder, the broker is untested.
 
 use klamm_plan::{DrainReason, Plan, View};
 use tokio::time::{Instant, sleep, timeout};
@@ -144,10 +148,15 @@ impl<C: Command> Examination<'_, C> {
         }
         let result = self.watch(others).await?;
 
-        if result == NO_RECORD && tests_producers && self.trials[0].needs_election() {
-            return self.repeat_if_steady().await;
+        let is_suspect = result == NO_RECORD && tests_producers && self.trials[0].needs_election();
+        if !is_suspect {
+            return Ok(result);
         }
-        Ok(result)
+
+        if self.trials[0].extend_if_was_steady().await {
+            return self.watch(SteadyProof::default()).await;
+        }
+        self.repeat_if_steady().await
     }
 
     /// Elects the candidate for `name`. Returns a result if that leaves nothing to watch.

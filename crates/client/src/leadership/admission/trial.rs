@@ -13,10 +13,12 @@ use tokio::time::{Instant, sleep};
 
 use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
 use super::logs::read_gaps_within;
+use super::past::was_steady;
 use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
 use super::untested::{NoTrial, Untested};
 use super::{AdmissionStep, Traffic};
 use crate::leadership::Pacing;
+use crate::leadership::simulation::wall_clock_ms;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The longest time for which a follower with the default backoff may fetch nothing.
@@ -130,6 +132,8 @@ pub(crate) struct Trial {
     judge: Judge,
     /// How long the trial lasts without a result.
     duration: Duration,
+    /// The wall clock just before the election.
+    prepared_at_ms: i64,
     /// The time of the first poll, which follows the election.
     started: Option<Instant>,
     /// How long after that the broker last responded as the leader.
@@ -192,6 +196,7 @@ impl Trial {
             elected_order: None,
             judge: Judge::new(conditions),
             duration: limits.min_duration.max(time_for_traffic),
+            prepared_at_ms: wall_clock_ms(),
             started: None,
             sampled_after: Duration::ZERO,
             name,
@@ -238,6 +243,18 @@ impl Trial {
     /// Whether the partition has received no record, and no stall of a follower explains that.
     pub(super) fn is_silent(&self) -> bool {
         self.judge.has_sample() && !self.judge.has_grown() && !self.judge.is_stalled()
+    }
+
+    /// Continues a silent trial as that of a steady partition, if the records from before its
+    /// election prove that it is one. Returns whether they do.
+    pub(super) async fn extend_if_was_steady(&mut self) -> bool {
+        if !was_steady(&self.leader, &self.name, self.prepared_at_ms).await {
+            return false;
+        }
+
+        self.judge.conditions.traffic = Traffic::Steady;
+        self.duration = self.duration.max(MAX_SILENCE);
+        true
     }
 
     /// Samples the partition, and returns the result once there is one.
