@@ -106,6 +106,10 @@ pub struct BrokerState {
     pub is_misdirected: bool,
     /// Whether the broker's advertised address refuses or closes connections.
     pub is_refusing: bool,
+    /// Whether connection attempts to the broker's advertised address time out.
+    pub is_timing_out: bool,
+    /// Whether those timeouts [count against the broker](View::judge_timeouts).
+    pub(crate) is_blamed_for_timeouts: bool,
     /// Whether the only evidence against the broker is a failed request of this client. A proxy or
     /// a firewall between the two can cause that too.
     pub is_unconfirmed: bool,
@@ -358,10 +362,10 @@ impl BrokerState {
         }
     }
 
-    /// Whether the broker's advertised address refuses connections or leads to another server.
-    /// Unlike a timeout, neither is what a firewall in front of this client usually causes.
+    /// Whether the broker's advertised address refuses connections, leads to another server, or has
+    /// [timeouts that count](View::judge_timeouts).
     pub fn has_bad_address(&self) -> bool {
-        self.is_refusing || self.is_misdirected
+        self.is_refusing || self.is_misdirected || self.is_blamed_for_timeouts
     }
 
     /// Copies only the fields that [`View::may_lead`] reads.
@@ -370,6 +374,7 @@ impl BrokerState {
             lagging_replicas: self.lagging_replicas.clone(),
             is_misdirected: self.is_misdirected,
             is_refusing: self.is_refusing,
+            is_blamed_for_timeouts: self.is_blamed_for_timeouts,
             is_unconfirmed: self.is_unconfirmed,
             serves_no_follower: self.serves_no_follower,
             ..Self::new(self.status, "")

@@ -135,7 +135,7 @@ pub enum Obstacle {
     /// This broker's replica is in the ISR, but more than a second behind the working leader.
     /// Electing it would lose the latest records that were written with `acks=1`.
     Lagging(BrokerId),
-    /// This broker's advertised address refuses connections or leads to another server, while the
+    /// This broker's advertised address is [broken](crate::View::has_broken_address), while the
     /// current leader responds at its own.
     BadAddress(BrokerId),
     /// This broker's replica has a [`Gap`](crate::Gap), so its election would delete records.

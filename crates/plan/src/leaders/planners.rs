@@ -81,7 +81,7 @@ pub(crate) fn prefer_eligible(
         let obstacle = evidence.may_lead(topic, partition, id).err();
         // Any broker may replace a failed leader, but one with a working address is still better.
         let has_bad_address = obstacle == Some(Obstacle::BadAddress(id))
-            || (evidence.has_bad_address(id) && !evidence.has_working_leader(partition));
+            || (evidence.has_bad_address(id) && evidence.needs_new_leader(partition));
         // A broker that lags on other partitions is likely to lag on this one next.
         let is_suspect = partition.leader != Some(id) && cluster.lagging.contains(&id);
         (

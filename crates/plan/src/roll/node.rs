@@ -66,7 +66,7 @@ pub struct RollNode {
     /// The host's addresses that clients may have cached.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub old_addresses: BTreeSet<IpAddr>,
-    /// Whether the broker was a leader before its restart, although it refused this client.
+    /// Whether the broker was a leader before its restart, although this client could not connect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_firewalled: bool,
     /// Whether the broker was neither a leader nor a preferred leader before its first restart.

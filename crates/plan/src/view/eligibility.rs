@@ -50,9 +50,32 @@ impl View {
     }
 
     /// Whether the advertised address of `broker` leads to another server, or refuses connections
-    /// while those of most other brokers work. Behind one forwarded port, most of them refuse.
+    /// while those of most other brokers work. Behind one forwarded port, most of them refuse. An
+    /// address that times out is broken [on stricter terms](Self::judge_timeouts).
     pub fn has_broken_address(&self, broker: BrokerId) -> bool {
         self.evidence().has_broken_address(broker)
+    }
+
+    /// Decides which of the addresses that [time out](BrokerState::is_timing_out) are broken. The
+    /// view must have a partition of each broker that leads one.
+    ///
+    /// A firewall in front of this client causes timeouts too. They therefore count only if at least
+    /// two other brokers, and most of them, respond. They never count against a leader, which
+    /// applications may be using.
+    pub fn judge_timeouts(&mut self) {
+        let states = self.brokers.values();
+        let responding = states.filter(|state| state.status.responds()).count();
+        let others = self.brokers.len().saturating_sub(1);
+        let has_working_network = responding >= 2 && 2 * responding > others;
+
+        for (&id, state) in &mut self.brokers {
+            let leads_nothing = || {
+                let mut partitions = self.cluster.partitions();
+                partitions.all(|(.., partition)| partition.leader != Some(id))
+            };
+            let is_suspect = state.is_timing_out && state.status == BrokerStatus::Unreachable;
+            state.is_blamed_for_timeouts = is_suspect && has_working_network && leads_nothing();
+        }
     }
 
     pub(crate) fn evidence(&self) -> Evidence<'_> {
@@ -174,7 +197,9 @@ impl<'a> Evidence<'a> {
         let is_leader_reached = partition
             .leader
             .is_some_and(|id| self.is_reached(id) && !partition.offline.contains(&id));
-        if self.has_broken_address(broker) && is_leader_reached {
+        // Timeouts are too weak a sign to keep a leader that does not work.
+        let is_excused = self.is_blamed_for_timeouts(broker) && self.needs_new_leader(partition);
+        if self.has_broken_address(broker) && is_leader_reached && !is_excused {
             return Err(Obstacle::BadAddress(broker));
         }
 
@@ -258,7 +283,15 @@ impl<'a> Evidence<'a> {
         let Some(state) = self.brokers.get(&broker) else {
             return false;
         };
-        state.is_misdirected || (state.is_refusing && self.reaches_most_others(broker))
+        state.is_misdirected
+            || state.is_blamed_for_timeouts
+            || (state.is_refusing && self.reaches_most_others(broker))
+    }
+
+    fn is_blamed_for_timeouts(self, broker: BrokerId) -> bool {
+        self.brokers
+            .get(&broker)
+            .is_some_and(|state| state.is_blamed_for_timeouts)
     }
 
     fn reaches_most_others(self, broker: BrokerId) -> bool {

@@ -269,3 +269,63 @@ fn timeout_does_not_excuse_a_bad_address() {
     let result = view.may_lead(&"t".into(), now.partition("t", 0).unwrap(), follower);
     assert_eq!(result, Err(Obstacle::BadAddress(follower)));
 }
+
+/// Returns a view in which the connections to the brokers `timing_out` time out.
+fn with_timeouts(cluster: Cluster, timing_out: &[i32]) -> View {
+    let mut view = View::new(cluster);
+    for &id in timing_out {
+        let mut state = BrokerState::new(Unreachable, "connection timed out");
+        state.is_timing_out = true;
+        view.brokers.insert(BrokerId(id), state);
+    }
+    view.judge_timeouts();
+    view
+}
+
+#[test]
+fn timeouts_refuse_a_broker_only_if_two_others_and_most_respond() {
+    let two = BrokerId(2);
+    for (brokers, timing_out, is_refused) in [
+        (2, &[2][..], false),
+        (3, &[2], true),
+        (3, &[2, 3], false),
+        (4, &[2, 3], true),
+        (5, &[2, 3], true),
+        (5, &[2, 3, 4], false),
+    ] {
+        let view = with_timeouts(cluster(brokers, &[&[1, 2]]), timing_out);
+        let partition = view.cluster.partition("t", 0).unwrap();
+        assert_eq!(
+            view.may_lead(&"t".into(), partition, two).err(),
+            is_refused.then_some(Obstacle::BadAddress(two)),
+            "{timing_out:?} of {brokers}"
+        );
+    }
+}
+
+#[test]
+fn timeouts_do_not_count_against_a_leader() {
+    let view = with_timeouts(cluster(3, &[&[1, 2], &[2, 3]]), &[2]);
+    let [followed, led] = [0, 1].map(|index| view.cluster.partition("t", index).unwrap());
+
+    assert_eq!(view.may_lead(&"t".into(), followed, BrokerId(2)), Ok(()));
+    assert!(!view.needs_new_leader(led));
+}
+
+#[test]
+fn timeouts_only_steer_the_drain_of_a_failed_leader() {
+    for status in [Stale, Hung, Silent] {
+        let mut view = with_timeouts(cluster(5, &[&[1, 2], &[1, 2, 3], &[3, 4]]), &[2]);
+        view.brokers.get_mut(&BrokerId(1)).unwrap().status = status;
+        view.judge_timeouts();
+        assert!(view.has_broken_address(BrokerId(2)));
+
+        let partition = view.cluster.partition("t", 0).unwrap();
+        assert_eq!(view.may_lead(&"t".into(), partition, BrokerId(2)), Ok(()));
+
+        let now = view.for_moves().cluster;
+        let after = apply(&mut drain(&now, &ids(&[1]), &ids(&[]), None).unwrap(), &now);
+        let leaders = [0, 1].map(|index| after.partition("t", index).unwrap().leader);
+        assert_eq!(leaders, [2, 3].map(|id| Some(BrokerId(id))), "{status:?}");
+    }
+}

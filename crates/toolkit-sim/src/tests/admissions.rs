@@ -234,3 +234,30 @@ fn cut_link_to_a_broker_without_replicas_fails_no_trial() {
 
     assert_eq!(elect.pass(0).count(Admission("passed")), 1);
 }
+
+#[test]
+fn broker_whose_address_times_out_is_elected_only_after_its_repair() {
+    let spec = ElectSpec {
+        runs: 1,
+        has_plan: false,
+    };
+    let mut elect = Scenario::new(Command::Elect(spec), &[1], &[3]);
+    elect.cluster.returned = Some(BrokerId(1));
+    elect.inject(Fault::ClientCut, 1, Duration::ZERO, 3_600);
+
+    let report = simulate(0, |_| elect);
+    assert!(report.has_passed(), "{}\n{report}", report.trace.join("\n"));
+    report.assert_order("klamm fails", "ends on node 1");
+    report.assert_order("ends on node 1", "t0-0 (leader 1");
+    assert_eq!(report.time_of("AlterPartitionReassignments"), None);
+}
+
+#[test]
+fn roll_returns_the_leadership_of_a_broker_whose_address_has_always_timed_out() {
+    let mut roll = Scenario::new(Command::Roll(RollSpec::GOOD), &[1], &[3]);
+    roll.inject(Fault::ClientCut, 1, Duration::ZERO, 3_600);
+
+    let report = roll.pass(0).since("node 1 exits");
+    assert!(report.time_of("t0-0 (leader 1").is_some());
+    assert_eq!(report.time_of("klamm fails"), None);
+}

@@ -27,7 +27,7 @@ pub(crate) struct Terms {
     pub(crate) forced: BTreeSet<BrokerId>,
     /// The partitions that the command has already seen grow.
     pub(crate) written: BTreeSet<TopicPartition>,
-    /// The brokers that may lead although they refuse this client's connections.
+    /// The brokers that may lead although this client cannot connect to them.
     pub(crate) firewalled: BTreeSet<BrokerId>,
     /// Whether the run undoes the election of a refused broker, which no stalled link may prevent.
     pub(crate) is_take_back: bool,

@@ -168,9 +168,13 @@ impl Trial {
                 firewalled.insert(id);
             }
 
-            // No stalled link may prevent a take-back.
-            let eligibility = view.may_lead(&name.topic, &elected, id);
-            if matches!(eligibility, Ok(()) | Err(Obstacle::LinkStalled { .. })) {
+            // Neither a stalled link nor a timeout of this client may prevent a take-back.
+            let is_eligible = match view.may_lead(&name.topic, &elected, id) {
+                Ok(()) | Err(Obstacle::LinkStalled { .. }) => true,
+                Err(Obstacle::BadAddress(_)) => view.brokers[&id].is_timing_out,
+                Err(_) => false,
+            };
+            if is_eligible {
                 eligible.insert(id);
             }
         }

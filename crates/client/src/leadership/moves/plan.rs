@@ -686,7 +686,12 @@ impl Work for Executor<'_> {
         let is_forced = self.forced.contains(&self.plan.goal(change)[0]);
         let applies = |obstacle: &Obstacle| match obstacle {
             _ if is_forced => false,
-            // A firewall explains a refused connection, but not a response from another server.
+            Obstacle::BadAddress(id)
+                if self.is_take_back && self.view.brokers[id].is_timing_out =>
+            {
+                false
+            }
+            // A firewall explains a failed connection, but not a response from another server.
             Obstacle::BadAddress(id) if self.firewalled.contains(id) => {
                 self.view.brokers[id].is_misdirected
             }

@@ -535,14 +535,14 @@ impl Roll<'_> {
     }
 }
 
-/// Whether broker `id` refuses this client's connections, although it leads in-sync followers.
+/// Whether this client cannot connect to broker `id`, although it leads in-sync followers.
 fn is_firewalled_leader(id: BrokerId, view: &View) -> bool {
-    let is_refusing = view
+    let is_blocked = view
         .brokers
         .get(&id)
-        .is_some_and(|broker| broker.is_refusing);
+        .is_some_and(|broker| broker.is_refusing || broker.is_timing_out);
 
-    is_refusing && leads_followers(id, view)
+    is_blocked && leads_followers(id, view)
 }
 
 fn require_no_regression(node: BrokerId, before: &View, after: &View) -> Result<(), RollWait> {

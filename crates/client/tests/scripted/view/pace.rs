@@ -366,9 +366,12 @@ async fn missing_probe_is_reported() {
                 false => ErrorCode::NONE,
             }
         });
+        // Timeouts would refuse a broker that leads nothing.
+        f.set_leader(1, 2);
         obstacle(&f);
         let finished = f.run(api).await;
-        finished.assert_complete();
+        assert_eq!(finished.count(&Outcome::Changed), PARTITIONS - 1);
+        finished.result.unwrap();
         assert_eq!(finished.unverified.matches("fixed pause").count(), 1);
         assert!(f.shortest_gap(2) >= SECOND / 10);
     }

@@ -35,6 +35,8 @@ enum Symptom {
     NoResponse,
     /// The broker's host refused or closed the connection.
     Refused,
+    /// The connection attempt timed out, as behind a firewall that drops packets.
+    NoConnection,
     /// The error can be due to the client's own network, DNS or credentials.
     NoAccess,
     /// The response may have come from another server than the broker.
@@ -85,6 +87,7 @@ impl Failure {
             ClientError::Blocked { .. } => Symptom::NoResponse,
             ClientError::Net(NetError { cause, .. }) => match cause {
                 Cause::Timeout { .. } => Symptom::NoResponse,
+                Cause::ConnectTimeout { .. } => Symptom::NoConnection,
                 Cause::Refused | Cause::Closed { .. } | Cause::Io(_) => Symptom::Refused,
                 Cause::Security(SecurityError::Tls(_)) => Symptom::Tls,
                 _ => Symptom::NoAccess,
@@ -100,20 +103,25 @@ impl Failure {
 
     /// Combines the symptom with what the quorum shows.
     fn into_state(self, liveness: Liveness) -> BrokerState {
-        use Symptom::{Misdirected, NoAccess, NoResponse, Refused, Tls};
+        use Symptom::{Misdirected, NoAccess, NoConnection, NoResponse, Refused, Tls};
 
         let status = match (liveness, self.symptom) {
             (Liveness::Alive, NoResponse) => BrokerStatus::Hung,
-            (Liveness::Alive, Refused | NoAccess | Misdirected | Tls) => BrokerStatus::Unreachable,
+            (Liveness::Alive, Refused | NoConnection | NoAccess | Misdirected | Tls) => {
+                BrokerStatus::Unreachable
+            }
             (Liveness::Dead, _) => BrokerStatus::Silent,
             // This client's own network or settings can cause these symptoms.
-            (Liveness::Unknown, NoAccess | Misdirected | Tls) => BrokerStatus::Unreachable,
+            (Liveness::Unknown, NoConnection | NoAccess | Misdirected | Tls) => {
+                BrokerStatus::Unreachable
+            }
             (Liveness::Unknown, NoResponse | Refused) => BrokerStatus::Silent,
         };
 
         let mut state = BrokerState::new(status, self.reason);
         state.is_misdirected = self.symptom == Misdirected;
         state.is_refusing = self.symptom == Refused;
+        state.is_timing_out = self.symptom == NoConnection;
         state.is_unconfirmed = liveness != Liveness::Dead;
         state
     }

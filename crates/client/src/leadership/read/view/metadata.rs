@@ -360,6 +360,7 @@ impl<'a> MetadataReader<'a> {
             }
         }
 
+        view.judge_timeouts();
         view
     }
 }

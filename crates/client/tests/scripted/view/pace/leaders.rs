@@ -177,8 +177,22 @@ async fn repaired_address_ends_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_strict_runs_stop_at_a_firewall() {
+async fn broker_whose_address_times_out_is_skipped_after_the_wait() {
+    for (api, f) in modes().filter(|(_, f)| !f.options.strict) {
+        let start = Instant::now();
+        f.cluster.network.swallow(&broker(2));
+
+        let skipped = Outcome::Skipped(Obstacle::BadAddress(TWO));
+        assert_eq!(f.run(api).await.count(&skipped), PARTITIONS / 2);
+        assert_eq!(f.elections_of(2), []);
+        assert!(start.elapsed() >= 30 * SECOND);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_strict_runs_stop_at_a_firewalled_leader() {
     for (api, f) in modes() {
+        f.set_leader(1, 2);
         f.cluster.network.swallow(&broker(2));
         assert_eq!(f.run(api).await.result.is_err(), f.options.strict);
         assert_eq!(f.elections_of(2).is_empty(), f.options.strict);
