@@ -48,6 +48,8 @@ pub struct View {
     pub assumes_default_min_isr: bool,
     /// Whether a broker runs in ZooKeeper mode, as some do during a migration.
     pub uses_zookeeper: bool,
+    /// The duration of the read's quickest request to a broker, or zero if none has responded.
+    pub round_trip: Duration,
     /// The evidence that could not be collected.
     pub unverified: Vec<Unverified>,
     /// The followers that do not replicate from a leader.
@@ -222,6 +224,7 @@ impl View {
             min_isr_errors: BTreeMap::new(),
             assumes_default_min_isr: false,
             uses_zookeeper: false,
+            round_trip: Duration::ZERO,
             just_fenced: BTreeSet::new(),
             starting: BTreeSet::new(),
             unlisted: BTreeSet::new(),

@@ -14,7 +14,8 @@
 //! their own, whatever the backoff. These rounds are short, because a record can arrive at any
 //! time.
 //!
-//! Every kind of round is sized by the measured duration of the previous one.
+//! Every kind of round is sized by the measured duration of the previous one, less the round-trip
+//! time of its probe. That time slows the command, but no application waits for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,12 +60,15 @@ pub struct Pacing {
     pub backoff: Duration,
     /// Whether `backoff` is Kafka's default, in place of a value that could not be read.
     pub is_assumed: bool,
+    /// The round-trip time between this client and the brokers.
+    pub round_trip: Duration,
 }
 
 impl Pacing {
     pub(super) const ASSUMED: Self = Self {
         backoff: DEFAULT_BACKOFF,
         is_assumed: true,
+        round_trip: Duration::ZERO,
     };
 
     /// Returns the pacing for the brokers of `view`.
@@ -83,6 +87,7 @@ impl Pacing {
         Self {
             backoff,
             is_assumed: !backoffs.contains(&Some(backoff)),
+            round_trip: view.round_trip,
         }
     }
 
@@ -91,6 +96,11 @@ impl Pacing {
     /// Neither applies to the partitions that nothing writes to.
     pub fn has_large_rounds(self) -> bool {
         self.backoff > SHORT_BACKOFF
+    }
+
+    /// Returns the cluster's share of a `measured` time that ends with a response.
+    pub(crate) fn without_round_trip(self, measured: Duration) -> Duration {
+        measured.saturating_sub(self.round_trip)
     }
 }
 
@@ -324,17 +334,28 @@ impl Rounds {
             return self.elapsed.mul_f64(self.open as f64 / self.elected as f64);
         }
 
-        match self.activity {
-            Activity::Quiet => times(self.most_gained, QUIET_TIME),
+        let (rounds, nearby_time) = match self.activity {
+            Activity::Quiet => {
+                let rounds = self.most_gained.div_ceil(self.bulk.current);
+                (rounds, times(self.most_gained, QUIET_TIME))
+            }
             Activity::Written if pacing.has_large_rounds() => {
                 let rounds = 1 + self.most_gained.saturating_sub(self.bulk.min) / self.bulk.current;
                 // The last round is not followed by the pause for the clients.
-                times(rounds, ROUND_TIME + 3 * pacing.backoff) - 2 * pacing.backoff
+                let time = times(rounds, ROUND_TIME + 3 * pacing.backoff) - 2 * pacing.backoff;
+                (rounds, time)
             }
-            // A broker that loses several partitions in a round lengthens the pause.
-            Activity::Written => times(self.most_gained.max(self.most_lost), WRITTEN_TIME)
-                .min(times(self.most_gained, WRITTEN_TIME + MAX_EXTRA_GAP)),
-        }
+            Activity::Written => {
+                // A broker that loses several partitions in a round lengthens the pause.
+                let most_changes = self.most_gained.max(self.most_lost);
+                let rounds = most_changes.div_ceil(self.small.max).min(self.most_gained);
+                let longest = times(self.most_gained, WRITTEN_TIME + MAX_EXTRA_GAP);
+                (rounds, times(most_changes, WRITTEN_TIME).min(longest))
+            }
+        };
+
+        // Each round has an election and a probe.
+        nearby_time + times(2 * rounds, pacing.round_trip)
     }
 
     pub(super) fn are_small(&self, pacing: Pacing) -> bool {

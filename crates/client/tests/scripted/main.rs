@@ -9,6 +9,7 @@ mod bootstrap;
 mod changing;
 mod consuming;
 mod describing;
+mod distance;
 mod elections;
 mod fetching;
 mod large_elections;

@@ -17,6 +17,8 @@ use klamm_protocol::messages::metadata::{
     MetadataResponseTopic,
 };
 
+use crate::distance::DistantNetwork;
+
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// Brokers 1 to n, at `broker-1:9092` and so on, which share their metadata.
@@ -24,6 +26,8 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) struct Cluster {
     pub(crate) network: FakeNetwork,
     pub(crate) brokers: Vec<FakeServer>,
+    /// The delay of each request of the clients that connect from now on.
+    pub(crate) round_trip: Duration,
     metadata: Arc<Mutex<MetadataResponse>>,
 }
 
@@ -67,6 +71,7 @@ impl Cluster {
         Self {
             network,
             brokers,
+            round_trip: Duration::ZERO,
             metadata,
         }
     }
@@ -108,7 +113,11 @@ impl Cluster {
     pub(crate) async fn admin_with(&self, change: impl FnOnce(&mut ClientConfig)) -> Admin {
         let mut config = ClientConfig::new(Bootstrap::Brokers(vec![broker(1)]));
         change(&mut config);
-        Admin::connect_with(config, Arc::new(self.network.clone()))
+        let network = DistantNetwork {
+            network: self.network.clone(),
+            round_trip: self.round_trip,
+        };
+        Admin::connect_with(config, Arc::new(network))
             .await
             .unwrap()
     }

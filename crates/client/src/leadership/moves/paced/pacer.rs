@@ -231,7 +231,7 @@ impl Pacer {
             return record_probes(probes, view, outcomes);
         }
 
-        let request_time = requested_at.elapsed();
+        let request_time = self.pacing.without_round_trip(requested_at.elapsed());
         let responded_at = Instant::now();
         let is_small = self.schedule.rounds(self.activity).are_small(self.pacing);
         sleep(if is_small { PROBE_DELAY } else { MIN_GAP }).await;
@@ -242,7 +242,7 @@ impl Pacer {
 
         // In a small round, the controller's delay would hide a slow broker.
         let measured_from = if is_small { responded_at } else { requested_at };
-        let time = measured_from.elapsed();
+        let time = self.pacing.without_round_trip(measured_from.elapsed());
         let is_verified = probes
             .iter()
             .all(|(_, probe)| matches!(probe, Probe::Serving));

@@ -141,7 +141,7 @@ impl<'a> MetadataReader<'a> {
 
             // A comparison has read the topics already.
             let Some((_, source)) = round.source() else {
-                return Ok(self.view(merged));
+                return Ok(self.view(merged, &round));
             };
 
             // A failure counts against no broker, because a large response takes time to build.
@@ -149,7 +149,7 @@ impl<'a> MetadataReader<'a> {
             let source = pinned(self.admin, source, attempts * evidence_timeout(self.admin));
             match observe(&source, &self.topics).await {
                 Ok(cluster) if self.is_covered_by(&round, &cluster) => {
-                    return Ok(self.view(cluster));
+                    return Ok(self.view(cluster, &round));
                 }
                 _ if attempts < MAX_ATTEMPTS => {}
                 Ok(_) => self.method = Method::Comparison,
@@ -341,8 +341,9 @@ impl<'a> MetadataReader<'a> {
         }
     }
 
-    fn view(&self, cluster: Cluster) -> View {
+    fn view(&self, cluster: Cluster, round: &Round) -> View {
         let mut view = View::new(cluster);
+        view.round_trip = round.round_trip();
         view.unlisted = view.cluster.unlisted_brokers();
         view.uses_zookeeper = self.admin.client.pool().has_zookeeper_broker();
 

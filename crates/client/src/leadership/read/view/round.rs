@@ -12,6 +12,7 @@ use std::time::Duration;
 use klamm_plan::{Cluster, Difference, Snapshots};
 use klamm_protocol::BrokerId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use super::brokers::{Brokers, addresses, large_read_permits};
 use super::liveness::{Failure, list_brokers};
@@ -39,6 +40,8 @@ pub(super) struct Round {
     pub(super) offsets: BTreeMap<BrokerId, i64>,
     pub(super) responded: BTreeMap<BrokerId, ServerAddress>,
     pub(super) failures: BTreeMap<BrokerId, Failure>,
+    /// The duration of each broker's quickest request.
+    round_trips: Vec<Duration>,
 }
 
 impl Round {
@@ -59,6 +62,7 @@ impl Round {
             offsets: BTreeMap::new(),
             responded: BTreeMap::new(),
             failures: BTreeMap::new(),
+            round_trips: Vec::new(),
         };
         let mut brokers = Brokers::new(admin, origin.nodes.clone());
         brokers.timeout = timeout;
@@ -140,6 +144,7 @@ impl Round {
                 if let Some(offset) = snapshot.offset {
                     self.offsets.insert(id, offset);
                 }
+                self.round_trips.push(snapshot.round_trip);
                 self.snapshots.add(Some(id), snapshot.cluster);
             }
         }
@@ -171,6 +176,11 @@ impl Round {
         session::prefer(admin, preferred);
 
         (cluster, differences)
+    }
+
+    /// Returns the network's share of a request. Any longer time may be due to a busy broker.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trips.iter().copied().min().unwrap_or_default()
     }
 
     pub(super) fn highest_offset(&self) -> Option<i64> {
@@ -230,6 +240,7 @@ pub(super) async fn discover(admin: &Admin) -> Result<Arc<Listing>, ClientError>
 struct Snapshot {
     cluster: Cluster,
     offset: Option<i64>,
+    round_trip: Duration,
     /// The permit for a large response, which is held until the snapshot has been merged.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -240,19 +251,29 @@ async fn read_snapshot(
     topics: Option<TopicSelection>,
     permits: Arc<Semaphore>,
 ) -> Result<Snapshot, ClientError> {
+    let started = Instant::now();
     let listing = list_brokers(&broker).await?;
+    let listing_time = started.elapsed();
+
     let Some(topics) = topics else {
+        // The first request may have had to open the connection.
+        let started = Instant::now();
+        let offset = read_offset(&broker).await?;
         return Ok(Snapshot {
             cluster: listing,
-            offset: read_offset(&broker).await?,
+            offset,
+            round_trip: listing_time.min(started.elapsed()),
             _permit: None,
         });
     };
 
     let permit = permits.acquire_owned().await.ok();
+    let started = Instant::now();
+    let cluster = observe(&broker, &topics).await?;
     Ok(Snapshot {
-        cluster: observe(&broker, &topics).await?,
+        cluster,
         offset: None,
+        round_trip: listing_time.min(started.elapsed()),
         _permit: permit,
     })
 }

@@ -182,3 +182,19 @@ async fn expected_time_is_close_to_the_real_time() {
         assert_eq!(events[events.len() - 1].0, Duration::ZERO);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn expected_time_allows_for_the_distance() {
+    let mut f = Fixture::with(TOTAL, SHORT);
+    f.cluster.round_trip = Duration::from_millis(80);
+    for id in 1..=2 {
+        f.on_probe(id, |_, _| ErrorCode::NONE);
+    }
+
+    let (estimate, events) = f.drain().await;
+    let (_, whole) = events[0];
+    assert!(
+        estimate.abs_diff(whole) < whole / 3,
+        "{estimate:?}, {whole:?}"
+    );
+}

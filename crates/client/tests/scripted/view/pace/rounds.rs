@@ -285,3 +285,17 @@ async fn small_move_takes_one_round() {
         assert_eq!(times, [times[0]; 100]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn distance_does_not_shrink_the_rounds_of_a_fast_broker() {
+    for (millis, expected_size) in [(1, 2), (200, 1)] {
+        let mut f = Fixture::with_disks(1, move |_| millis);
+        f.cluster.round_trip = Duration::from_millis(80);
+        f.run(Api::Election).await.result.unwrap();
+
+        let times = f.elections_of(1);
+        let mut sizes: Vec<_> = times.chunk_by(PartialEq::eq).map(<[_]>::len).collect();
+        sizes.sort_unstable();
+        assert_eq!(sizes[sizes.len() / 2], expected_size, "{sizes:?}");
+    }
+}
