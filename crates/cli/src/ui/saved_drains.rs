@@ -1,5 +1,8 @@
 //! The plans that `klamm drain` keeps beside the journals, by cluster and brokers, unless `--plan`
 //! names a file.
+//!
+//! Several clusters can have the same id. A file whose topics a cluster lacks is left alone, and
+//! that cluster gets a file with a number.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -21,8 +24,35 @@ pub(crate) struct SavedDrain {
     pub(crate) path: PathBuf,
 }
 
-/// Returns the file for a drain of `brokers`, unless the user has no state directory.
-pub(crate) fn path(cluster_id: &str, brokers: &BTreeSet<BrokerId>) -> Option<PathBuf> {
+/// Returns the file for a drain of `brokers`, unless the user has no state directory. `cluster` must
+/// have all topics.
+pub(crate) fn path(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Option<PathBuf> {
+    let first = first_path(&cluster.id, brokers)?;
+    let numbered = |number: u64| match number {
+        1 => first.clone(),
+        _ => first.with_extension(format!("cluster-{number}.json")),
+    };
+
+    // The restore of another cluster may have freed a lower number since the drain.
+    let mut numbers: BTreeSet<_> = files(&cluster.id).filter_map(cluster_number).collect();
+    numbers.insert(1);
+
+    let mut foreign = BTreeSet::new();
+    for number in numbers {
+        match read(&numbered(number)) {
+            Some(plan) if plan.has_only_foreign_topics(cluster) => {
+                foreign.insert(number);
+            }
+            Some(plan) if !plan.moves().is_empty() => return Some(numbered(number)),
+            // An empty plan shows no cluster, and the command reports an unreadable file.
+            Some(_) | None => {}
+        }
+    }
+    (1..).find(|number| !foreign.contains(number)).map(numbered)
+}
+
+/// Returns the file of the first cluster with this id in which `brokers` are drained.
+pub(crate) fn first_path(cluster_id: &str, brokers: &BTreeSet<BrokerId>) -> Option<PathBuf> {
     let mut ids = id_list(brokers).replace(',', "-");
     if ids.len() > MAX_IDS_LENGTH {
         ids = format!("crc{:08x}", crc32c::crc32c(ids.as_bytes()));
@@ -35,18 +65,11 @@ pub(crate) fn path(cluster_id: &str, brokers: &BTreeSet<BrokerId>) -> Option<Pat
 
 /// Lists the readable drains of `cluster`, in the order in which to restore them.
 pub(crate) fn list(cluster: &Cluster) -> Vec<SavedDrain> {
-    let Some(stem) = default_file("drain", &cluster.id) else {
-        return Vec::new();
-    };
-    let entries = stem.parent().and_then(|dir| fs::read_dir(dir).ok());
-    let files = entries.into_iter().flatten().flatten();
-
     let mut drains = Vec::new();
-    for file in files.map(|entry| entry.path()) {
-        let is_for_cluster = file.with_extension("").with_extension("json") == stem;
-        if is_for_cluster && let Some(plan) = read(&file) {
+    for file in files(&cluster.id) {
+        if let Some(plan) = read(&file) {
             let brokers = plan.drained();
-            if path(&cluster.id, &brokers).as_ref() != Some(&file) {
+            if path(cluster, &brokers).as_ref() != Some(&file) {
                 continue;
             }
 
@@ -92,6 +115,26 @@ pub(crate) fn restore_command(brokers: &BTreeSet<BrokerId>) -> String {
     command::planned(&format!("restore {}", id_list(brokers)))
 }
 
+/// Lists the files of the drains of all clusters with this id.
+fn files(cluster_id: &str) -> impl Iterator<Item = PathBuf> {
+    let stem = default_file("drain", cluster_id).unwrap_or_default();
+    let entries = stem.parent().and_then(|dir| fs::read_dir(dir).ok());
+
+    let paths = entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    let prefix = format!("{}.", stem.with_extension("").display());
+    paths.filter(move |file| file.to_string_lossy().starts_with(&prefix))
+}
+
+/// Returns the number in a name such as `drain-ID.1.cluster-2.json`.
+fn cluster_number(file: PathBuf) -> Option<u64> {
+    let (_, rest) = file.file_name()?.to_str()?.split_once(".cluster-")?;
+    rest.strip_suffix(".json")?.parse().ok()
+}
+
 /// Reads a plan without its lock, which a running command may hold.
 fn read(file: &Path) -> Option<Plan> {
     let text = file.is_file().then(|| fs::read_to_string(file))?.ok()?;
@@ -103,7 +146,7 @@ mod tests {
     use super::*;
 
     fn name(cluster_id: &str, ids: impl IntoIterator<Item = i32>) -> String {
-        let path = path(cluster_id, &ids.into_iter().map(BrokerId).collect()).unwrap();
+        let path = first_path(cluster_id, &ids.into_iter().map(BrokerId).collect()).unwrap();
         path.file_name().unwrap().to_str().unwrap().to_owned()
     }
 

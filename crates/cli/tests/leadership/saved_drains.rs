@@ -236,3 +236,34 @@ async fn only_an_urgent_drain_continues_without_its_default_file() {
         .await;
     assert_eq!(f.leaders_at(3).await, [3, 3, 3]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_with_the_same_id_keep_their_own_drains() {
+    let (f, host) = (quick(EVEN).await, Host::new());
+    let before = f.partitions().await;
+    host.run(&f, "drain 1").await;
+
+    // With other topic ids, the file is that of another cluster, whose broker 1 is drained.
+    let name = files_in(&host.path("state/klamm")).next().unwrap();
+    let path = host.path("state/klamm").join(name);
+    let topic_id = usable_cluster(&f.admin).await.topics["t"].id.unwrap();
+    let own = fs::read_to_string(&path).unwrap();
+    let other = own.replace(&topic_id.to_string(), "AAAAAAAAAAAAAAAAAAAAAg");
+    let mut other: Value = other.parse().unwrap();
+    other.as_object_mut().unwrap().remove("checksum");
+    host.run(&f, "restore 1").await;
+    fs::write(&path, other.to_string()).unwrap();
+
+    host.expect(&f, "restore 1", 1, "another cluster").await;
+    host.run(&f, "drain 1").await;
+    assert_eq!(host.saved(), ["1.cluster-2.json", "1.json"]);
+    assert_eq!(fs::read_to_string(&path).unwrap(), other.to_string());
+
+    // The other cluster's restore frees the first name.
+    fs::remove_file(&path).unwrap();
+    host.expect(&f, "restore 2", 1, "klamm restore 1").await;
+    host.run(&f, "drain 1").await;
+    host.run(&f, "restore 1").await;
+    assert_eq!(f.partitions().await, before);
+    assert_eq!(host.saved(), [""; 0]);
+}

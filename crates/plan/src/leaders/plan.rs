@@ -219,6 +219,13 @@ impl Plan {
         })
     }
 
+    /// Whether this plan has topics, of which none exists in `cluster`. It then belongs to another
+    /// cluster, even if both have the same id, as the clusters from one container image do.
+    pub fn has_only_foreign_topics(&self, cluster: &Cluster) -> bool {
+        let is_foreign = |change: &Move| change.locate(cluster) == Err(Obstacle::TopicDeleted);
+        !self.moves.is_empty() && self.moves.iter().all(is_foreign)
+    }
+
     /// Merges the stored plan `previous` into this new plan, so that this plan can replace it and
     /// still restore the original replica orders.
     ///

@@ -67,7 +67,14 @@ fn show_restore(store: &Store<'_>, out: &Output) {
 
 /// Explains that this user has no default file for a drain of `brokers`, and lists those that exist.
 pub(super) fn missing_drain(brokers: &BTreeSet<BrokerId>, cluster: &Cluster) -> Problem {
-    let cause = match saved_drains::path(&cluster.id, brokers) {
+    let first = saved_drains::first_path(&cluster.id, brokers);
+    let is_first_foreign = first != saved_drains::path(cluster, brokers);
+    let cause = match first {
+        Some(path) if is_first_foreign => format!(
+            "none of the topics in {} exists in this cluster. That drain belongs to another \
+             cluster with the same id, unless those topics were deleted",
+            path.display()
+        ),
         Some(path) => format!(
             "{} does not exist. The drain may have been restored already, or may have used other \
              brokers, --plan, another user or another host",

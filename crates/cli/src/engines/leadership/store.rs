@@ -87,7 +87,7 @@ impl<'a> Store<'a> {
             is_outdated: false,
         });
 
-        let Some(path) = saved_drains::path(&cluster.id, brokers) else {
+        let Some(path) = saved_drains::path(cluster, brokers) else {
             return self.give_up_default(no_directory());
         };
         match PlanFile::open(&path) {
@@ -109,7 +109,7 @@ impl<'a> Store<'a> {
         brokers: &BTreeSet<BrokerId>,
         cluster: &Cluster,
     ) -> Result<(), Problem> {
-        let path = saved_drains::path(&cluster.id, brokers);
+        let path = saved_drains::path(cluster, brokers);
         let existing = path.as_deref().filter(|path| !is_missing(path));
         self.journal = existing.map(Journal::open).transpose()?;
         if self.stored().is_none() {
