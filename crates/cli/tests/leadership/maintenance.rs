@@ -143,3 +143,36 @@ async fn empty_file_is_accepted_only_for_a_new_plan() {
     f.run("restore @p").await;
     assert_eq!(f.counts().await, [2, 2, 2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_that_leaves_only_immovable_partitions_prints_the_check_of_the_stop() {
+    let mut f = Fixture::with(&[&[1, 2], &[1, 2]], SHORT_BACKOFF).await;
+    f.create("single", &[&[1]]).await;
+
+    // The copy to a dead broker does not end.
+    f.kill(3).await;
+    let change = [(TopicPartition::new("t", 0), Some(ids(&[1, 3])))].into();
+    let started = f
+        .admin
+        .alter_partition_reassignments(&change, Default::default());
+    started.await.unwrap();
+    f.wait(|cluster| cluster.partition("t", 0).unwrap().reassigning)
+        .await;
+
+    let drain = klamm(&f.line("drain 1 --plan @p")).await;
+    assert_eq!(drain.code, Some(1), "{drain}");
+    for text in [
+        "add a replica on another broker",
+        "when the reassignment has finished",
+        "klamm check --stop 1 ",
+        "klamm restore ",
+    ] {
+        assert!(drain.to_string().contains(text), "{text}\n{drain}");
+    }
+
+    // This partition could move once its follower returns.
+    f.create("waiting", &[&[1, 3]]).await;
+    let drain = klamm(&f.line("drain 1 --plan @p")).await;
+    assert_eq!(drain.code, Some(1), "{drain}");
+    assert!(!drain.stderr.contains("check --stop"), "{drain}");
+}

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use klamm_client::leadership::{Execution, Outcome};
+use klamm_client::leadership::{Admission, Execution, Outcome};
 use klamm_plan::advice::ReassignmentTraces;
-use klamm_plan::{BrokerId, Cluster, Operation, Plan, View};
+use klamm_plan::{BrokerId, Cluster, Obstacle, Operation, Plan, View};
 
 use super::store::Store;
 use crate::connect::add_fallback_server;
@@ -26,15 +26,7 @@ pub(super) fn show_next_commands(execution: &Execution, store: &Store<'_>, out: 
         return;
     }
 
-    add_fallback_server(&execution.view, &drained);
-
-    let mut running = drained.clone();
-    running.retain(|id| execution.view.brokers.contains_key(id));
-    if !running.is_empty() {
-        let check = command::planned(&format!("check --stop {}", id_list(&running)));
-        out.talk(&format!("before you stop {}:", named_brokers(&running)));
-        out.commands(&[check]);
-    }
+    show_stop_check(execution, out);
 
     if !execution.plan.moves().is_empty() {
         show_restore(store, out);
@@ -47,6 +39,44 @@ pub(super) fn show_next_commands(execution: &Execution, store: &Store<'_>, out: 
             path.display()
         ));
     }
+}
+
+/// Prints the check that decides whether the drained brokers can stop.
+pub(super) fn show_stop_check(execution: &Execution, out: &Output) {
+    let mut running = execution.plan.drained();
+    add_fallback_server(&execution.view, &running);
+
+    running.retain(|id| execution.view.brokers.contains_key(id));
+    if !running.is_empty() {
+        let check = command::planned(&format!("check --stop {}", id_list(&running)));
+        out.talk(&format!("before you stop {}:", named_brokers(&running)));
+        out.commands(&[check]);
+    }
+}
+
+/// Whether `execution` is a drain that has left only partitions that no drain can move now. A stop
+/// may still be safe. `is_selected` is the drain's selection.
+pub(super) fn leaves_only_immovable(
+    execution: &Execution,
+    is_selected: impl Fn(&str, i32) -> bool,
+) -> bool {
+    let plan = &execution.plan;
+    if plan.is_restore() || plan.drained().is_empty() {
+        return false;
+    }
+
+    let mut immovable = BTreeSet::new();
+    for (change, outcome) in plan.moves().iter().zip(&execution.outcomes) {
+        if let Outcome::Skipped(Obstacle::NoOtherReplica | Obstacle::Reassigning) = outcome {
+            immovable.insert((change.topic.clone(), change.partition));
+        } else if !execution.is_settled(change, outcome) {
+            return false;
+        }
+    }
+
+    let led = execution.remaining_leaderships(is_selected);
+    let has_no_refusal = execution.admissions.iter().all(Admission::is_admitted);
+    has_no_refusal && led.iter().all(|led| immovable.contains(&led.partition))
 }
 
 /// Prints the restore of an incomplete drain, if it has changed a partition.

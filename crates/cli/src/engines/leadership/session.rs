@@ -13,8 +13,8 @@ use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, dr
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::maintenance::{
-    advise_on_lost_plan, ended_elsewhere, show_next_commands, show_undo, verify_restore,
-    warn_about_reassignment, warn_about_refills,
+    advise_on_lost_plan, ended_elsewhere, leaves_only_immovable, show_next_commands,
+    show_stop_check, show_undo, verify_restore, warn_about_reassignment, warn_about_refills,
 };
 use super::render::Report;
 use super::store::{Location, Store};
@@ -379,6 +379,12 @@ impl<'a> Session<'a> {
         let result = match result {
             Ok(Ok(())) if report.is_complete => self.finish(&execution).map(|()| Exit::Done),
             Ok(Ok(())) => {
+                let scope = self.scope.as_ref();
+                let is_selected =
+                    |topic: &str, index| scope.is_some_and(|scope| scope.contains(topic, index));
+                if leaves_only_immovable(&execution, is_selected) {
+                    show_stop_check(&execution, self.out);
+                }
                 show_undo(&execution, &self.store, self.out);
                 Ok(Exit::Failed)
             }
