@@ -269,6 +269,28 @@ async fn rolling_restart_blocked_by_another_down_broker_advises_running_the_chec
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn roll_that_selects_a_dead_broker_prints_the_selection_of_the_others() {
+    let mut f = Fixture::rollable().await;
+    f.stop_node(BrokerId(2)).await;
+    f.wait(|cluster| cluster.brokers.len() == 2).await;
+
+    // The advice precedes the wait of 30 minutes.
+    let roll = "roll --restart false --plan @roll.json";
+    let mut waiting = f.start_until(roll, "klamm roll 1 3 --plan ").await;
+    waiting.kill().await.unwrap();
+
+    let preview = klamm(&f.line(&format!("{roll} --controllers --dry-run"))).await;
+    let mut lines = preview.stderr.lines();
+    let printed = lines.find_map(|line| line.trim().strip_prefix("klamm "));
+    let printed = printed.expect(&preview.stderr);
+
+    let others = klamm(&format!("{printed} --output json")).await;
+    assert!(!others.stderr.contains("until it runs"), "{others}");
+    let report: Value = others.stdout.parse().unwrap();
+    assert_eq!(report["nodes"].as_array().unwrap().len(), 5, "{others}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rolling_restart_advises_excluding_topics_only_if_a_topic_prevents_it() {
     let f = Fixture::new(&[&[1]]).await;
     f.expect("roll 1 --dry-run", 1, "--exclude-topic").await;

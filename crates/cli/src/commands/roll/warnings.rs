@@ -16,6 +16,7 @@ use crate::ui::table::plural;
 
 pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     print_node_states(roll, out);
+    print_roll_of_running_nodes(args, roll, out);
     print_unmatched_names(args, roll, out);
     print_ineffective_flags(args, roll, out);
 
@@ -77,6 +78,31 @@ fn print_node_states(roll: &Roll<'_>, out: &Output) {
     let pending = roll.nodes().iter().filter(|node| !node.is_touched());
     for absence in pending.filter_map(|node| node.absence(roll.view())) {
         out.warn(&format!("{absence}; the roll waits until it runs"));
+    }
+}
+
+/// Offers this roll without the nodes that it would wait for, because one may be lost for good.
+fn print_roll_of_running_nodes(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
+    let is_awaited = |node: &&RollNode| !node.is_touched() && node.absence(roll.view()).is_some();
+    let (awaited, others): (Vec<_>, Vec<_>) = roll.nodes().iter().partition(is_awaited);
+    let has_work_left = others.iter().any(|node| node.state != RollState::Finished);
+    if awaited.is_empty() || !has_work_left || args.part() != RollPart::Whole {
+        return;
+    }
+
+    // The ids include the running voters, whereas the flag would select all of them.
+    let mut options = args.options();
+    options.nodes = others.iter().map(|node| node.id).collect();
+    options.again.retain(|id| options.nodes.contains(id));
+    options.controllers = false;
+
+    let command = args.command_for(&options);
+    if args.dry_run {
+        out.talk("to restart only the other nodes, select them:");
+        out.commands(&[format!("{command} --dry-run")]);
+    } else {
+        out.talk("to restart only the other nodes, stop this roll with Ctrl-C, and select them:");
+        out.commands(&[command]);
     }
 }
 
