@@ -56,7 +56,7 @@ pub(crate) struct ExecutionArgs {
 
     /// First wait up to this long for the new leaders to be in sync. A dry run does not wait.
     ///
-    /// This also limits the later wait for a new leader that lags, refuses connections or cannot be
+    /// This also limits the later wait for a new leader that lags, has a bad address or cannot be
     /// read, which is otherwise 30s.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
