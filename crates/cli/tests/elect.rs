@@ -352,6 +352,7 @@ async fn unclean_election_warns_but_does_not_prompt_without_a_terminal() {
         unclean election: 1 elected, 0 not needed, 1 failed
         --- stderr
         warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
+        warning: not verified: that no fenced broker is starting: this needs KRaft mode, and Kafka 3.3 or later
         This covers only the topics that this user may describe.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));

@@ -51,7 +51,7 @@ pub use leaders::policy;
 pub use leaders::refusals::Refusals;
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
-    RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
+    RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, SurvivingLog, plan_recovery,
 };
 pub use replicas::placement::{
     Assignment, BrokerUsage, DiskSpace, Filling, PlacementObstacle, PlacementOptions, Rebalance,

@@ -4,13 +4,14 @@
 //! recovery therefore moves the best replica to the front for the duration of the election.
 //!
 //! The last leader epoch counts before the length, because a former leader's longer log may hold
-//! records that were never acknowledged. Among equal logs, Kafka's own choice wins.
+//! records that were never acknowledged. Among logs with the same end, the earliest start wins,
+//! because the other replicas adopt the leader's. Among equal logs, Kafka's own choice wins.
 
 mod journal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 use klamm_replica::{LogHistory, LogPosition};
 use thiserror::Error;
 
@@ -19,7 +20,16 @@ pub use journal::{JournalEntry, RecoveryJournal};
 use crate::{Partition, Unverified, View, forecast_unclean};
 
 /// The log of each live replica of a partition, or the reason why it could not be read.
-pub type ReplicaLogs = BTreeMap<BrokerId, Result<LogHistory, String>>;
+pub type ReplicaLogs = BTreeMap<BrokerId, Result<SurvivingLog, String>>;
+
+/// The log of a live replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SurvivingLog {
+    /// The log start offset.
+    pub start: Offset,
+    /// The log's end, and its epochs.
+    pub history: LogHistory,
+}
 
 /// Options of [`plan_recovery`].
 #[derive(Clone, Debug, Default)]
@@ -30,6 +40,8 @@ pub struct RecoveryOptions {
     /// Stopped brokers to remove from every replica list that must be reordered, which lowers its
     /// replication factor. Kafka rejects a list with an unregistered broker.
     pub remove: BTreeSet<BrokerId>,
+    /// The fenced brokers whose stop the operator has confirmed.
+    pub stopped: BTreeSet<BrokerId>,
 }
 
 /// The replicas of a partition, and the election that would recover it.
@@ -52,6 +64,8 @@ pub struct RecoveryReplica {
     pub broker: BrokerId,
     /// What is known of the replica.
     pub state: ReplicaState,
+    /// The log start offset, if the replica is online.
+    pub log_start: Option<Offset>,
     /// Whether the replica is in the ISR or, if that is empty, in the ELR. Such a replica has every
     /// committed record, and is elected cleanly once it is online.
     pub is_clean_candidate: bool,
@@ -67,6 +81,9 @@ pub struct RecoveryReplica {
     pub is_isolated: bool,
     /// Set if the broker is fenced, but may still act as the leader after the planned election.
     pub unverified_stop: Option<Unverified>,
+    /// Whether such a broker could also reach its min ISR, so that the election needs it in
+    /// [`RecoveryOptions::stopped`].
+    pub may_acknowledge: bool,
 }
 
 /// What is known of a replica.
@@ -130,10 +147,13 @@ pub enum RecoveryObstacle {
     /// This broker may have the best log, and can be read once it is unfenced.
     #[error("broker {0} is starting, and may have the best log")]
     Starting(BrokerId),
+    /// This broker [may acknowledge](RecoveryReplica::may_acknowledge) writes.
+    #[error("broker {0} may still acknowledge writes, which the election would discard")]
+    UnverifiedStop(BrokerId),
 }
 
 /// Chooses the new leader of an offline partition: the replica with the best log, as
-/// [`LogPosition::best`] defines it. Among equal logs, Kafka's own choice wins.
+/// [`LogPosition::best`] defines it. Among those, the earliest start wins, and then Kafka's choice.
 ///
 /// `journal` is the partition's entry from an interrupted recovery, if any.
 pub fn plan_recovery(
@@ -164,7 +184,7 @@ fn describe(
     logs: &ReplicaLogs,
     broker: BrokerId,
 ) -> RecoveryReplica {
-    let mut discards = None;
+    let (mut log_start, mut discards) = (None, None);
     let state = match logs.get(&broker) {
         _ if view.starting.contains(&broker) => ReplicaState::BrokerStarting,
         // A mere pause of the broker with the best log must not make a worse log the leader.
@@ -177,8 +197,9 @@ fn describe(
         _ if partition.offline.contains(&broker) => ReplicaState::LogDirOffline,
         None => ReplicaState::Unreadable("not read".to_owned()),
         Some(Ok(leader)) => {
-            discards = most_discarded(logs, leader);
-            ReplicaState::Online(leader.position())
+            log_start = Some(leader.start);
+            discards = most_discarded(logs, &leader.history);
+            ReplicaState::Online(leader.history.position())
         }
     };
 
@@ -192,12 +213,14 @@ fn describe(
     RecoveryReplica {
         broker,
         state,
+        log_start,
         is_clean_candidate: clean_candidates.contains(&broker),
         is_last_known_leader,
         discards,
         is_throttled: false,
         is_isolated: false,
         unverified_stop: None,
+        may_acknowledge: false,
     }
 }
 
@@ -206,7 +229,7 @@ fn describe(
 fn most_discarded(logs: &ReplicaLogs, leader: &LogHistory) -> Option<u64> {
     let mut most = 0;
     for log in logs.values().flatten() {
-        most = most.max(log.discarded_by(leader).ok()?);
+        most = most.max(log.history.discarded_by(leader).ok()?);
     }
     Some(most)
 }
@@ -221,13 +244,15 @@ impl RecoveryPlan {
 
     /// Returns the readable replicas from the best log to the worst.
     pub fn ranking(&self) -> Vec<BrokerId> {
-        let mut logs: Vec<_> = self
-            .replicas
-            .iter()
+        // Among logs with the same end, the first one wins.
+        let mut replicas: Vec<_> = self.replicas.iter().collect();
+        replicas
+            .sort_by_key(|replica| (replica.log_start, Some(replica.broker) != self.kafka_choice));
+
+        let mut logs: Vec<_> = replicas
+            .into_iter()
             .filter_map(|replica| Some((replica.broker, replica.state.position()?)))
             .collect();
-        // Among equal logs the first one wins, and that should be Kafka's own choice.
-        logs.sort_by_key(|&(broker, _)| Some(broker) != self.kafka_choice);
 
         let mut ranking = Vec::new();
         while let Some(best) = LogPosition::best(logs.iter().copied()) {
@@ -373,6 +398,7 @@ impl RecoveryObstacle {
             Self::Reassigning => "reassigning",
             Self::Changed => "changed",
             Self::Starting(_) => "broker_starting",
+            Self::UnverifiedStop(_) => "unverified_stop",
         }
     }
 }

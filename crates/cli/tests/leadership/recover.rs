@@ -104,7 +104,9 @@ impl Fixture {
             0
         );
         eventually("a forecast of the rejection", async || {
-            let forecast = self.run(&format!("{RECOVER} --dry-run")).await;
+            let forecast = self
+                .run(&format!("{RECOVER} --dry-run --force-broker 1"))
+                .await;
             forecast.contains("broker 1 is not registered")
         })
         .await;
@@ -395,11 +397,16 @@ async fn printed_command_accepts_an_unverified_stop() {
     let warning = "broker 1 may still acknowledge writes";
     let forecast = f.expect(&selection, 1, warning).await;
     assert!(forecast.contains("1  fenced"), "{forecast}");
-    let refused = klamm(&f.line(&format!("{selection} -y --strict"))).await;
-    assert_eq!(refused.code, Some(1), "{refused}");
-    f.assert_state([-1; 4], ORDERS).await;
 
-    let (_, printed) = refused.stderr.rsplit_once(" klamm ").unwrap();
+    let mut printed = String::new();
+    for flags in ["-y --strict", "-y"] {
+        let refused = klamm(&f.line(&format!("{selection} {flags}"))).await;
+        assert_eq!(refused.code, Some(1), "{refused}");
+        f.assert_state([-1; 4], ORDERS).await;
+
+        printed = refused.stderr.rsplit_once(" klamm ").unwrap().1.to_owned();
+        assert!(printed.contains("--force-broker 1"), "{refused}");
+    }
     let accepted = klamm(&format!("{} --output json", printed.trim())).await;
     assert_eq!(accepted.code, Some(0), "{accepted}");
     let report: Value = serde_json::from_str(&accepted.stdout).unwrap();
@@ -575,12 +582,12 @@ async fn recovery_advises_an_empty_disk_only_after_other_partitions_are_back() {
 async fn recovery_removes_an_unregistered_replica_only_with_the_remove_replica_flag() {
     let f = Fixture::offline().await;
     f.unregister_broker_1().await;
-    f.expect(&format!("{RECOVER} --yes"), 1, "--remove-replica")
-        .await;
+    let command = format!("{RECOVER} --yes --force-broker 1");
+    f.expect(&command, 1, "--remove-replica").await;
     f.assert_state([-1, -1, 3, 2], ORDERS).await;
     assert!(!Path::new(&f.expand("@journal")).exists());
 
-    let command = format!("{RECOVER} --yes --remove-replica 1");
+    let command = format!("{command} --remove-replica 1");
     f.expect(&command, 0, "lowers the replication factor").await;
     f.wait(|cluster| (0..2).all(|p| cluster.partition("t", p).unwrap().replicas.len() == 2))
         .await;

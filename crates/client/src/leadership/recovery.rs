@@ -22,7 +22,7 @@ use klamm_protocol::{BrokerId, Offset};
 pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
 
-use self::fenced::FencedBrokers;
+use self::fenced::{FencedBrokers, MinIsrs};
 use super::moves::batched::{WaveOptions, run_waves};
 use super::moves::health::{Gate, HealthCheck, RECOVERY_WAIT, without_evidence};
 use super::read::view::find_starting;
@@ -45,7 +45,7 @@ use crate::{Admin, PartitionError, TopicSelection};
 /// let orders = |topic: &str, _partition| topic == "orders";
 /// let mut recovery = Recovery::plan(admin, view, orders, Default::default(), journal).await?;
 ///
-/// // Refuse the elections while a fenced broker may still acknowledge writes.
+/// // Refuse the elections while any possible leader may still be running.
 /// let mut options = WaveOptions::default();
 /// options.strict = true;
 /// recovery.run(options, |event| println!("{event:?}")).await?;
@@ -154,8 +154,9 @@ impl<'a> Recovery<'a> {
 
         read_elr(admin, &mut view.cluster).await?;
         let fenced = FencedBrokers::probe(admin, &view.cluster, &selected).await;
-        let plans = plan_all(admin, &view, &selected, &fenced, &options, stored).await;
-        view.unverified.extend(unverified_stops(plans.values()));
+        let min_isrs = fenced.read_min_isrs(admin, &view, &selected).await;
+        let mut plans = plan_all(admin, &view, &selected, &fenced, &options, stored).await;
+        judge_stops(&mut view, &mut plans, &fenced, &min_isrs, &options.stopped);
         let rejections = read_rejections(admin, &view).await;
 
         Ok(Self {
@@ -225,7 +226,8 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the fenced brokers that may still acknowledge writes, which the elections discard.
-    /// They fail a strict run. The [view](Self::view) lists those of the latest wave too.
+    /// Unless the operator has [confirmed](RecoveryOptions::stopped) their stops, they fail a
+    /// strict run, and the [view](Self::view) lists those of the latest wave too.
     pub fn unverified_stops(&self) -> Vec<Unverified> {
         let unclean = self
             .partitions
@@ -233,6 +235,17 @@ impl<'a> Recovery<'a> {
             .filter(|partition| !matches!(partition.outcome, RecoveryOutcome::HasLeader(_)))
             .map(|partition| &partition.plan);
         unverified_stops(unclean)
+    }
+
+    /// Returns the brokers whose stops must be [confirmed](RecoveryOptions::stopped) before their
+    /// partitions are recovered.
+    pub fn unconfirmed_stops(&self) -> BTreeSet<BrokerId> {
+        self.partitions
+            .values()
+            .flat_map(|partition| &partition.plan.replicas)
+            .filter(|replica| replica.may_acknowledge)
+            .map(|replica| replica.broker)
+            .collect()
     }
 
     /// Finds the consumer groups whose committed offsets lie beyond the logs of the planned
@@ -308,8 +321,9 @@ impl<'a> Recovery<'a> {
         &mut self,
         ids: &[PartitionId],
     ) -> Result<BTreeMap<PartitionId, RecoveryPlan>, LeadershipError> {
-        // This can take seconds, so it precedes the view on which an election depends.
+        // These can take seconds, so they precede the view on which an election depends.
         let fenced = FencedBrokers::probe(self.admin, &self.view.cluster, ids).await;
+        let min_isrs = fenced.read_min_isrs(self.admin, &self.view, ids).await;
         let mut view = Self::read_view(self.admin).await?;
         if view.cluster.id != self.view.cluster.id {
             return Err(LeadershipError::Plan(PlanError::ForeignCluster {
@@ -323,7 +337,7 @@ impl<'a> Recovery<'a> {
         self.view = view;
 
         let journal = self.file.journal();
-        let plans = plan_all(
+        let mut plans = plan_all(
             self.admin,
             &self.view,
             ids,
@@ -332,9 +346,14 @@ impl<'a> Recovery<'a> {
             journal,
         )
         .await;
-        self.view
-            .unverified
-            .extend(unverified_stops(plans.values()));
+        let confirmed = &self.options.stopped;
+        judge_stops(
+            &mut self.view,
+            &mut plans,
+            &self.fenced,
+            &min_isrs,
+            confirmed,
+        );
         Ok(plans)
     }
 }
@@ -404,6 +423,26 @@ async fn plan_all(
         plans.insert(id.clone(), plan);
     }
     plans
+}
+
+/// Rules out the elections that need the confirmation of a stop, and adds the unverified stops that
+/// are not `confirmed` to `view`.
+fn judge_stops(
+    view: &mut View,
+    plans: &mut BTreeMap<PartitionId, RecoveryPlan>,
+    fenced: &FencedBrokers,
+    min_isrs: &MinIsrs,
+    confirmed: &BTreeSet<BrokerId>,
+) {
+    for ((topic, _), plan) in plans.iter_mut() {
+        fenced.require_confirmation(view, plan, min_isrs.get(topic).copied(), confirmed);
+    }
+
+    // A strict run believes no confirmation that the broker's own response contradicts.
+    let is_confirmed = |id| confirmed.contains(&id) && !fenced.is_serving(id);
+    let mut stops = unverified_stops(plans.values());
+    stops.retain(|stop| !stop.broker.is_some_and(is_confirmed));
+    view.unverified.extend(stops);
 }
 
 /// Returns one item for each fenced broker that may still act as a leader.

@@ -164,6 +164,13 @@ pub enum Obstacle {
         /// The broker that is cut off from the controllers, but not from the clients.
         fenced: BrokerId,
     },
+    /// An unclean election would truncate the log of a broker that is starting.
+    Starting {
+        /// The replica that the controller would elect.
+        winner: BrokerId,
+        /// The broker whose log cannot be read yet.
+        starting: BrokerId,
+    },
 }
 
 impl Plan {
@@ -743,6 +750,7 @@ impl Obstacle {
             Self::LinkStalled { .. } => "link_stalled",
             Self::BetterLog { .. } => "better_log",
             Self::StillServing { .. } => "still_serving",
+            Self::Starting { .. } => "broker_starting",
         }
     }
 
@@ -788,6 +796,12 @@ impl fmt::Display for Obstacle {
             }
             Self::StillServing { fenced, .. } => {
                 return write!(f, "broker {fenced} is fenced, but still serves clients");
+            }
+            Self::Starting { starting, .. } => {
+                return write!(
+                    f,
+                    "broker {starting} is starting, and may have the best log"
+                );
             }
             Self::BadAddress(id) => {
                 return write!(f, "broker {id} does not respond at its advertised address");

@@ -1,7 +1,8 @@
 use fastrand::Rng;
 use klamm_plan::{
     BrokerId, Cluster, LogHistory, LogPosition, PartitionId, RecoveryJournal, RecoveryObstacle,
-    RecoveryOptions, RecoveryPlan, ReplicaLogs, View, forecast_unclean, plan_recovery,
+    RecoveryOptions, RecoveryPlan, ReplicaLogs, SurvivingLog, View, forecast_unclean,
+    plan_recovery,
 };
 use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 
@@ -20,9 +21,12 @@ fn id() -> PartitionId {
     ("t".into(), 0)
 }
 
-fn log(last_epoch: i32, end: i64) -> Result<LogHistory, String> {
+fn log(last_epoch: i32, end: i64) -> Result<SurvivingLog, String> {
     let position = LogPosition::new(Some(LeaderEpoch(last_epoch)), Offset(end));
-    Ok(LogHistory::new(position))
+    Ok(SurvivingLog {
+        start: Offset(0),
+        history: LogHistory::new(position),
+    })
 }
 
 impl Case {
@@ -84,6 +88,17 @@ fn recovery_plan_lists_each_replica_and_the_records_its_election_would_lose() {
             ("online", false, Some(0))
         ]
     );
+}
+
+#[test]
+fn earliest_start_wins_only_among_logs_with_the_same_end() {
+    for (start, end, leader) in [(0, 1000, 2), (50, 1000, 3), (50, 1001, 2)] {
+        let mut case = Case::new();
+        let mut first = log(0, end).unwrap();
+        first.start = Offset(start);
+        case.logs.insert(BrokerId(2), Ok(first));
+        assert_eq!(case.election().unwrap().0, leader, "{start}..{end}");
+    }
 }
 
 #[test]

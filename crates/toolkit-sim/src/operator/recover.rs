@@ -117,8 +117,6 @@ impl Operator {
         strict: &Cell<bool>,
         reassigning: &Reassigning,
     ) -> Exit {
-        let journal = JournalFile::open(&self.plan_file)?;
-        let view = Recovery::read_view(admin).await?;
         let is_selected = |topic: &str, index| {
             let is_spared = spared
                 .iter()
@@ -127,7 +125,20 @@ impl Operator {
         };
         let mut options = RecoveryOptions::default();
         options.to = to;
-        let mut recovery = Recovery::plan(admin, view, is_selected, options, journal).await?;
+        let mut recovery = loop {
+            let journal = JournalFile::open(&self.plan_file)?;
+            let view = Recovery::read_view(admin).await?;
+            let recovery =
+                Recovery::plan(admin, view, is_selected, options.clone(), journal).await?;
+
+            // The refusal prints these brokers, which the operator confirms once they are off.
+            let unconfirmed = recovery.unconfirmed_stops();
+            if unconfirmed.is_empty() {
+                break recovery;
+            }
+            self.stop_unverified(&recovery).await;
+            options.stopped.extend(unconfirmed);
+        };
         reassigning.take();
         for (id, partition) in recovery.partitions() {
             if partition.plan.election == Err(RecoveryObstacle::Reassigning) {

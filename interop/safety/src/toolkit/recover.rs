@@ -103,11 +103,11 @@ async fn recover(cluster: &Cluster, tool: &Tool, topic: &str) -> Result<(), Stri
         partitions
     };
     let (selected, others) = (state(true).await, state(false).await);
-    let dry_run = tool.run(&format!("recover --topic {topic} --dry-run"));
+    let dry_run = tool.run(&tool.recover(&format!("--topic {topic} --dry-run")));
     if !dry_run.succeeded() || state(true).await != selected {
         return Err(format!("a failure or a change: {dry_run}"));
     }
-    let run = tool.run(&format!("recover --topic {topic} --yes"));
+    let run = tool.run(&tool.recover(&format!("--topic {topic} --yes")));
     if !run.succeeded() || state(true).await.values().any(|it| it.leader.is_none()) {
         return Err(format!("{topic} is not recovered: {run}"));
     }

@@ -7,13 +7,14 @@ use std::process::Command;
 use klamm_harness::Nodes;
 use serde_json::Value;
 
-use super::Options;
+use super::{BROKERS, Implementation, Options};
 
 /// A `klamm` binary, and how it connects.
 pub(super) struct Tool {
     binary: PathBuf,
     dir: PathBuf,
     connection: String,
+    uses_zookeeper: bool,
 }
 
 /// A finished command.
@@ -37,7 +38,19 @@ impl Tool {
             binary: binary.expect("the tool exists"),
             dir: nodes.dir().to_owned(),
             connection: format!("--bootstrap-server {connection}"),
+            uses_zookeeper: options.nodes == Implementation::ZooKeeper,
         }
+    }
+
+    /// Returns the arguments of a recovery. In ZooKeeper mode, klamm can verify no broker's stop.
+    pub(super) fn recover(&self, arguments: &str) -> String {
+        let mut command = format!("recover {arguments}");
+        if self.uses_zookeeper {
+            for id in BROKERS {
+                command += &format!(" --force-broker {id}");
+            }
+        }
+        command
     }
 
     /// Runs a command with JSON output, and kills it after five minutes.

@@ -199,6 +199,13 @@ pub(crate) fn advice(outcome: &Outcome) -> String {
                  with --force-broker {winner}."
             );
         }
+        Outcome::Skipped(Obstacle::Starting { winner, starting }) => {
+            return format!(
+                "Wait until broker {starting} has started, and run 'klamm recover' if the \
+                 partition is still offline. To truncate its log instead, repeat this command with \
+                 --force-broker {winner}."
+            );
+        }
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),
         Outcome::Failed(error) => advice_for_code(error.code.0),
         Outcome::Unknown => {

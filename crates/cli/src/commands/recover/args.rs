@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -59,6 +60,12 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "BROKER", value_delimiter = ',', value_parser = node_id)]
     pub(super) remove_replica: Vec<BrokerId>,
 
+    /// Confirm that this fenced broker has stopped, where klamm cannot verify that.
+    ///
+    /// If it is still running, the writes that it acknowledges are lost. May be repeated.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
+    pub(super) force_broker: Vec<BrokerId>,
+
     /// Keep the original replica orders in this file until they are restored.
     ///
     /// The default is klamm/recover-CLUSTER_ID.json in $XDG_STATE_HOME or ~/.local/state.
@@ -82,11 +89,18 @@ impl RecoverArgs {
     }
 
     /// Returns this command without `--strict`, and without `--wait`, which has already passed.
-    /// It prompts again if it `can_ask`.
-    pub(super) fn command_without_strict(&self, can_ask: bool) -> String {
+    /// It also confirms the stops of the `unconfirmed` brokers, and prompts again if it `can_ask`.
+    pub(super) fn accepting_command(
+        &self,
+        unconfirmed: &BTreeSet<BrokerId>,
+        can_ask: bool,
+    ) -> String {
+        let stopped: BTreeSet<_> = self.force_broker.iter().chain(unconfirmed).collect();
+
         let mut words = vec!["recover".to_owned()];
         words.extend(self.selection_flags());
         words.extend(self.other_flags());
+        words.extend(flags("force-broker", stopped));
         words.extend(self.execution.dry_run.then(|| "--dry-run".to_owned()));
         words.extend((self.execution.yes && !can_ask).then(|| "--yes".to_owned()));
         command::klamm(&words.join(" "))

@@ -364,6 +364,10 @@ fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static
             "klamm needs READ on the topic, and must reach a working broker. Fix that and repeat \
              this command with --wait, or choose among the other replicas with --to"
         }
+        RecoveryObstacle::UnverifiedStop(_) => {
+            "reconnect that broker to the controllers if you can. Otherwise make sure that its \
+             process has stopped or its host is off, and confirm that with --force-broker"
+        }
         RecoveryObstacle::NotALiveReplica(_) => {
             "start that broker if it hosts a replica, or pass another one to --to"
         }

@@ -76,7 +76,13 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let repeat = "repeat this command to finish";
     let result = match result {
         Ok(Ok(())) if report.is_complete() => Ok(Exit::Done),
-        Ok(Ok(())) => Ok(Exit::Failed),
+        Ok(Ok(())) if recovery.unconfirmed_stops().is_empty() => Ok(Exit::Failed),
+        Ok(Ok(())) => Err(advise_on_stops(
+            Problem::failure(what),
+            args,
+            &recovery,
+            out,
+        )),
         Ok(Err(LeadershipError::Journal(error))) => {
             let what = format!("failed to save journal {}", journal.display());
             let next = "repeat this command with --journal and a writable path";
@@ -103,10 +109,15 @@ async fn plan<'a>(
     let view = read_after_failover(args, admin, wait, out).await?;
     // This is no error, because a command that has removed the last replica may be repeated.
     let known = view.cluster.broker_ids();
-    for id in args.remove_replica.iter().filter(|id| !known.contains(id)) {
-        out.warn(&format!(
-            "--remove-replica {id} has no effect: the broker hosts no replica"
-        ));
+    for (flag, ids) in [
+        ("--remove-replica", &args.remove_replica),
+        ("--force-broker", &args.force_broker),
+    ] {
+        for id in ids.iter().filter(|id| !known.contains(id)) {
+            out.warn(&format!(
+                "{flag} {id} has no effect: the broker hosts no replica"
+            ));
+        }
     }
     let path = match &args.journal {
         Some(path) => path.clone(),
@@ -130,6 +141,7 @@ async fn plan<'a>(
     let mut options = RecoveryOptions::default();
     options.to = args.to;
     options.remove.extend(&args.remove_replica);
+    options.stopped.extend(&args.force_broker);
     let selects = |topic: &str, partition| args.selects(topic, partition);
     let recovery = Recovery::plan(admin, view, selects, options, journal).await;
     let mut recovery = recovery.map_err(read_problem)?;
@@ -145,7 +157,7 @@ async fn plan<'a>(
     Ok((recovery, expected, path))
 }
 
-/// Adds the way past `--strict` for a host that has lost power, whose stop cannot be verified.
+/// Adds the way past a refusal for a host that has lost power, whose stop cannot be verified.
 fn advise_on_stops(
     problem: Problem,
     args: &RecoverArgs,
@@ -162,10 +174,12 @@ fn advise_on_stops(
             "reconnect broker {id} to the controllers, or stop it and repeat this command"
         ));
     }
-    let stops = recovery.unverified_stops();
-    let brokers = stops
-        .iter()
-        .filter_map(|it| Some(format!("broker {}", it.broker?)));
+    let stops = &recovery.view().unverified;
+    let stops = recovery
+        .unverified_stops()
+        .into_iter()
+        .filter(|it| stops.contains(it));
+    let brokers = stops.filter_map(|it| Some(format!("broker {}", it.broker?)));
     let brokers = Vec::from_iter(brokers).join(" or ");
     if brokers.is_empty() {
         return problem;
@@ -179,7 +193,9 @@ fn advise_on_stops(
             "reconnect it to the controllers if you can. Otherwise make sure that its process has \
              stopped or its host is off. This command accepts every warning above:",
         )
-        .commands(vec![args.command_without_strict(out.can_ask())])
+        .commands(vec![
+            args.accepting_command(&recovery.unconfirmed_stops(), out.can_ask()),
+        ])
 }
 
 /// Reads the view once no selected partition has a silent leader, or after `wait`. Only when such a

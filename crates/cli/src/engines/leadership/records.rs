@@ -314,8 +314,8 @@ pub(crate) fn deletion(broker: BrokerId, gaps: &[Gap]) -> Vec<String> {
     if !rejected.is_empty() {
         lines.push(format!(
             "# Kafka rejects DeleteRecords for an internal topic, or one that is only compacted. \
-             For {}, copy the replica again, or accept the loss with --force-broker {broker} in the \
-             refused command",
+             For {}, copy the replica again, or accept the loss with --force-broker {broker} in \
+             the refused command",
             Gap::names(&rejected)
         ));
     }

@@ -5,7 +5,7 @@
 //! | Partitions | Reads |
 //! | --- | --- |
 //! | All | Both log starts, which brokers serve from memory |
-//! | The follower starts later | Its topic configs, and the leader's [lookups](lookups) by timestamp |
+//! | The follower starts later | Its topic configs, and [lookups] by timestamp on the leader |
 //! | It lacks a covered record | Its size and first timestamp, and the leader's log start |
 
 mod error;

@@ -3,17 +3,24 @@
 //! A broker that is cut off from the controllers does not learn that it is fenced. It still leads
 //! in its own metadata, and acknowledges `acks=all` writes if it is the whole ISR. An unclean
 //! election would discard them. The same network partition can hide the broker from this client, so
-//! only a refused connection shows that it has stopped.
+//! only a refused connection shows that it has stopped. Without that, the operator must confirm the
+//! stop if the broker and the followers that may still fetch from it reach the min ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_net::Cause;
-use klamm_plan::{Cluster, PartitionId, RecoveryPlan, RecoveryReplica, Unverified, View};
+use klamm_plan::{
+    BrokerStatus, Cluster, PartitionId, RecoveryObstacle, RecoveryPlan, RecoveryReplica,
+    Unverified, View,
+};
+use klamm_protocol::SmallString;
 use tokio::task::JoinSet;
 
 use super::find_all;
-use crate::leadership::read::view::{failure_reason, forwarder, list_brokers, pinned};
+use crate::leadership::read::view::{
+    failure_reason, forwarder, list_brokers, lowest_min_isrs, pinned,
+};
 use crate::leadership::session;
 use crate::raw::address;
 use crate::{Admin, BrokerId, ClientError, ClusterDescription, DescribeClusterOptions};
@@ -24,6 +31,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The fenced brokers that have a replica of an offline partition.
 #[derive(Debug, Default)]
 pub(super) struct FencedBrokers(BTreeMap<BrokerId, Process>);
+
+/// The min ISRs that are known, by topic.
+pub(super) type MinIsrs = BTreeMap<SmallString, usize>;
 
 /// What a probe shows of a fenced broker's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +113,61 @@ impl FencedBrokers {
     /// Whether the broker is known to be cut off from the controllers, but not from the clients.
     pub(super) fn is_serving(&self, id: BrokerId) -> bool {
         self.0.get(&id) == Some(&Process::Serving)
+    }
+
+    fn has_stopped(&self, id: BrokerId) -> bool {
+        self.0.get(&id) == Some(&Process::Stopped)
+    }
+
+    /// Reads the min ISRs of the offline partitions in `ids` whose fenced brokers may be running.
+    pub(super) async fn read_min_isrs(
+        &self,
+        admin: &Admin,
+        view: &View,
+        ids: &[PartitionId],
+    ) -> MinIsrs {
+        let may_be_running = |id: &BrokerId| self.0.contains_key(id) && !self.has_stopped(*id);
+        let topics: BTreeSet<_> = find_all(&view.cluster, ids)
+            .filter(|(_, partition)| partition.is_offline())
+            .filter(|(_, partition)| partition.replicas.iter().any(may_be_running))
+            .map(|(id, _)| id.0.clone())
+            .collect();
+        if topics.is_empty() {
+            return MinIsrs::new();
+        }
+        lowest_min_isrs(admin, view, &topics).await
+    }
+
+    /// Rules out the election of `plan` if a broker with an unverified stop could still acknowledge
+    /// writes, and is not among the `confirmed` ones.
+    pub(super) fn require_confirmation(
+        &self,
+        view: &View,
+        plan: &mut RecoveryPlan,
+        min_isr: Option<usize>,
+        confirmed: &BTreeSet<BrokerId>,
+    ) {
+        // A broker with current metadata does not fetch from the old leader.
+        let is_fenced_off = |id| {
+            let status = view.status(id);
+            view.starting.contains(&id)
+                || matches!(status, Some(BrokerStatus::Responding | BrokerStatus::Slow))
+        };
+        let may_take_part =
+            |id| !is_fenced_off(id) && !self.has_stopped(id) && !confirmed.contains(&id);
+
+        let replicas = plan.replicas.iter();
+        let possible_isr = replicas.filter(|replica| may_take_part(replica.broker));
+        if possible_isr.count() < min_isr.unwrap_or(1).min(plan.replicas.len()) {
+            return;
+        }
+
+        for replica in plan.replicas.iter_mut().rev() {
+            if replica.unverified_stop.is_some() && !confirmed.contains(&replica.broker) {
+                replica.may_acknowledge = true;
+                plan.election = Err(RecoveryObstacle::UnverifiedStop(replica.broker));
+            }
+        }
     }
 
     /// Marks the replicas that may still act as the leader after the election of `plan`.

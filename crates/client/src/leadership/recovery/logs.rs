@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use klamm_net::Cause;
 use klamm_plan::{
-    BrokerStatus, EpochLookup, LogHistory, LogPosition, Partition, PartitionId, ReplicaLogs, View,
+    BrokerStatus, EpochLookup, LogHistory, LogPosition, Partition, PartitionId, ReplicaLogs,
+    SurvivingLog, View,
 };
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 use tokio::task::JoinSet;
@@ -159,11 +160,14 @@ async fn read_broker(
 }
 
 /// Rejects a log that was read after an election that the metadata does not show.
-fn history(log: ReplicaLog, known_epoch: Option<LeaderEpoch>) -> Result<LogHistory, String> {
+fn history(log: ReplicaLog, known_epoch: Option<LeaderEpoch>) -> Result<SurvivingLog, String> {
     if known_epoch.is_some() && log.leader_epoch > known_epoch {
         return Err("the leader epoch changed while the replicas were read".to_owned());
     }
-    Ok(LogHistory::new(LogPosition::new(log.last_epoch, log.end)))
+    Ok(SurvivingLog {
+        start: log.start,
+        history: LogHistory::new(LogPosition::new(log.last_epoch, log.end)),
+    })
 }
 
 /// Looks up epochs until every two logs of a partition can be compared. A failed lookup only leaves
@@ -203,7 +207,7 @@ async fn look_up_epochs(admin: &Admin, logs: &mut BTreeMap<PartitionId, ReplicaL
                     && let Some(replicas) = logs.get_mut(&(id.topic, id.partition.0))
                     && let Some(Ok(log)) = replicas.get_mut(&broker)
                 {
-                    log.insert(epoch, *end);
+                    log.history.insert(epoch, *end);
                 }
             }
         }
@@ -214,7 +218,7 @@ async fn look_up_epochs(admin: &Admin, logs: &mut BTreeMap<PartitionId, ReplicaL
 fn missing_lookups(replicas: &ReplicaLogs) -> Vec<(BrokerId, LeaderEpoch)> {
     let logs = replicas
         .iter()
-        .filter_map(|(&broker, log)| Some((broker, log.as_ref().ok()?)));
+        .filter_map(|(&broker, log)| Some((broker, &log.as_ref().ok()?.history)));
 
     let mut missing = Vec::new();
     for (follower, follower_log) in logs.clone() {

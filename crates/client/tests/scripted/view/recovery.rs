@@ -15,9 +15,10 @@ use crate::support::{elected, partition};
 
 type Change = fn(&Cluster);
 
-/// Broker 2 has not learned that it is fenced.
+/// Broker 2 has not learned that it is fenced. Alone, it cannot reach the min ISR.
 fn offline(offers: &[(ApiKey, VersionRange)]) -> Cluster {
     let cluster = healthy(offers, 1);
+    set_min_isrs(&cluster, Ok("2"));
     set_quorum(&cluster, &[2]);
     set_registrations(&cluster, &[1, 2, 3], ErrorCode::NONE);
     freeze_metadata(&cluster, 2, 3_600 * SECOND);
@@ -32,6 +33,12 @@ fn offline(offers: &[(ApiKey, VersionRange)]) -> Cluster {
         });
     }
     cluster
+}
+
+fn set_min_isrs(cluster: &Cluster, value: Result<&'static str, ErrorCode>) {
+    for id in 1..=3 {
+        set_min_isr(cluster, id, value);
+    }
 }
 
 fn set_leader(cluster: &Cluster, id: i32) {
@@ -146,6 +153,63 @@ async fn unverified_stop_fails_only_a_strict_recovery() {
     }
 }
 
+/// Returns the brokers whose stops a recovery needs confirmed, besides the `stopped` ones.
+async fn unconfirmed(cluster: &Cluster, stopped: &[i32], strict: bool) -> Vec<BrokerId> {
+    let (admin, dir) = (cluster.admin().await, tempfile::tempdir().unwrap());
+    let journal = JournalFile::open(dir.path().join("journal")).unwrap();
+    let view = Recovery::read_view(&admin).await.unwrap();
+    let mut options = RecoveryOptions::default();
+    options.stopped.extend(ids(stopped));
+    let recovery = Recovery::plan(&admin, view, |_, _| true, options, journal).await;
+    let mut recovery = recovery.unwrap();
+
+    let mut waves = WaveOptions::default();
+    waves.strict = strict;
+    recovery.run(waves, drop).await.unwrap();
+
+    let unconfirmed = Vec::from_iter(recovery.unconfirmed_stops());
+    let is_elected = cluster.metadata().topics[0].partitions[0].leader_id == 1;
+    assert_eq!(is_elected, unconfirmed.is_empty());
+    unconfirmed
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_leader_that_can_acknowledge_writes_needs_a_confirmation() {
+    let denied = Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    for (min_isr, stopped, needed) in [
+        (Ok("1"), &[][..], &[2][..]),
+        (denied, &[], &[2]),
+        (Ok("2"), &[], &[]),
+        (Ok("1"), &[3], &[2]),
+        (Ok("1"), &[2], &[]),
+    ] {
+        let cluster = offline(&modern());
+        set_min_isrs(&cluster, min_isr);
+        cluster.network.swallow(&broker(2));
+
+        let strict = stopped == [2];
+        let found = unconfirmed(&cluster, stopped, strict).await;
+        assert_eq!(found, ids(needed), "{min_isr:?} {stopped:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_follower_counts_towards_the_min_isr() {
+    let (silence, stop): (Change, Change) = (
+        |it| it.network.swallow(&broker(3)),
+        |it| it.network.remove(&broker(3)),
+    );
+    for (change, needed) in [(silence, &[2][..]), (stop, &[])] {
+        let cluster = offline(&modern());
+        set_quorum(&cluster, &[2, 3]);
+        cluster.metadata().brokers.remove(1);
+        cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 2, 3].into_iter().collect();
+        cluster.network.swallow(&broker(2));
+        change(&cluster);
+        assert_eq!(unconfirmed(&cluster, &[], false).await, ids(needed));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn stop_is_verified_again_after_the_prompt() {
     for strict in [true, false] {
@@ -204,6 +268,29 @@ async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
         let names = std::slice::from_ref(&name);
         election.run(names, options, drop).await.unwrap();
         assert_eq!(election.unverified(), []);
+        assert_eq!(election.finish()[&name], expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_skips_a_partition_whose_old_leader_is_starting() {
+    let starting = Outcome::Skipped(Obstacle::Starting {
+        winner: BrokerId(1),
+        starting: BrokerId(2),
+    });
+    for (forced, expected) in [(None, starting), (Some(BrokerId(1)), Outcome::Changed)] {
+        let cluster = offline(&modern());
+        set_quorum(&cluster, &[]);
+        cluster.network.remove(&broker(2));
+
+        let admin = cluster.admin().await;
+        let mut options = WaveOptions::default();
+        options.overrides.brokers.extend(forced);
+
+        let name = partition("t", 0);
+        let mut election = Election::new(&admin, ElectionType::Unclean);
+        let names = std::slice::from_ref(&name);
+        election.run(names, options, drop).await.unwrap();
         assert_eq!(election.finish()[&name], expected);
     }
 }

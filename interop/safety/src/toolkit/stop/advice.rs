@@ -49,7 +49,7 @@ pub(super) async fn follow(testbed: &mut Testbed, state: &State, options: &Optio
     for command in commands(&report) {
         let mut command = command.replace("--plan ", &format!("--plan {}", state.topics[0].name));
         if command == "recover" {
-            command += " --yes";
+            command = tool.recover("--yes");
         } else if command.starts_with("drain ") {
             // No round restores its drain, so the rounds must not share the default file.
             let name = command.replace(' ', "-");

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    Cluster, Obstacle, Partition, RecoveryObstacle, RecoveryPlan, ReplicaState, Unverified, View,
+    Cluster, Obstacle, Partition, RecoveryObstacle, RecoveryPlan, RecoveryReplica, ReplicaState,
+    Unverified, View,
 };
 use tokio::time::timeout;
 
 use super::Election;
 use crate::leadership::moves::find;
+use crate::leadership::read::view::find_starting;
 use crate::leadership::session;
 use crate::leadership::{
     LeadershipError, Outcome, compare_replicas, observe_merged, observe_with_elr, topic_partition,
@@ -34,9 +36,10 @@ pub struct ReplicaComparison {
 }
 
 impl Election<'_> {
-    /// Finds those of `partitions` whose unclean election would ignore a better live log, or an
-    /// old leader that still serves clients. A partition whose winner is `forced` is elected
-    /// nevertheless, and so is one whose logs cannot be read. This changes nothing.
+    /// Finds those of `partitions` whose unclean election would ignore a better live log, a broker
+    /// that is starting, or an old leader that still serves clients. A partition whose winner is
+    /// `forced` is elected nevertheless, and so is one whose logs cannot be read. This changes
+    /// nothing.
     pub async fn compare_replicas(
         &self,
         partitions: &[TopicPartition],
@@ -47,7 +50,9 @@ impl Election<'_> {
             return comparison;
         }
 
-        let plans = timeout(TIMEOUT, plan_recoveries(self.admin, partitions)).await;
+        let mut unknown_starts = Vec::new();
+        let plans = plan_recoveries(self.admin, partitions, &mut unknown_starts);
+        let plans = timeout(TIMEOUT, plans).await;
         let plans = plans.unwrap_or_else(|_| Err("the comparison timed out".to_owned()));
 
         let mut unread = Vec::new();
@@ -66,7 +71,14 @@ impl Election<'_> {
 
             if let Some(obstacle) = find_obstacle(plan, winner) {
                 comparison.skipped.insert(name.clone(), obstacle);
-            } else if let Err(reason @ RecoveryObstacle::Unreadable { .. }) = &plan.election
+                continue;
+            }
+
+            let mut states = plan.replicas.iter().map(|replica| &replica.state);
+            if states.any(|state| *state == ReplicaState::BrokerDown) {
+                comparison.unverified.append(&mut unknown_starts);
+            }
+            if let Err(reason @ RecoveryObstacle::Unreadable { .. }) = &plan.election
                 && has_choice(plan)
             {
                 unread.push((name, reason.to_string()));
@@ -104,10 +116,12 @@ impl Election<'_> {
     }
 }
 
-/// Returns the recovery of each of `partitions` that is offline, or why it is unknown.
+/// Returns the recovery of each of `partitions` that is offline, or why it is unknown. Adds to
+/// `unknown_starts` if a starting broker cannot be distinguished from one that is down.
 async fn plan_recoveries(
     admin: &Admin,
     partitions: &[TopicPartition],
+    unknown_starts: &mut Vec<Unverified>,
 ) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, String> {
     // Responses are ordered, so an abandoned read must not share the election's connections.
     let client = session::with_own_pool(&admin.client).configured(|config| {
@@ -118,7 +132,7 @@ async fn plan_recoveries(
 
     let topics: BTreeSet<_> = partitions.iter().map(|name| name.topic.clone()).collect();
     let cluster = read_topics(admin, &TopicSelection::named(topics)).await;
-    let view = View::new(cluster.map_err(|error| error.to_string())?);
+    let mut view = View::new(cluster.map_err(|error| error.to_string())?);
 
     let mut plans = BTreeMap::new();
     let mut offline = Vec::new();
@@ -129,6 +143,11 @@ async fn plan_recoveries(
             let reason = format!("failed to describe its topic: {code}");
             plans.insert(name.clone(), Err(reason));
         }
+    }
+
+    if !offline.is_empty() {
+        find_starting(&separate, &mut view).await;
+        unknown_starts.append(&mut view.unverified);
     }
 
     for (id, plan) in compare_replicas(&separate, &view, &offline).await {
@@ -154,6 +173,12 @@ fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
     if let Some(isolated) = plan.replicas.iter().find(|replica| replica.is_isolated) {
         let fenced = isolated.broker;
         return Some(Obstacle::StillServing { winner, fenced });
+    }
+
+    let is_starting = |replica: &&RecoveryReplica| replica.state == ReplicaState::BrokerStarting;
+    if let Some(replica) = plan.replicas.iter().find(is_starting) {
+        let starting = replica.broker;
+        return Some(Obstacle::Starting { winner, starting });
     }
 
     // No replica order changes such an election, so a recovery could not do better.

@@ -59,6 +59,33 @@ pub async fn read_min_isr(admin: &Admin, cluster: &mut Cluster) -> Result<(), Le
     Ok(())
 }
 
+/// Returns the lowest min ISR that a responding broker applies to each of the `topics` of `view`.
+/// Omits a topic whose value cannot be read.
+pub(crate) async fn lowest_min_isrs(
+    admin: &Admin,
+    view: &View,
+    topics: &BTreeSet<SmallString>,
+) -> BTreeMap<SmallString, usize> {
+    let mut cluster = view.cluster.clone();
+    cluster.topics.retain(|name, _| topics.contains(name));
+    let mut read = View::new(cluster);
+
+    let names = topics.iter().cloned().collect();
+    let brokers = Brokers::responding(admin, view);
+    if read_topics(&brokers, &mut read, names).await.is_err() {
+        return BTreeMap::new();
+    }
+
+    let mut values = BTreeMap::new();
+    for (name, topic) in read.cluster.topics {
+        if !read.min_isr_errors.contains_key(&name) {
+            let lowest = topic.min_isr_by_broker.into_values().min();
+            values.insert(name, lowest.unwrap_or(topic.min_isr));
+        }
+    }
+    values
+}
+
 /// Records the checked topics' min ISRs in `view`. A broker that could not be asked is assumed to
 /// have the highest value that any other broker reported.
 pub(super) async fn read(
