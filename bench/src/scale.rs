@@ -7,6 +7,7 @@
 mod apis;
 mod cluster;
 mod command;
+mod disks;
 mod figures;
 mod load;
 mod mock;
@@ -60,6 +61,8 @@ enum Scenario {
     Check,
     /// `drain` of one broker, at the same sizes
     Drain,
+    /// `drain` of over 4,000 leaders, with 30 ms for each lookup, and half of the followers late
+    Aged,
     /// `elect` of one broker's partitions, at the same sizes
     Elect,
     /// Like `elect`, with a fetch backoff of 50 ms, and 3,000 and 30,000 partitions
@@ -126,7 +129,7 @@ impl Runner<'_> {
                     report.extend(comparison.costs(&limits));
                 }
             }
-            Scenario::Large | Scenario::Million => {
+            Scenario::Aged | Scenario::Large | Scenario::Million => {
                 report.extend(self.compare(scenario, spec).costs(&limits));
             }
             _ => {
@@ -192,6 +195,7 @@ impl Scenario {
     fn spec(self, options: &Options) -> Spec {
         let (brokers, partitions) = match self {
             Self::Waiting | Self::Large => (100, 100_000),
+            Self::Aged => (6, 25_000),
             Self::Million => (200, 1_000_000),
             // These elections run one at a time, with a pause after each.
             Self::ElectShort => (30, 30_000),
@@ -211,6 +215,7 @@ impl Scenario {
                 Self::GenerateWide | Self::RebalanceWide => brokers / 2,
                 _ => 0,
             },
+            is_aged: self == Self::Aged,
             is_untidy: matches!(self, Self::Rebalance | Self::RebalanceWide),
             partitions: options.partitions.unwrap_or(partitions),
             has_growing_logs: matches!(self, Self::Traffic | Self::Balance),
@@ -225,7 +230,7 @@ impl Scenario {
         match self {
             Self::Check | Self::Large | Self::Million => Command::Check,
             Self::Ready => Command::Ready,
-            Self::Drain => Command::Drain,
+            Self::Drain | Self::Aged => Command::Drain,
             Self::Traffic => Command::Traffic,
             Self::Balance => Command::Balance,
             Self::Generate | Self::GenerateWide => Command::Generate,

@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
-use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Instant, SystemTime};
 
 use klamm_protocol::{ErrorCode, SmallString, SmallVec, Uuid};
+
+use super::disks::SlowDisks;
 
 pub(super) const HOST: &str = "127.0.0.1";
 /// Kafka's default `replica.fetch.backoff.ms`.
@@ -38,6 +40,8 @@ pub(super) struct Spec {
     pub(super) brokers: i32,
     /// How many of the last brokers host no replica.
     pub(super) empty_brokers: i32,
+    /// Whether each partition has a late follower, and the disks are [slow](SlowDisks).
+    pub(super) is_aged: bool,
     /// Whether every second topic ignores the racks, and the sizes of the topics differ.
     pub(super) is_untidy: bool,
     pub(super) partitions: u32,
@@ -59,6 +63,7 @@ pub(super) struct Cluster {
     pub(super) elections: usize,
     /// The number of offsets that clients have looked up by timestamp.
     pub(super) lookups: AtomicUsize,
+    pub(super) slow_disks: Option<Arc<SlowDisks>>,
     /// The values that clients have set, by resource type and name.
     pub(super) dynamic_configs: HashMap<(i8, SmallString), BTreeMap<SmallString, SmallString>>,
     /// The number of metadata records, apart from no-op records.
@@ -143,8 +148,11 @@ impl Cluster {
                 }
 
                 let earlier_replicas = (first as usize + index as usize) * RACKS;
-                let late =
-                    (0..RACKS).find(|n| (earlier_replicas + n).is_multiple_of(LATE_INTERVAL));
+                let late = if spec.is_aged {
+                    Some(1 + index as usize % 2)
+                } else {
+                    (0..RACKS).find(|n| (earlier_replicas + n).is_multiple_of(LATE_INTERVAL))
+                };
                 Partition {
                     replicas,
                     late_replica: late.map(|n| replicas[n]),
@@ -174,6 +182,7 @@ impl Cluster {
             controller_port,
             elections: 0,
             lookups: 0.into(),
+            slow_disks: spec.is_aged.then(Arc::default),
             dynamic_configs: HashMap::new(),
             changes: spec.partitions.into(),
             last_change_ms: 0,
@@ -391,6 +400,9 @@ impl fmt::Display for Spec {
             "{} brokers, {} partitions",
             self.brokers, self.partitions
         )?;
+        if self.is_aged {
+            write!(f, ", aged")?;
+        }
         if self.backoff_ms != DEFAULT_BACKOFF_MS {
             write!(f, ", {} ms backoff", self.backoff_ms)?;
         }

@@ -19,6 +19,7 @@ use super::command::{Command, Wait};
 const SPEC: Spec = Spec {
     brokers: 3,
     empty_brokers: 0,
+    is_aged: false,
     is_untidy: false,
     partitions: 2_010,
     has_growing_logs: false,

@@ -10,6 +10,7 @@ mod configs;
 mod constant;
 mod corrected;
 mod live;
+mod model;
 mod operator;
 mod raised;
 mod synonym;
@@ -78,6 +79,7 @@ impl Fixture {
 
 fn main() -> ExitCode {
     let tests = [
+        Test("lookups_match_the_model", model::lookups),
         Test("live_retention_leaves_no_gap", live::retention),
         Test("healthy_histories_leave_no_gap", constant::histories),
         Test("raised_limits_leave_gaps", raised::limits),

@@ -227,6 +227,23 @@ impl<'a> Topic<'a> {
     }
 
     fn offset(&self, replica: i32, partition: &Partition, timestamp: i64) -> i64 {
+        let mut offset = -1;
+        self.cluster
+            .wait(&format!("an offset of {}", self.name), || {
+                let found = self.look_up(replica, partition, timestamp);
+                offset = found.map_or(-1, |(offset, _)| offset);
+                offset >= 0
+            });
+        offset
+    }
+
+    /// Returns the offset and the timestamp in the response to a lookup, unless it has an error.
+    pub(crate) fn look_up(
+        &self,
+        replica: i32,
+        partition: &Partition,
+        timestamp: i64,
+    ) -> Option<(i64, i64)> {
         let request = ListOffsetsRequest {
             replica_id: DEBUGGING_REPLICA,
             topics: vec![ListOffsetsTopic {
@@ -241,14 +258,9 @@ impl<'a> Topic<'a> {
             ..Default::default()
         };
 
-        let mut wire = self.connect(replica);
-        let mut offset = -1;
-        self.cluster
-            .wait(&format!("an offset of {}", self.name), || {
-                offset = wire.call(4, &request).topics[0].partitions[0].offset;
-                offset >= 0
-            });
-        offset
+        let response = self.connect(replica).call(7, &request);
+        let found = &response.topics[0].partitions[0];
+        (found.error_code == 0).then_some((found.offset, found.timestamp))
     }
 
     /// Counts the records that a consumer reads.

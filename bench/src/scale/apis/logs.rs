@@ -2,7 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -18,6 +17,7 @@ use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
+use klamm_protocol::{ErrorCode, SmallString};
 
 use super::{Handler, error_code};
 use crate::scale::cluster::{Cluster, FIRST_RETAINED, RETENTION_HOURS, SharedCluster, Topic};
@@ -39,6 +39,12 @@ const LOG_SPACE_BYTES: i64 = 8 << 40;
 
 impl Handler for ListOffsetsRequest {
     fn handle(self, cluster: &SharedCluster, broker: i32) -> crate::Result<ListOffsetsResponse> {
+        // The other requests must not wait for the disk.
+        let slow_disks = cluster.read().slow_disks.clone();
+        if let Some(disks) = slow_disks {
+            disks.search(broker, &searched_logs(&self))?;
+        }
+
         let cluster = cluster.read();
         count_lookups(&self, &cluster)?;
 
@@ -73,6 +79,15 @@ impl Handler for ListOffsetsRequest {
             ..Default::default()
         })
     }
+}
+
+fn searched_logs(request: &ListOffsetsRequest) -> Vec<(SmallString, i32)> {
+    let mut logs = Vec::new();
+    for topic in &request.topics {
+        let lookups = topic.partitions.iter().filter(|it| it.timestamp >= 0);
+        logs.extend(lookups.map(|it| (topic.name.clone(), it.partition_index)));
+    }
+    logs
 }
 
 /// Counts the lookups by timestamp. klamm looks up an expired record only to measure a gap, or if it
