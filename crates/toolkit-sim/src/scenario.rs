@@ -225,6 +225,9 @@ pub(crate) enum Placement {
     Retire(BrokerId),
     /// Every partition gets a replica on the new broker, and on the one before it.
     Extend,
+    /// The new broker becomes the preferred leader of every partition, which keeps its replicas.
+    #[cfg(test)]
+    Prepend,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -450,6 +453,8 @@ impl Placement {
             }
             // Each run generates its own targets.
             Self::Retire(_) => replicas.to_vec(),
+            #[cfg(test)]
+            Self::Prepend => [&[new], replicas].concat(),
             Self::Extend => {
                 let added = [BrokerId(new.0 - 1), new].into_iter();
                 let added = added.filter(|id| !replicas.contains(id));

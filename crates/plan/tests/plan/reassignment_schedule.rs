@@ -214,6 +214,20 @@ fn successor_of_a_lost_broker_gets_a_hand_over() {
 }
 
 #[test]
+fn new_preferred_broker_gets_a_hand_over_although_no_replica_is_removed() {
+    let mut run = Run::new(1, &[1, 2], 0).to(&[4, 1, 2]);
+    assert_eq!(run.start(), [list(&[1, 2, 4])]);
+    run.complete_copies();
+    run = run.to(&[4, 1, 2]);
+    assert_eq!((run.start(), run.next_leaders()), (vec![], list(&[4])));
+
+    // A cancellation that is interrupted and repeated still removes the new replica.
+    run.journal.forget_hand_overs(|_| true);
+    run.schedule = ReassignmentSchedule::reverting(&run.view, &run.journal, |_| true, run.options);
+    assert_eq!(run.removals(), [list(&[1, 2])]);
+}
+
+#[test]
 fn interrupted_trial_earns_no_promotion() {
     let mut run = Run::new(2, &[1, 2, 4], 0);
     *run.partition(0) = Partition::new(0, list(&[4, 1, 2]));

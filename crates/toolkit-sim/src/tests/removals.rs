@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
+use crate::fault::BadChange;
 use crate::scenario::{Command, Placement, Scenario};
 
 /// Replaces broker 1 with broker 4, and returns the sizes of the rounds that the latter leads.
@@ -41,4 +42,16 @@ fn min_isr_stays_lowered_until_the_old_replica_is_removed() {
         replace.cluster.topics[0].min_isr = factor + 1;
         replace.pass(0);
     }
+}
+
+#[test]
+fn new_preferred_broker_is_tested_although_no_replica_is_removed() {
+    let mut prepend = Scenario::new(Command::Reassign(Placement::Prepend), &[4], &[2]);
+    let new = prepend.cluster.add_empty_broker();
+    prepend.pass(0);
+
+    prepend.cluster.defect = Some((new, BadChange::RejectsWrites));
+    let report = crate::simulate(0, |_| prepend);
+    assert!(report.has_passed(), "{}\n{report}", report.trace.join("\n"));
+    report.assert_order("klamm reports BackingOut", "klamm succeeds");
 }

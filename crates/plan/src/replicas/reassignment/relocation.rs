@@ -189,7 +189,8 @@ impl Relocation {
 
     /// Whether the copy has finished, and has already removed the old replicas.
     pub(super) fn lacks_only_hand_over(&self) -> bool {
-        self.stage == Stage::Copied && self.awaits_hand_over
+        let loses_replica = self.original.iter().any(|id| !self.target.contains(id));
+        self.stage == Stage::Copied && self.awaits_hand_over && loses_replica
     }
 
     /// Whether the partition's last step, or its cancellation, can still remove replicas.
@@ -245,8 +246,7 @@ impl Relocation {
     }
 
     /// Whether leadership must move before the target is requested. Otherwise the controller would
-    /// elect a successor, or its rebalancing a new broker, while no old replica is left to return
-    /// to.
+    /// elect a successor, or its rebalancing a new broker, without a trial.
     pub(super) fn needs_hand_over(&self, now: &Partition) -> bool {
         let first = self.target[0];
         let Some(leader) = now.leader else {
@@ -258,11 +258,7 @@ impl Relocation {
 
         let is_first_new =
             self.awaits_hand_over || (!self.is_undo && !self.original.contains(&first));
-        // An old replica that has failed since the copy may return.
-        let removes_copy = self.stage == Stage::Copied
-            || now.reported_isr.iter().any(|id| !self.target.contains(id));
-
-        leader != first && is_first_new && removes_copy
+        leader != first && is_first_new
     }
 
     pub(super) fn assignment(&self, view: &View) -> Assignment {

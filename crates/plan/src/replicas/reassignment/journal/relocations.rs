@@ -115,7 +115,8 @@ impl ReassignmentJournal {
     /// Gives up the hand-overs of the selected partitions whose old replicas are already removed.
     pub fn forget_hand_overs(&mut self, is_selected: impl Fn(&PartitionId) -> bool) {
         for (id, entry) in &mut self.partitions {
-            if is_selected(id) {
+            let loses_replica = entry.original.iter().any(|id| !entry.target.contains(id));
+            if is_selected(id) && loses_replica {
                 entry.awaits_hand_over = false;
             }
         }
