@@ -3,6 +3,7 @@ use std::time::Duration;
 use klamm_protocol::Request;
 use klamm_protocol::messages::add_raft_voter::AddRaftVoterRequest;
 use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use klamm_protocol::messages::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::create_partitions::CreatePartitionsRequest;
 use klamm_protocol::messages::create_topics::CreateTopicsRequest;
@@ -73,6 +74,7 @@ pauses! {
     FetchRequest: client since 8,
     ListOffsetsRequest: client since 3,
     OffsetForLeaderEpochRequest: client since 2,
+    AlterReplicaLogDirsRequest: client since 1,
     DescribeLogDirsRequest: client since 1,
     DescribeProducersRequest: client since 0,
     DescribeGroupsRequest: client since 2,

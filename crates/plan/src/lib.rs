@@ -61,6 +61,7 @@ pub use replicas::reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
     ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
 };
+pub use replicas::reassignment::{DirMove, DirObstacle, DirObstacles, ReplicaDirs, ReplicaId};
 pub use replicas::reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
 pub use roll::change::{
     Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,

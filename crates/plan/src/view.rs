@@ -93,6 +93,8 @@ pub struct BrokerState {
     pub lagging_replicas: BTreeMap<PartitionId, u64>,
     /// The broker's `replica.fetch.backoff.ms`, if it was read.
     pub fetch_backoff: Option<Duration>,
+    /// The broker's `log.segment.delete.delay.ms`, if it was read.
+    pub deletion_delay: Option<Duration>,
     /// The broker's `min.insync.replicas`, if it was read. Topics without their own inherit it.
     pub default_min_isr: Option<usize>,
     /// Whether the broker reported a leader or follower replication throttle rate.

@@ -1,6 +1,7 @@
 //! Decodes the toolkit's requests, and responds as an Apache Kafka broker does.
 
 mod configs;
+mod dirs;
 mod groups;
 mod logs;
 mod metadata;
@@ -12,6 +13,7 @@ use klamm_controller::{
     ElectLeaders, Now, alter_partition_reassignments, list_partition_reassignments,
 };
 use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use klamm_protocol::messages::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
 use klamm_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -33,7 +35,7 @@ use crate::fault::{Boundary, Fault, Read, ReadScope};
 use crate::scenario::Change;
 use crate::steps::{StepKind, Steps};
 
-const ROUTES: [Route; 15] = [
+const ROUTES: [Route; 16] = [
     Route::of::<ApiVersionsRequest>(),
     Route::of::<MetadataRequest>(),
     Route::of::<DescribeClusterRequest>(),
@@ -41,6 +43,7 @@ const ROUTES: [Route; 15] = [
     Route::of::<DescribeConfigsRequest>(),
     Route::of::<IncrementalAlterConfigsRequest>(),
     Route::of::<DescribeLogDirsRequest>(),
+    Route::of::<AlterReplicaLogDirsRequest>(),
     Route::of::<ListOffsetsRequest>(),
     Route::of::<FetchRequest>(),
     Route::of::<DescribeQuorumRequest>(),
@@ -70,6 +73,7 @@ impl Context<'_> {
         let must_wait = self.node().has(Fault::Pause)
             || route.is_forwarded && !self.cluster.reaches_controller(self.node)
             || route.is_forwarded && !self.steps.survives_save(self.cluster)
+            || api.key == ApiKey::ALTER_REPLICA_LOG_DIRS && !self.steps.survives_save(self.cluster)
             || api.key == ApiKey::METADATA && self.is_listing(request)
             || api.key == ApiKey::DESCRIBE_LOG_DIRS
                 && self.cluster.blocks_on_disk(self.node, self.sent_at);

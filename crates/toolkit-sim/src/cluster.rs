@@ -29,6 +29,8 @@ use klamm_protocol::BrokerId;
 
 use self::controller::Controller;
 pub(crate) use self::coordinators::LOAD_TIME;
+use self::disks::Dirs;
+pub(crate) use self::disks::{DELETION_DELAY, LARGE_DISK, PATHS};
 pub(crate) use self::links::Link;
 pub(crate) use self::node::{Disconnect, Node, Nodes, Process};
 pub(crate) use self::partition::{Partition, Reorder, Replica};
@@ -51,6 +53,7 @@ pub(crate) struct Cluster {
     pub(crate) quorum: Quorum,
     pub(crate) controller: Controller,
     pub(crate) partitions: BTreeMap<Place, Partition>,
+    pub(crate) dirs: Dirs,
     pub(crate) report: Report,
     /// The last tick in which the cluster was not [healthy](Self::is_healthy).
     pub(crate) unhealthy_at: Duration,
@@ -79,6 +82,7 @@ impl Cluster {
             quorum: Quorum::default(),
             controller: Controller::new(&spec),
             partitions: BTreeMap::new(),
+            dirs: Dirs::default(),
             report: Report::default(),
             unhealthy_at: Duration::ZERO,
             triggered: Vec::new(),
@@ -107,6 +111,7 @@ impl Cluster {
         self.run_due_restarts();
         self.exchange_messages();
         self.delete_expired_records();
+        self.run_disks();
         if !self.is_healthy() {
             self.unhealthy_at = self.now;
         }

@@ -31,7 +31,7 @@ use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::network::bootstrap_servers;
 use crate::report::Milestone;
-use crate::scenario::{Command, NEW_SETTING, Reaction, Restart, Scenario};
+use crate::scenario::{Announcements, Command, NEW_SETTING, Reaction, Restart, Scenario};
 use crate::steps::StepKind;
 use crate::world::World;
 
@@ -293,7 +293,10 @@ impl Operator {
         self.world.check(|checker, cluster| {
             checker.end_command(cluster);
             cluster.repair_defect();
-            cluster.spec.small_disk = None;
+            cluster.dirs.other_bytes = 0;
+            if let Some(disks) = &mut cluster.spec.disks {
+                disks.announcements = Announcements::Honoured;
+            }
         });
         self.end_faults().await;
         self.world.wait_until(Cluster::is_healthy).await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 pub(crate) use self::random::seconds;
+use crate::cluster::LARGE_DISK;
 use crate::fault::{BadChange, CommandFailure, Fault, ScheduledFault, TriggeredFault};
 use crate::traffic::Traffic;
 
@@ -129,8 +130,7 @@ pub(crate) struct ClusterSpec {
     pub(crate) access: Access,
     pub(crate) denied: Option<DeniedApi>,
     pub(crate) record_bytes: u64,
-    /// A broker with a second log directory, and the capacity of that.
-    pub(crate) small_disk: Option<(BrokerId, u64)>,
+    pub(crate) disks: Option<DiskSpec>,
     /// A broker that accepts no new replica until the operator goes back.
     pub(crate) cordoned: Option<BrokerId>,
     pub(crate) change: Change,
@@ -161,6 +161,34 @@ pub(crate) struct TopicSpec {
     pub(crate) first_broker: BrokerId,
     /// Whether each partition starts with its last replica as the leader.
     pub(crate) is_imbalanced: bool,
+}
+
+/// A broker with two log directories. Its replicas begin in the first one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskSpec {
+    pub(crate) broker: BrokerId,
+    pub(crate) capacities: [u64; 2],
+    /// The size to which retention cuts each of the broker's logs.
+    pub(crate) retention_bytes: u64,
+    pub(crate) announcements: Announcements,
+    /// Whether the broker's file cordons the first directory, until the operator goes back.
+    pub(crate) is_first_cordoned: bool,
+    /// When other files appear in the second directory, and their size. The operator deletes them.
+    pub(crate) other_files: Option<(Duration, u64)>,
+    /// When another tool starts to move all replicas, at a rate at which they never arrive.
+    pub(crate) foreign_moves_at: Option<Duration>,
+    /// `--throttle`.
+    pub(crate) throttle: Option<u64>,
+    /// How long the first run takes until the operator presses Ctrl-C.
+    pub(crate) ctrl_c_after: Option<Duration>,
+}
+
+/// How a broker treats the announcement of a new replica's directory, until its repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Announcements {
+    Honoured,
+    Ignored,
+    Rejected,
 }
 
 /// How the toolkit reaches the brokers.
@@ -225,6 +253,8 @@ pub(crate) enum Placement {
     Retire(BrokerId),
     /// Every partition gets a replica on the new broker, and on the one before it.
     Extend,
+    /// The broker with two log directories moves its replicas to the second one.
+    MoveDirs,
     /// The new broker becomes the preferred leader of every partition, which keeps its replicas.
     #[cfg(test)]
     Prepend,
@@ -329,6 +359,19 @@ impl Scenario {
         self.command.start()
     }
 
+    /// Creates a run that moves the three replicas of broker 1 to its second directory. Each gets
+    /// 5 MB/s, and retention keeps it between 150 and 200 MB.
+    pub(crate) fn moving_dirs() -> Self {
+        let mut scenario = Self::new(Command::Reassign(Placement::MoveDirs), &[1], &[3]);
+        scenario.cluster.record_bytes = 500_000;
+        scenario.cluster.disks = Some(DiskSpec {
+            capacities: [3_000_000_000; 2],
+            retention_bytes: 150_000_000,
+            ..DiskSpec::new(BrokerId(1))
+        });
+        scenario
+    }
+
     pub(crate) fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
         self.faults.push(ScheduledFault {
             fault,
@@ -344,7 +387,7 @@ impl Default for ClusterSpec {
             brokers: 3,
             empty_brokers: 0,
             record_bytes: 1,
-            small_disk: None,
+            disks: None,
             cordoned: None,
             has_racks: false,
             voter_count: 3,
@@ -444,6 +487,22 @@ impl ClusterSpec {
     }
 }
 
+impl DiskSpec {
+    pub(crate) fn new(broker: BrokerId) -> Self {
+        Self {
+            broker,
+            capacities: [LARGE_DISK; 2],
+            retention_bytes: u64::MAX,
+            announcements: Announcements::Honoured,
+            is_first_cordoned: false,
+            other_files: None,
+            foreign_moves_at: None,
+            throttle: None,
+            ctrl_c_after: None,
+        }
+    }
+}
+
 impl Placement {
     pub(crate) fn apply(self, replicas: &[BrokerId], cluster: &ClusterSpec) -> Vec<BrokerId> {
         let new = BrokerId(cluster.brokers);
@@ -452,7 +511,7 @@ impl Placement {
                 Vec::from_iter(replicas.iter().map(|&id| if id == old { new } else { id }))
             }
             // Each run generates its own targets.
-            Self::Retire(_) => replicas.to_vec(),
+            Self::Retire(_) | Self::MoveDirs => replicas.to_vec(),
             #[cfg(test)]
             Self::Prepend => [&[new], replicas].concat(),
             Self::Extend => {

@@ -32,6 +32,8 @@ pub(crate) enum StepKind {
     Election,
     Reorder,
     Configs,
+    /// An AlterReplicaLogDirs.
+    LogDirs,
     Restart,
     Verification,
 }

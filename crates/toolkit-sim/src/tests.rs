@@ -1,4 +1,5 @@
 mod admissions;
+mod dir_moves;
 mod drains;
 mod incidents;
 mod light_traffic;

@@ -3,6 +3,7 @@
 
 mod cancel;
 mod configs;
+mod dir_moves;
 mod effort;
 mod execute;
 mod file;
@@ -14,6 +15,7 @@ mod report;
 mod throttle;
 mod unfinished;
 mod volume;
+mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -22,13 +24,13 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
-use klamm_client::leadership::{Cancellation, Poller, Reassigner, ViewOptions, read_view};
+use klamm_client::leadership::{Cancellation, Reassigner, ViewOptions, read_view};
 use klamm_plan::advice::ReassignmentTraces;
 use klamm_plan::{PartitionId, Reassignment, ReassignmentState, View};
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
 use crate::engines::leadership::no_topic_matches;
-use crate::ui::duration::{self, Shown};
+use crate::ui::duration;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
 use crate::ui::exit::Exit;
@@ -38,11 +40,12 @@ use crate::ui::overrides::OverrideArgs;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::{TopicArg, any_matches};
 use crate::ui::progress::reading;
-use crate::ui::table::{abridged, plural};
+use crate::ui::table::abridged;
 use crate::ui::unverified::StrictArgs;
 
 use cancel::CancelStatus;
 use configs::ConfigArgs;
+use dir_moves::DirMoveRow;
 use execute::ExecuteArgs;
 use generate::GenerateArgs;
 pub(crate) use kafka_tool::translate_kafka_flags;
@@ -56,7 +59,8 @@ const MAX_NAMED: usize = 50;
 /// List, generate, execute or cancel partition reassignments.
 ///
 /// Shows how much of the leader's log each new replica has copied, and which broker a stuck
-/// reassignment waits for. Cancelling removes the new replicas and keeps the original ones.
+/// reassignment waits for. Cancelling removes the new replicas and keeps the original ones. Both
+/// include the moves between the log directories of a broker.
 /// --generate plans another replication factor, a new broker's share of the replicas, the
 /// replacement of a broker's replicas, or a rebalance of all brokers, and --execute carries it out.
 #[derive(Debug, Args)]
@@ -120,6 +124,8 @@ pub(crate) struct ReassignmentsArgs {
     ///
     /// Refuses a broker that would delete or reject records. A file that puts a partition into
     /// fewer racks needs --expect broker.rack.
+    ///
+    /// Moves replicas into the file's log_dirs, unless a move would fill a disk.
     ///
     /// Throttles the copy, and lowers min.insync.replicas only where writes would otherwise fail.
     /// Both are restored afterwards. Repeat the command to continue an interrupted run.
@@ -223,55 +229,42 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let mut interrupt = Interrupt::new();
         let prepared = interrupt.race(async {
             let admin = target.connect().await?;
+            let mut watched = None;
             if !is_changing {
                 let cluster_id = read_cluster_id(&admin).await?;
                 journal::mention(args, &cluster_id, out);
                 if let Some(timeout) = args.wait {
-                    wait(&admin, &cluster_id, args, timeout, out).await?;
+                    let watch = wait::wait(&admin, &cluster_id, args, timeout, out).await?;
+                    watched = Some((watch, timeout));
                 }
             }
             let prepared = prepare(&admin, args, out).await?;
-            Ok((admin, prepared))
+            Ok((admin, prepared, watched))
         });
         let interrupted = |by| Problem::interrupted(by, UNCHANGED);
-        let (admin, (mut report, cancellation)) = prepared.await.map_err(interrupted)??;
+        let (admin, (mut report, cancellation), watched) =
+            prepared.await.map_err(interrupted)??;
         let (true, Some(mut cancellation)) = (is_changing, cancellation) else {
             report.show(args.output, out)?;
-            return match args.wait {
-                Some(_) if report.rows.iter().any(|it| it.is_copied) => {
-                    Err(Problem::failure("the reassignment is unfinished")
-                        .because("some partitions are copied, and only --execute can finish them")
-                        .next("unless that command is still running, repeat it"))
-                }
-                Some(wait) if !report.rows.is_empty() => Err(Problem::failure(format!(
-                    "reassignments are still running after {}",
-                    Shown(wait)
-                ))
-                .next(
-                    "repeat this command; if they do not advance, raise the replication throttle",
-                )),
-                Some(_) if !report.unstarted.is_empty() => {
-                    Err(Problem::failure("the reassignment is unfinished")
-                        .because("--execute has yet to start some partitions")
-                        .next(
-                            "unless that command is still running, repeat it, or abandon those \
-                             topics with --cancel --topic NAME",
-                        ))
-                }
-                Some(_) => {
+            if let Some((watch, timeout)) = watched {
+                watch.require_finished(&report, timeout)?;
+                if !watch.has_goal() {
                     out.note(
                         "a failed run also leaves no reassignment; only --execute knows the result",
                     );
-                    Ok(Exit::Done)
                 }
-                None => Ok(Exit::Done),
-            };
+            }
+            return Ok(Exit::Done);
         };
         report.dry_run = false;
         let interrupted = |by| {
             Problem::interrupted(by, "the cancellation is incomplete").next("repeat this command")
         };
-        let cancelled = interrupt.race(cancellation.run()).await;
+        let cancelled = interrupt.race(async {
+            journal::cancel_dir_moves(&admin, args, &mut report, out).await?;
+            cancellation.run().await.map_err(cancel::problem)
+        });
+        let cancelled = Box::pin(cancelled).await;
         cancel::record(&mut report.rows, &cancellation);
         let backed_out = match cancelled {
             Ok(Ok(())) => {
@@ -279,7 +272,7 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
                     .race(journal::back_out(&admin, args, &mut report, out))
                     .await
             }
-            Ok(Err(error)) => Ok(Err(cancel::problem(error))),
+            Ok(Err(problem)) => Ok(Err(problem)),
             Err(by) => Err(by),
         };
         let shown = report.show(args.output, out);
@@ -287,12 +280,13 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
             journal::require_clean(&reassigner, args.strict.strict, out)?;
         }
         shown?;
-        let is_cancelled = |row: &Progress| row.status == Some(CancelStatus::Cancelled);
-        Ok(if report.rows.iter().all(is_cancelled) {
-            Exit::Done
-        } else {
-            Exit::Failed
-        })
+        Ok(
+            if report.count(&CancelStatus::Cancelled) == report.total() {
+                Exit::Done
+            } else {
+                Exit::Failed
+            },
+        )
     })
 }
 
@@ -304,37 +298,6 @@ async fn read_cluster_id(admin: &Admin) -> Result<String, Problem> {
         .as_deref()
         .unwrap_or_default()
         .to_owned())
-}
-
-/// Keeps the download of a wait near 400 kB/s.
-const PAUSE_PER_REASSIGNMENT: Duration = Duration::from_micros(100);
-
-/// Waits until no selected reassignment is running, or `timeout` expires.
-async fn wait(
-    admin: &Admin,
-    cluster_id: &str,
-    args: &ReassignmentsArgs,
-    timeout: Duration,
-    out: &Output,
-) -> Result<(), Problem> {
-    let (mut poller, mut reported) = (Poller::new(timeout), 0);
-    while poller.tick().await {
-        let running = admin.list_partition_reassignments(None, Default::default());
-        let running = running.await.map_err(|error| read_problem(error.into()))?;
-        poller.postpone(PAUSE_PER_REASSIGNMENT.mul_f64(running.len() as f64));
-        let selected = running
-            .keys()
-            .filter(|id| args.selects(&id.topic, id.partition.0));
-        let count = selected.count();
-        // Kafka lists nothing between two steps of a running --execute.
-        if count == 0 && !journal::is_in_use(args, cluster_id) {
-            break;
-        }
-        if count > 0 && std::mem::replace(&mut reported, count) != count {
-            out.talk(&format!("waiting for {}", plural(count, "reassignment")));
-        }
-    }
-    Ok(())
 }
 
 /// The selected reassignments and, for `--cancel`, their cancellation.
@@ -357,7 +320,11 @@ async fn prepare(
     // The prompt may have been open for a long time.
     let (report, cancellation) = observe(admin, args, out).await?;
     let identity = |row: &Progress| (row.id(), row.original.clone(), row.target.clone());
-    if !(confirmed.rows.iter().map(identity)).eq(report.rows.iter().map(identity)) {
+    let replica = |row: &DirMoveRow| row.dir_move.replica();
+    let has_same_rows = (confirmed.rows.iter().map(identity)).eq(report.rows.iter().map(identity));
+    let confirmed_moves = confirmed.dir_moves.iter().map(replica);
+    let has_same_moves = confirmed_moves.eq(report.dir_moves.iter().map(replica));
+    if !has_same_rows || !has_same_moves {
         return Err(Problem::failure(UNCHANGED)
             .because("a selected reassignment started or finished during the prompt")
             .next("repeat this command"));
@@ -386,6 +353,12 @@ async fn observe(
         unstarted.clear();
     }
     let mut rows = select(&view, &unfinished, args)?;
+    let dir_moves = view
+        .dir_moves()
+        .filter(|dir_move| args.selects(&dir_move.partition.0, dir_move.partition.1))
+        .map(|dir_move| DirMoveRow::new(dir_move, args.cancel))
+        .filter(|row| !args.stuck || row.stuck.is_some())
+        .collect();
     let mut cancellation = None;
     if args.cancel {
         let selected = BTreeSet::from_iter(rows.iter().map(Progress::key));
@@ -401,6 +374,7 @@ async fn observe(
         cancel: args.cancel,
         dry_run: args.cancel,
         rows,
+        dir_moves,
         unverified: view.unverified.iter().map(ToString::to_string).collect(),
     };
     Ok((report, cancellation))

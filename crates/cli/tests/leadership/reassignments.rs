@@ -81,7 +81,7 @@ async fn reassignments_to_a_down_broker_are_listed_as_stuck_and_can_be_cancelled
 
     let cancel = "reassignments --cancel --topic t --partition 1 --yes --output";
     expect![[r#"
-        {"ok":true,"cancel":true,"dry_run":false,"reassignments":[{"topic":"t","partition":1,"original":[1,2],"target":[1,2,3],"adding":[{"broker":3,"bytes":null,"in_sync":false}],"removing":[],"leader_bytes":0,"stuck":"broker 3 is down","result":"cancelled"}],"unverified":[]}
+        {"ok":true,"cancel":true,"dry_run":false,"reassignments":[{"topic":"t","partition":1,"original":[1,2],"target":[1,2,3],"adding":[{"broker":3,"bytes":null,"in_sync":false}],"removing":[],"leader_bytes":0,"stuck":"broker 3 is down","result":"cancelled"}],"log_dir_moves":[],"unverified":[]}
     "#]]
     .assert_eq(&f.run(&format!("{cancel} json")).await);
     assert_eq!(running().await, [true, false, true]);

@@ -3,14 +3,16 @@
 //!
 //! - `prepare` validates the targets, the new brokers, the permissions and the config changes.
 //! - `run` then repeats one round: read the cluster, update the journal and the `configs`, start
-//!   the copies that fit, and `finish` those that are in sync.
+//!   the copies and the moves between `dirs` that fit, and `finish` the copies that are in sync.
 //!
 //! The journal is stored before each change, and each round skips what the cluster already shows. A
 //! second run therefore continues an interrupted one.
 
+mod alter_dirs;
 mod cancel;
 pub(super) mod configs;
 mod differences;
+mod dirs;
 mod finish;
 mod originals;
 mod prepare;
@@ -27,9 +29,9 @@ use std::num::NonZeroUsize;
 
 use klamm_plan::policy::Overrides;
 use klamm_plan::{
-    Assignment, Change, ConfigUpdates, ConfigValues, Gap, PartitionId, PlacementObstacle,
-    ReassignmentGoal, ReassignmentPlan, ReassignmentSchedule, TemporaryConfig, UnrecordedMinIsr,
-    Unverified, View,
+    Assignment, Change, ConfigUpdates, ConfigValues, DirObstacles, Gap, PartitionId,
+    PlacementObstacle, ReassignmentGoal, ReassignmentPlan, ReassignmentSchedule, ReplicaDirs,
+    TemporaryConfig, UnrecordedMinIsr, Unverified, View,
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -117,6 +119,9 @@ pub struct ReassignOptions {
     /// The goal from which the targets were generated. The run is not
     /// [complete](ReassignReport::is_complete) while a broker to remove has a selected replica.
     pub goal: ReassignmentGoal,
+    /// The log directories of target replicas. A replica without one stays where it is, or gets its
+    /// broker's emptiest directory if it is new.
+    pub log_dirs: ReplicaDirs,
     /// Whether to skip a target whose partition does not exist. Set this if the names have been
     /// valid before. A topic that is deleted during the run is always skipped.
     pub skip_deleted: bool,
@@ -136,6 +141,7 @@ impl Default for ReassignOptions {
             strict: false,
             overrides: Overrides::default(),
             goal: ReassignmentGoal::default(),
+            log_dirs: ReplicaDirs::new(),
             skip_deleted: false,
             topic_ids: BTreeMap::new(),
             command: Vec::new(),
@@ -167,6 +173,13 @@ pub enum ReassignError {
     /// These partitions cannot be reassigned. Nothing was changed.
     #[error("some partitions cannot be reassigned")]
     Refused(BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>),
+    /// These partitions cannot get their log directories. Nothing was changed.
+    #[error("some replicas cannot get their log directories")]
+    LogDirs(DirObstacles),
+    /// A move between log directories may still be running, for this reason. A run retries its
+    /// cancellation.
+    #[error("failed to cancel the move of {0} between the log directories of broker {1}: {2}")]
+    DirMove(TopicPartition, BrokerId, String),
     /// The cluster rejected a config change.
     #[error("failed to change the configs of {0}: {1}")]
     Config(ConfigResource, ItemError),
@@ -290,6 +303,11 @@ impl<'a> Reassigner<'a> {
     /// store them before [`Self::start`].
     pub fn originals(&self) -> Vec<Assignment> {
         self.schedule.originals()
+    }
+
+    /// Returns the log directories that belong to [`Self::originals`].
+    pub fn original_dirs(&self) -> ReplicaDirs {
+        self.schedule.original_dirs(&self.view)
     }
 
     /// Returns what the preparation and the hand-overs could not verify, apart from the evidence

@@ -1,26 +1,37 @@
 //! Why a running reassignment cannot finish, and whether it is safe to cancel.
 
 mod configs;
+mod dir_move;
 mod effort;
 mod execution;
 mod goal;
 mod journal;
 mod meter;
+mod mover;
 mod relocation;
+mod room;
 mod schedule;
 mod window;
+
+use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
 pub use configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
+pub use dir_move::{DirMove, ReplicaDirs, ReplicaId};
 pub use effort::ReassignmentEffort;
 pub use execution::{ReassignmentPlan, ReassignmentState};
 pub(crate) use execution::{require_min_isr, require_successors};
 pub use goal::ReassignmentGoal;
 pub use journal::{ReassignmentJournal, UnrecordedMinIsr};
-pub use schedule::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
+pub use schedule::{
+    DirObstacle, DirObstacles, HandOver, ReassignmentSchedule, Removal, ScheduleOptions,
+};
 
 use crate::{Partition, PartitionId, Reassignment, View};
+
+/// A throttled copy advances in bursts, so a shorter time without a gain means nothing.
+const STALL: Duration = Duration::from_secs(60);
 
 impl Reassignment {
     /// Says why this reassignment of partition `id` cannot finish, if `view` shows a reason.

@@ -1,6 +1,7 @@
 //! The steps of a run of reassignments.
 
 mod changes;
+mod dirs;
 mod focus;
 
 use std::collections::BTreeMap;
@@ -523,14 +524,16 @@ fn quiet_partitions_go_in_bulk_within_the_length_of_a_list() {
 }
 
 #[test]
-fn copies_must_fit_into_the_fullest_directory() {
+fn copies_must_fit_into_the_fullest_directory_of_a_broker_that_takes_no_announcement() {
     let mut run = Run::new(3, &[1, 2], 100);
     *run.dirs(3) = Vec::from_iter([100_000, 250].map(|free| {
         let mut dir = LogDir::default();
+        dir.path = format!("/{free}");
         (dir.usable_bytes, dir.total_bytes) = (Some(free), Some(free));
         dir
     }));
     run = run.to(&[1, 3]);
+    run.schedule.reject_announcements(BrokerId(3));
     assert_eq!(run.start().len(), 2);
     assert!(matches!(run.state(2), ReassignmentState::Stuck(_)));
     run.dirs(3)[1].usable_bytes = Some(105);

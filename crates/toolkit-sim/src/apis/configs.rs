@@ -12,7 +12,7 @@ use klamm_protocol::messages::describe_configs::{
 use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::{Context, Handler};
-use crate::cluster::{LISTENER, MIN_ISR};
+use crate::cluster::{DELETION_DELAY, LISTENER, MIN_ISR};
 use crate::fault::{BadChange, Read};
 use crate::scenario::{Change, DeniedApi, NEW_SETTING, SECRET, SECRET_KEY};
 use crate::steps::StepKind;
@@ -157,6 +157,10 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
         (key, value.to_owned()),
         ("log.retention.ms", node.retention_ms().to_string()),
         (SECRET_KEY, format!("{SECRET}-{}", node.incarnation)),
+        (
+            "log.segment.delete.delay.ms",
+            DELETION_DELAY.as_millis().to_string(),
+        ),
         ("node.id", name.to_owned()),
         ("process.roles", roles.to_owned()),
         ("advertised.listeners", listeners),

@@ -1,10 +1,6 @@
-//! Serves the requests about a broker's logs: offsets, sizes and fetch sessions.
+//! Serves the requests about a broker's logs: offsets and fetch sessions.
 
 use klamm_metadata::Place;
-use klamm_protocol::messages::describe_log_dirs::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic,
-};
 use klamm_protocol::messages::fetch::{
     EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
     PartitionData,
@@ -114,56 +110,6 @@ fn find_partition<'a>(
     place
         .and_then(|it| context.cluster.partitions.get(&it))
         .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-}
-
-impl Handler for DescribeLogDirsRequest {
-    fn handle(self, context: Context<'_>) -> DescribeLogDirsResponse {
-        if context.fails_all(Read::LogDirs) {
-            return DescribeLogDirsResponse {
-                error_code: ErrorCode::UNKNOWN_SERVER_ERROR.0,
-                ..Default::default()
-            };
-        }
-
-        let is_requested = |name: &str| {
-            let topics = self.topics.as_ref();
-            topics.is_none_or(|all| all.iter().any(|it| it.topic.as_str() == name))
-        };
-        let disks = context.cluster.disks(context.node).into_iter();
-        let results = disks.map(|mut disk| {
-            disk.logs
-                .retain(|(log, _)| !context.fails(Read::LogDirs, &log.topic, Some(log.index)));
-            let topics = disk.logs.chunk_by(|a, b| a.0.topic == b.0.topic);
-            let topics = topics
-                .filter(|logs| is_requested(&logs[0].0.topic))
-                .map(|logs| {
-                    let partitions =
-                        logs.iter()
-                            .map(|&(partition, bytes)| DescribeLogDirsPartition {
-                                partition_index: partition.index,
-                                partition_size: bytes as i64,
-                                ..Default::default()
-                            });
-                    DescribeLogDirsTopic {
-                        name: logs[0].0.topic.as_str().into(),
-                        partitions: partitions.collect(),
-                        ..Default::default()
-                    }
-                });
-            DescribeLogDirsResult {
-                log_dir: disk.path.into(),
-                topics: topics.collect(),
-                is_cordoned: context.cluster.spec.is_cordoned(context.node),
-                total_bytes: disk.capacity as i64,
-                usable_bytes: disk.free_bytes() as i64,
-                ..Default::default()
-            }
-        });
-        DescribeLogDirsResponse {
-            results: results.collect(),
-            ..Default::default()
-        }
-    }
 }
 
 /// Keeps the sessions, and reports diverging epochs, but returns no records.

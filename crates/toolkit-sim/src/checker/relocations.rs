@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::PartitionId;
+use klamm_client::leadership::plan::{PartitionId, ReplicaDirs};
 use klamm_controller::Reason;
 use klamm_protocol::BrokerId;
 
@@ -50,7 +50,8 @@ impl Checker {
             let copies = partitions
                 .clone()
                 .filter(|it| it.copies().any(|it| it == id));
-            if copies.clone().next().is_none() {
+            let has_two_disks = cluster.spec.disks.is_some_and(|disks| disks.broker == id);
+            if copies.clone().next().is_none() && !has_two_disks {
                 continue;
             }
             if rules.is_paced && copies.count() > rules.batch_size.get() {
@@ -62,6 +63,11 @@ impl Checker {
                 findings.push(Finding::new(format!("a disk of broker {id} is full")));
             }
         }
+        if cluster.dirs.has_removed_moving_replica {
+            findings.push(Finding::new(
+                "a replica was removed during its move".to_owned(),
+            ));
+        }
         if !findings.is_empty() {
             self.judge(cluster, Check::Relocation, findings);
         }
@@ -72,6 +78,24 @@ impl Checker {
         self.check_lists(cluster, |it| {
             target_of(targets, it).is_none_or(|target| has(it, target))
         });
+    }
+
+    /// A run has ended, so no move may be running, and these replicas must be in their directories.
+    pub(crate) fn check_dirs(&mut self, cluster: &mut Cluster, dirs: &ReplicaDirs) {
+        let mut findings = Vec::new();
+        if cluster.dirs.is_moving() {
+            findings.push(Finding::new("a move is still running".to_owned()));
+        }
+
+        for (((topic, index), broker), path) in dirs {
+            let mut others = cluster.disks(*broker);
+            others.retain(|disk| disk.path != path);
+            let mut logs = others.iter().flat_map(|disk| &disk.logs);
+            if logs.any(|(log, _)| log.topic == **topic && log.index == *index) {
+                findings.push(Finding::new(format!("{topic}-{index} is not in {path}")));
+            }
+        }
+        self.judge(cluster, Check::Success, findings);
     }
 
     /// Broker `id` must be empty, and every partition must have its replication factor.

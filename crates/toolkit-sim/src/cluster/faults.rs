@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 use super::{Cluster, Disconnect};
 use crate::fault::{BadChange, Boundary, Fault, ScheduledFault, TriggeredFault};
 use crate::report::Milestone;
-use crate::scenario::{Access, Change, TopicSpec};
+use crate::scenario::{Access, Announcements, Change, TopicSpec};
 use crate::traffic::Traffic;
 
 /// How long the direct effects of a fault can outlast it: a session timeout and a start.
@@ -83,7 +83,11 @@ impl Cluster {
             || self.has_overlapped_since(time)
             || self.defective_broker().is_some()
             || self.incomplete_broker().is_some()
-            || self.spec.small_disk.is_some()
+            || self.dirs.other_bytes > 0
+            || self
+                .spec
+                .disks
+                .is_some_and(|disks| disks.announcements != Announcements::Honoured)
             || self.has_lost_journal
     }
 

@@ -6,15 +6,18 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_client::Admin;
-use klamm_client::leadership::plan::{PlacementObstacle, ReassignmentGoal, ReassignmentState};
+use klamm_client::leadership::plan::{
+    PlacementObstacle, ReassignmentGoal, ReassignmentState, ReplicaDirs,
+};
 use klamm_client::leadership::{
     ReassignError, ReassignEvent, ReassignOptions, ReassignReport, Reassigner,
     ReassignmentJournalFile,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::{Exit, Operator};
+use super::{Exit, Killed, Operator};
 use crate::checker::{Checker, RelocationRules, Targets};
+use crate::cluster::PATHS;
 use crate::fault::BadChange;
 use crate::report::Milestone;
 use crate::scenario::{Placement, Reaction};
@@ -27,7 +30,21 @@ const COPY_TIME: Duration = Duration::from_secs(40);
 const UNCORDON_TIME: Duration = Duration::from_secs(3);
 
 /// The rollback files. The first one that lists a partition has its original replicas.
-pub(super) type Rollback = RefCell<Targets>;
+pub(super) type Rollback = RefCell<File>;
+
+/// A reassignment file.
+#[derive(Default)]
+pub(super) struct File {
+    targets: Targets,
+    log_dirs: ReplicaDirs,
+}
+
+impl From<Targets> for File {
+    fn from(targets: Targets) -> Self {
+        let log_dirs = ReplicaDirs::new();
+        Self { targets, log_dirs }
+    }
+}
 
 impl Operator {
     /// Executes a file, and then the rollback file. The way back from an unfinished run is to
@@ -46,12 +63,16 @@ impl Operator {
                 is_rollback_refused: false,
             });
         }
-        let rollback = RefCell::default();
+        let file = File {
+            log_dirs: self.log_dirs(placement, &targets),
+            targets,
+        };
+        let rollback = Rollback::default();
         let cancels = self.reaction.get() == Reaction::Undo;
         let execute = async |admin: &Admin| match placement {
             Placement::Retire(id) => self.retire(admin, id, &rollback).await,
             _ => {
-                self.relocate(admin, &targets, Default::default(), &rollback)
+                self.relocate(admin, &file, Default::default(), &rollback)
                     .await
             }
         };
@@ -63,6 +84,9 @@ impl Operator {
         if !has_finished && cancels {
             let cancel = async |admin: &Admin| self.cancel(admin).await;
             self.complete("reassignments --cancel", cancel).await;
+        }
+        if let Some(disks) = &mut self.world.cluster().spec.disks {
+            disks.is_first_cordoned = false;
         }
         let (originals, unused) = (rollback.take(), RefCell::default());
         // A rollback has no other way back than its completion.
@@ -108,15 +132,51 @@ impl Operator {
         targets.collect()
     }
 
-    /// A run stores its `rollback` file before it changes anything.
+    fn log_dirs(&self, placement: Placement, targets: &Targets) -> ReplicaDirs {
+        let (Placement::MoveDirs, Some(disks)) = (placement, self.scenario.cluster.disks) else {
+            return ReplicaDirs::new();
+        };
+        let replicas = targets.keys().map(|id| (id.clone(), disks.broker));
+        replicas
+            .map(|replica| (replica, PATHS[1].to_owned()))
+            .collect()
+    }
+
+    /// Executes a file, and repeats that with any throttle that klamm prints.
     pub(super) async fn relocate(
         &self,
         admin: &Admin,
-        targets: &Targets,
+        file: &File,
+        goal: ReassignmentGoal,
+        rollback: &Rollback,
+    ) -> Exit {
+        let exit = Box::pin(self.execute_file(admin, file, goal.clone(), rollback)).await;
+        let Some(throttle) = exit
+            .as_ref()
+            .err()
+            .and_then(|error| printed_throttle(&error.to_string()))
+        else {
+            return exit;
+        };
+
+        self.trace(format_args!("the operator adds --throttle {throttle}"));
+        if let Some(disks) = &mut self.world.cluster().spec.disks {
+            disks.throttle = Some(throttle);
+        }
+        Box::pin(self.execute_file(admin, file, goal, rollback)).await
+    }
+
+    /// A run stores its `rollback` file before it changes anything.
+    async fn execute_file(
+        &self,
+        admin: &Admin,
+        File { targets, log_dirs }: &File,
         goal: ReassignmentGoal,
         rollback: &Rollback,
     ) -> Exit {
         let mut options = ReassignOptions::default();
+        options.log_dirs.clone_from(log_dirs);
+        options.throttle = self.world.cluster().spec.disks.and_then(|it| it.throttle);
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
         options.batch_size = Some(self.scenario.batch_size).filter(|&it| it < NonZeroUsize::MAX);
         // No offset shows that a compacted log has been copied again, so the operator says so.
@@ -152,12 +212,7 @@ impl Operator {
             self.note_unverified(reassigner.inconclusive());
         }
         self.prompt().await;
-        for it in reassigner.originals() {
-            rollback
-                .borrow_mut()
-                .entry(it.partition)
-                .or_insert(it.replicas);
-        }
+        rollback.borrow_mut().add_originals(&reassigner);
         reassigner.start().await?;
         // The logs have also grown during the earlier runs.
         let wait = (WAIT + COPY_TIME * targets.len() as u32).max(self.world.cluster().now);
@@ -165,7 +220,12 @@ impl Operator {
             ReassignEvent::Progress(_) | ReassignEvent::HandOver(_) => {}
             event => self.trace(format_args!("klamm reports {event:?}")),
         });
-        let result = result.await;
+        let Some(result) = self.until_ctrl_c(result).await else {
+            self.trace("the operator presses Ctrl-C");
+            reassigner.stop_dir_moves().await?;
+            self.check_dirs(&ReplicaDirs::new());
+            return Err(Killed.into());
+        };
         self.note_unverified(reassigner.unverified());
         self.note_admissions(reassigner.admissions());
         self.world.check(Checker::check_taken_back);
@@ -177,11 +237,30 @@ impl Operator {
         require_complete(&reassigner.report())?;
         self.world
             .check(|checker, cluster| checker.check_relocated(cluster, targets));
+        if !targets.is_empty() {
+            self.check_dirs(log_dirs);
+        }
         Ok(())
+    }
+
+    async fn until_ctrl_c<T>(&self, run: impl Future<Output = T>) -> Option<T> {
+        let delay =
+            (self.world.cluster().spec.disks.as_mut()).and_then(|it| it.ctrl_c_after.take());
+        match delay {
+            Some(delay) => timeout(delay, run).await.ok(),
+            None => Some(run.await),
+        }
+    }
+
+    fn check_dirs(&self, dirs: &ReplicaDirs) {
+        self.world
+            .check(|checker, cluster| checker.check_dirs(cluster, dirs));
     }
 
     async fn cancel(&self, admin: &Admin) -> Exit {
         let mut reassigner = self.open_journal(admin).await?;
+        let moves: Vec<_> = reassigner.view().dir_moves().collect();
+        reassigner.cancel_dir_moves(&moves).await?;
         reassigner.back_out(|_| true, &Default::default()).await?;
         let (mut report, cordoned) = (reassigner.report(), self.scenario.cluster.cordoned);
         // Only the rollback file returns a replica to the broker that was cordoned.
@@ -192,6 +271,7 @@ impl Operator {
         require_complete(&report)?;
         self.world
             .check(|checker, cluster| checker.check_cancelled(cluster, cordoned));
+        self.check_dirs(&ReplicaDirs::new());
         Ok(())
     }
 
@@ -201,6 +281,26 @@ impl Operator {
         let journal = ReassignmentJournalFile::open(&self.plan_file)?;
         Ok(Reassigner::new(admin, journal).await?)
     }
+}
+
+impl File {
+    /// Adds what undoes a prepared run, unless an earlier run has recorded it.
+    fn add_originals(&mut self, prepared: &Reassigner<'_>) {
+        for original in prepared.originals() {
+            let entry = self.targets.entry(original.partition);
+            entry.or_insert(original.replicas);
+        }
+        for (replica, path) in prepared.original_dirs() {
+            self.log_dirs.entry(replica).or_insert(path);
+        }
+    }
+}
+
+/// Returns the highest `--throttle` in an error.
+fn printed_throttle(error: &str) -> Option<u64> {
+    let values = error.split("--throttle ").skip(1);
+    let megabytes = values.filter_map(|value| value.split_once("MB")?.0.parse::<u64>().ok());
+    Some(megabytes.max()? * 1_000_000)
 }
 
 /// The operator also repeats a run that has named a throttle which it could not remove.

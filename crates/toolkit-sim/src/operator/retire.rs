@@ -29,7 +29,7 @@ impl Operator {
             }
             generated = self.generate(admin, &goal).await?;
         }
-        self.relocate(admin, &generated.map_err(refusal)?, goal, rollback)
+        self.relocate(admin, &generated.map_err(refusal)?.into(), goal, rollback)
             .await?;
         self.world
             .check(|checker, cluster| checker.check_retired(cluster, id));
@@ -54,7 +54,7 @@ impl Operator {
         goal.replication_factor = spec.map(|it| it.replication_factor);
         (goal.allow_lower, goal.topics) = (true, vec![topic.to_owned()]);
         let targets = self.generate(admin, &goal).await?.map_err(refusal)?;
-        self.relocate(admin, &targets, goal, rollback).await
+        self.relocate(admin, &targets.into(), goal, rollback).await
     }
 
     async fn generate(

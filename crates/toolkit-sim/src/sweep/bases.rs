@@ -9,10 +9,11 @@ use klamm_protocol::BrokerId;
 use super::disruptions::Family;
 use super::gaps::gap_bases;
 use super::unread::unread_bases;
+use crate::cluster::LARGE_DISK;
 use crate::fault::{BadChange, CommandFailure, Fault};
 use crate::scenario::{
-    Access, Change, Command, ElectSpec, LARGE_SCALE, Mistake, OFFSETS_TOPIC, Placement, Restart,
-    RollSpec, SAMPLE, START, Scenario,
+    Access, Announcements, Change, Command, DiskSpec, ElectSpec, LARGE_SCALE, Mistake,
+    OFFSETS_TOPIC, Placement, Restart, RollSpec, SAMPLE, START, Scenario,
 };
 use crate::traffic::Traffic;
 
@@ -332,13 +333,25 @@ fn reassignments() -> Vec<Base> {
             make_old(it);
             it.cluster.defect = Some((new, BadChange::RaisesMinIsr));
         }),
-        base("reassign-small-disk", 0.15, &replace, |it| {
+        base("reassign-dirs", 0.15, &Scenario::moving_dirs(), |_| {}),
+    ];
+    for (announcements, density) in [
+        (Announcements::Honoured, 0.1),
+        (Announcements::Ignored, 0.0),
+        (Announcements::Rejected, 0.05),
+    ] {
+        let name = format!("reassign-small-disk-{announcements:?}");
+        bases.push(base(&name, density, &replace, |it| {
             for topic in &mut it.cluster.topics {
                 topic.traffic = Traffic::Ending(START - PROMPT);
             }
-            it.cluster.small_disk = Some((new, 200_000_000));
-        }),
-    ];
+            it.cluster.disks = Some(DiskSpec {
+                capacities: [LARGE_DISK, 200_000_000],
+                announcements,
+                ..DiskSpec::new(new)
+            });
+        }));
+    }
     for defect in BadChange::OF_NEW_LEADER
         .into_iter()
         .chain([BadChange::ClosesPort])

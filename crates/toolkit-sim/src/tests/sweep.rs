@@ -161,3 +161,10 @@ fn advice_cures_every_set_of_cut_links() {
         assert!(report.count(Milestone::Cure(cure)) > 0, "{report}");
     }
 }
+
+#[test]
+fn copies_avoid_a_small_disk_unless_the_broker_chooses() {
+    let failure = |name: &str| pass(&format!("reassign-small-disk-{name}")).time_of("klamm fails");
+    assert_eq!(failure("Honoured"), None);
+    assert!(failure("Ignored").is_some() && failure("Rejected").is_some());
+}

@@ -23,22 +23,31 @@ pub(super) enum CancelStatus {
     Cancelled,
 }
 
+impl From<&CancelResult> for CancelStatus {
+    fn from(result: &CancelResult) -> Self {
+        match result {
+            CancelResult::Pending => Self::Pending,
+            CancelResult::Skipped(cause) => Self::Skipped(cause.clone()),
+            CancelResult::Failed(error) if error.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
+                Self::Failed("the reassignment ended before the request arrived".to_owned())
+            }
+            CancelResult::Failed(error) => Self::Failed(error.to_string()),
+            CancelResult::Cancelled => Self::Cancelled,
+            _ => Self::Unknown,
+        }
+    }
+}
+
 /// Copies the results of `cancellation`. A partition for which Kafka lists no reassignment stays
 /// pending until [`record_back_out`].
 pub(super) fn record(rows: &mut [Progress], cancellation: &Cancellation) {
     for row in rows {
         row.status = Some(match cancellation.results().get(&row.key()) {
-            None | Some(CancelResult::Pending) => CancelStatus::Pending,
+            None => CancelStatus::Pending,
             Some(CancelResult::Skipped(cause)) if row.is_offline => {
                 CancelStatus::Skipped(format!("{cause}; run 'klamm recover'"))
             }
-            Some(CancelResult::Skipped(cause)) => CancelStatus::Skipped(cause.clone()),
-            Some(CancelResult::Failed(it)) if it.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
-                CancelStatus::Failed("the reassignment ended before the request arrived".to_owned())
-            }
-            Some(CancelResult::Failed(error)) => CancelStatus::Failed(error.to_string()),
-            Some(CancelResult::Cancelled) => CancelStatus::Cancelled,
-            Some(_) => CancelStatus::Unknown,
+            Some(result) => result.into(),
         });
     }
 }

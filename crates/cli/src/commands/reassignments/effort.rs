@@ -1,6 +1,8 @@
 //! The line of a preview that states the bytes, the leader changes and the duration.
 
-use klamm_plan::{Assignment, ReassignmentEffort, View};
+use std::collections::BTreeMap;
+
+use klamm_plan::{Assignment, DirMove, ReassignmentEffort, View};
 
 use crate::ui::number::size;
 use crate::ui::table::plural;
@@ -23,6 +25,24 @@ pub(super) fn describe(view: &View, assignments: &[Assignment], throttle: u64) -
         text += &format!("; about {time} at {}/s", size(throttle));
     }
     text
+}
+
+/// The brokers move their replicas side by side, each at the whole throttle.
+pub(super) fn describe_dir_moves(moves: &[DirMove], throttle: u64) -> String {
+    let mut by_broker = BTreeMap::new();
+    for dir_move in moves {
+        let bytes: &mut u64 = by_broker.entry(dir_move.broker).or_default();
+        *bytes = bytes.saturating_add(dir_move.bytes);
+    }
+
+    let total = by_broker.values().copied().fold(0, u64::saturating_add);
+    let busiest = by_broker.into_values().max().unwrap_or_default();
+    format!(
+        "{} to move between log directories; about {} at {}/s",
+        size(total),
+        rounded(busiest.div_ceil(throttle.max(1))),
+        size(throttle)
+    )
 }
 
 /// Rounds up, because the estimate omits the writes during the copy.

@@ -16,6 +16,7 @@ use std::time::Duration;
 use clap::Args;
 use klamm_client::Admin;
 use klamm_client::leadership::{ReassignOptions, ReassignReport, Reassigner};
+use klamm_plan::DirMove;
 
 use self::problems::{CONTINUE, UNFINISHED, require_reassigned};
 use self::status::Status;
@@ -104,6 +105,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
     let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
     let targets = file.targets(path)?;
+    let log_dirs = file.log_dirs(path)?;
     block_on(async {
         let mut interrupt = Interrupt::new();
         let interrupted = |by| Problem::interrupted(by, NOT_STARTED);
@@ -128,7 +130,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         add_fallback_server(reassigner.view(), &goal.remove_brokers);
 
         let lowered = unrecorded::problem(&file, path, &reassigner);
-        let rollback = rollback::keep(&reassigner, &targets, &journal)?;
+        let rollback = rollback::keep(&reassigner, &targets, &log_dirs, &journal)?;
         if let Some(path) = &rollback {
             let steps = rollback::prerequisites(&reassigner, &targets);
             let loses_racks = rollback::loses_racks(path, reassigner.view(), &targets);
@@ -146,8 +148,13 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             reassigner.run(wait, |event| status.update(event)).await
         };
         let executed = trials.race(&admin, &mut interrupt, Box::pin(run)).await;
-        let executed =
-            executed.map_err(|by| Problem::interrupted(by, UNFINISHED).next(CONTINUE))?;
+        let executed = match executed {
+            Ok(executed) => executed,
+            Err(by) => {
+                stop_dir_moves(&mut reassigner, out).await;
+                return Err(Problem::interrupted(by, UNFINISHED).next(CONTINUE));
+            }
+        };
         let mut doubts = [reassigner.unverified(), reassigner.inconclusive()].concat();
         doubts.retain(|it| known.iter().all(|old| old.subject != it.subject));
         unverified::warn(&doubts, out);
@@ -212,14 +219,14 @@ async fn confirm<'a>(
     let mut options = options(args);
     options.goal = file.goal();
     options.topic_ids.clone_from(&file.topic_ids);
-    options.skip_deleted = rollback::exists(targets, journal);
+    options.log_dirs = file.log_dirs(path)?;
+    options.skip_deleted = rollback::exists(targets, &options.log_dirs, journal);
     // A pipe cannot be read again.
     if let Some(path) = path.canonicalize().ok().filter(|it| it.is_file()) {
         options.command = arguments(&path.to_string_lossy(), args);
     }
     let prepare = async |mut reassigner: Reassigner<'a>| {
         args.strict.enforce(&reassigner.view().unverified, out)?;
-        file.require_no_directory_move(path, reassigner.view())?;
         let mut options = options.clone();
         options.skip_deleted |= file.proves_deletions(&reassigner.view().cluster);
         if let Err(error) = reassigner.prepare(targets, options).await {
@@ -259,7 +266,8 @@ async fn confirm<'a>(
         out.warn(warning);
     }
     warn_of_deleted(&reassigner.report(), &ReassignReport::default(), out);
-    if args.dry_run || args.yes || reassigner.plan().pending.is_empty() {
+    let plan = reassigner.plan();
+    if args.dry_run || args.yes || (plan.pending.is_empty() && plan.dir_moves.is_empty()) {
         return Ok(reassigner);
     }
     if !out.confirm("Start the reassignment?").await {
@@ -270,12 +278,36 @@ async fn confirm<'a>(
     drop(reassigner);
     let reassigner = prepare(journal::open(admin, journal, out).await?).await?;
     let plan = reassigner.plan();
-    if plan.pending != confirmed.pending || plan.min_isrs != confirmed.min_isrs {
+    let confirmed_moves: BTreeSet<_> = confirmed.dir_moves.iter().map(DirMove::replica).collect();
+    let is_new = |dir_move: &DirMove| !confirmed_moves.contains(&dir_move.replica());
+    if plan.pending != confirmed.pending
+        || plan.min_isrs != confirmed.min_isrs
+        || plan.dir_moves.iter().any(is_new)
+    {
         return Err(Problem::failure(NOT_STARTED)
             .because("the partitions changed during the prompt")
             .next("repeat this command"));
     }
     Ok(reassigner)
+}
+
+/// Cancels the moves between log directories after a signal, unless a second one arrives.
+async fn stop_dir_moves(reassigner: &mut Reassigner<'_>, out: &Output) {
+    const REMAINING: &str = "moves between log directories may still be running, and can fill a disk; cancel them \
+         with 'klamm reassignments --cancel --topic NAME'";
+
+    let warned = reassigner.warnings().len();
+    let stopped = Interrupt::new()
+        .race(Box::pin(reassigner.stop_dir_moves()))
+        .await;
+    match stopped {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => out.warn(&format!("{error}; {REMAINING}")),
+        Err(_) => out.warn(REMAINING),
+    }
+    for warning in &reassigner.warnings()[warned..] {
+        out.warn(warning);
+    }
 }
 
 /// Names the topics that `report` skips, and that the `earlier` one does not.
@@ -314,7 +346,11 @@ fn show_rollback(
 }
 
 fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem> {
-    if !report.unrestored.keys().any(|it| strict || it.is_min_isr()) {
+    if !report
+        .unrestored
+        .keys()
+        .any(|it| strict || !it.is_throttle())
+    {
         return Ok(());
     }
     Err(journal::unrestored_problem())

@@ -6,7 +6,7 @@ mod lines;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use klamm_plan::{Assignment, BrokerId, BrokerState, Cluster, PartitionId, ReassignmentGoal, View};
+use klamm_plan::{Assignment, BrokerId, Cluster, PartitionId, ReassignmentGoal, ReplicaDirs};
 use serde::{Deserialize, Serialize};
 
 use self::goal::Goal;
@@ -46,7 +46,7 @@ pub(super) struct Entry {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) replicas: Vec<i32>,
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     log_dirs: Option<Vec<String>>,
 }
 
@@ -90,6 +90,23 @@ impl File {
     pub(super) fn with_goal(self, goal: ReassignmentGoal) -> Self {
         let goal = Some(goal.into());
         Self { goal, ..self }
+    }
+
+    /// Names the directories of these replicas. A partition without any gets no `log_dirs`.
+    pub(super) fn with_log_dirs(mut self, dirs: &ReplicaDirs) -> Self {
+        for entry in &mut self.partitions {
+            let named: Vec<_> = entry
+                .replicas
+                .iter()
+                .map(|&id| dirs.get(&(entry.id(), BrokerId(id))))
+                .collect();
+            if named.iter().any(Option::is_some) {
+                let or_any =
+                    |path: Option<&String>| path.map_or(ANY_DIRECTORY, String::as_str).into();
+                entry.log_dirs = Some(named.into_iter().map(or_any).collect());
+            }
+        }
+        self
     }
 
     /// Renders the file with one partition on each line.
@@ -164,47 +181,26 @@ impl File {
         Ok(targets)
     }
 
-    /// Fails unless every log directory that the file names is one that its replica gets anyway.
-    /// Kafka's tool names them in the rollback file that it prints.
-    pub(super) fn require_no_directory_move(
-        &self,
-        path: &Path,
-        view: &View,
-    ) -> Result<(), Problem> {
+    /// Returns the log directories that the file does not leave open.
+    pub(super) fn log_dirs(&self, path: &Path) -> Result<ReplicaDirs, Problem> {
+        let mut named = ReplicaDirs::new();
         for entry in &self.partitions {
             let dirs = entry.log_dirs.as_deref().unwrap_or_default();
-            // The plan skips or rejects a partition that does not exist.
-            let exists = view
-                .cluster
-                .partition(&entry.topic, entry.partition)
-                .is_some();
-            if !exists || dirs.iter().all(|dir| dir == ANY_DIRECTORY) {
+            if dirs.iter().all(|dir| dir == ANY_DIRECTORY) {
                 continue;
             }
             if dirs.len() != entry.replicas.len() {
                 let problem = entry.invalid(path, "has different numbers of replicas and log_dirs");
                 return Err(problem.next("give each replica one entry, or remove log_dirs"));
             }
+
             for (&id, dir) in entry.replicas.iter().zip(dirs) {
-                // The plan rejects a broker that is down, with better advice.
-                let Some(broker) = view.brokers.get(&BrokerId(id)) else {
-                    continue;
-                };
-                if dir != ANY_DIRECTORY
-                    && certain_directory(broker, &entry.id()) != Some(Path::new(dir))
-                {
-                    let cause = format!(
-                        "may need a move to log directory '{dir}' of broker {id}, which klamm does \
-                         not support"
-                    );
-                    return Err(entry.invalid(path, &cause).next(
-                        "remove log_dirs to let the brokers choose, or use \
-                         kafka-reassign-partitions.sh",
-                    ));
+                if dir != ANY_DIRECTORY {
+                    named.insert((entry.id(), BrokerId(id)), dir.clone());
                 }
             }
         }
-        Ok(())
+        Ok(named)
     }
 }
 
@@ -221,19 +217,6 @@ impl Entry {
     }
 }
 
-/// Returns the log directory that has a broker's replica, or else the only one that can get it.
-fn certain_directory<'a>(broker: &'a BrokerState, id: &PartitionId) -> Option<&'a Path> {
-    let dirs = broker.log_dirs.as_ref()?;
-    if let Some(dir) = dirs.iter().find(|dir| dir.replicas.contains_key(id)) {
-        return Some(Path::new(&dir.path));
-    }
-    let mut open = (dirs.iter()).filter(|dir| dir.error.is_none() && !dir.is_cordoned);
-    match (open.next(), open.next()) {
-        (Some(only), None) => Some(Path::new(&only.path)),
-        _ => None,
-    }
-}
-
 pub(super) fn foreign_cluster(path: &Path, planned: &str, actual: &str) -> Problem {
     Problem::failure(format!("{} belongs to another cluster", path.display()))
         .because(format!(
@@ -244,10 +227,7 @@ pub(super) fn foreign_cluster(path: &Path, planned: &str, actual: &str) -> Probl
 
 #[cfg(test)]
 mod tests {
-    use klamm_plan::LogDir;
-
     use super::*;
-    use crate::connect::testing::cluster;
     use crate::ui::escape::json_line;
 
     #[test]
@@ -260,35 +240,17 @@ mod tests {
     }
 
     #[test]
-    fn log_directory_is_accepted_only_if_it_needs_no_move() {
-        let mut view = View::new(cluster(&[1, 2, 3, 4, 5], &[("t", 0, 1, &[1], &[1])]));
-        let [a, b] = ["/a", "/b"].map(|path| {
-            let mut dir = LogDir::default();
-            dir.path = path.to_owned();
-            dir
-        });
-        let (mut hosting, mut cordoned) = (b.clone(), b.clone());
-        hosting.replicas.insert(("t".into(), 0), 0);
-        cordoned.is_cordoned = true;
-        let others = [Some(hosting), None, Some(b), Some(cordoned)];
-        for (broker, other) in view.brokers.values_mut().zip(others) {
-            broker.log_dirs = Some([a.clone()].into_iter().chain(other).collect());
-        }
-        for (replicas, dirs, is_accepted) in [
-            ("1,2,4", r#""/b","/a/","/a""#, true),
-            ("3,5", r#""any","any""#, true),
-            ("1", r#""/a""#, false),
-            ("2", r#""/b""#, false),
-            ("3", r#""/a""#, false),
-            ("4", r#""/b""#, false),
-            ("5", r#""/a""#, false),
-            ("1,2", r#""/b""#, false),
-        ] {
-            let entry = format!(r#""partition":0,"replicas":[{replicas}],"log_dirs":[{dirs}]"#);
-            let text = format!(r#"{{"partitions":[{{"topic":"t",{entry}}}]}}"#);
-            let file: File = serde_json::from_str(&text).unwrap();
-            let result = file.require_no_directory_move(Path::new("f"), &view);
-            assert_eq!(result.is_ok(), is_accepted, "{entry}");
-        }
+    fn log_directories_are_read_and_written_by_position() {
+        let parse = |dirs: &str| {
+            let entry = format!(r#"{{"topic":"t","partition":0,"replicas":[2,1]{dirs}}}"#);
+            serde_json::from_str::<File>(&format!(r#"{{"partitions":[{entry}]}}"#)).unwrap()
+        };
+        let path = Path::new("f");
+
+        let named = parse(r#","log_dirs":["any","/a"]"#);
+        let dirs = named.log_dirs(path).unwrap();
+        assert_eq!(dirs, [((("t".into(), 0), BrokerId(1)), "/a".into())].into());
+        assert_eq!(parse("").with_log_dirs(&dirs).to_json(), named.to_json());
+        assert!(parse(r#","log_dirs":["/a"]"#).log_dirs(path).is_err());
     }
 }

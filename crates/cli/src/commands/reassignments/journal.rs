@@ -8,7 +8,7 @@ use klamm_client::leadership::{
     LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
     ReassignmentJournalFile,
 };
-use klamm_plan::{PartitionId, PlanError, ReassignmentJournal, View};
+use klamm_plan::{PartitionId, PlanError, ReassignmentJournal, TemporaryConfig, View};
 
 use super::cancel::{self, CancelStatus};
 use super::progress::Progress;
@@ -84,6 +84,44 @@ pub(super) fn read(args: &ReassignmentsArgs, view: &View, out: &Output) -> Reass
     ReassignmentJournal::default()
 }
 
+/// Cancels the pending moves between log directories in `report`. That needs the journal, because
+/// it may lift a cordon.
+pub(super) async fn cancel_dir_moves(
+    admin: &Admin,
+    args: &ReassignmentsArgs,
+    report: &mut Report,
+    out: &Output,
+) -> Result<(), Problem> {
+    let mut pending: Vec<_> = report
+        .dir_moves
+        .iter_mut()
+        .filter(|row| row.status == Some(CancelStatus::Pending))
+        .collect();
+    if pending.is_empty() || is_in_use(args, &report.cluster_id) {
+        return Ok(());
+    }
+
+    let mut reassigner = open(admin, &path(args, &report.cluster_id)?, out).await?;
+    let moves: Vec<_> = pending.iter().map(|row| row.dir_move.clone()).collect();
+    for row in &mut pending {
+        row.status = Some(CancelStatus::Unknown);
+    }
+
+    let results = reassigner.cancel_dir_moves(&moves).await;
+    for warning in reassigner.warnings() {
+        out.warn(warning);
+    }
+    let results = results.map_err(|error| {
+        Problem::failure("failed to change the cordon of a log directory")
+            .because(error.to_string())
+            .next("resolve that cause, and repeat this command")
+    })?;
+    for row in pending {
+        row.record(&results[&row.dir_move.replica()]);
+    }
+    Ok(())
+}
+
 /// Gives the journal's partitions in `report` their original lists, and restores the configs that
 /// they no longer need. Returns `None` if there is no journal to act on.
 pub(super) async fn back_out<'a>(
@@ -136,7 +174,9 @@ pub(super) fn require_clean(
     let report = reassigner.report();
     out.talk(&restored(&report));
     warn_of_unrestored(&report, out);
-    if reassigner.has_leftover_min_isr() || (strict && !report.unrestored.is_empty()) {
+    let is_cordon = |config: &TemporaryConfig| matches!(config, TemporaryConfig::Cordon(_));
+    let has_leftover = reassigner.has_leftover_min_isr() || report.unrestored.keys().any(is_cordon);
+    if has_leftover || (strict && !report.unrestored.is_empty()) {
         return Err(unrestored_problem());
     }
     Ok(())
@@ -168,7 +208,8 @@ pub(super) async fn clean_up(reassigner: &mut Reassigner<'_>, out: &Output) -> R
 /// Summarizes the configs that a run has restored.
 pub(super) fn restored(report: &ReassignReport) -> String {
     let min_isrs = report.restored.keys().filter(|it| it.is_min_isr()).count();
-    let throttles = plural(report.restored.len() - min_isrs, "throttle config");
+    let throttles = report.restored.keys().filter(|config| config.is_throttle());
+    let throttles = plural(throttles.count(), "throttle config");
     match min_isrs {
         0 => format!("restored {throttles}"),
         _ => format!(

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::MAX_NAMED;
 use super::cancel::CancelStatus;
+use super::dir_moves::{self, DirMoveRow};
 use super::progress::{NewReplica, Progress};
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
@@ -31,12 +32,27 @@ pub(super) struct Report {
     pub(super) dry_run: bool,
     #[serde(rename = "reassignments")]
     pub(super) rows: Vec<Progress>,
+    #[serde(rename = "log_dir_moves")]
+    pub(super) dir_moves: Vec<DirMoveRow>,
     pub(super) unverified: Vec<String>,
 }
 
 impl Report {
     pub(super) fn has_pending(&self) -> bool {
-        self.count(|row| row.status == Some(CancelStatus::Pending)) > 0
+        self.count(&CancelStatus::Pending) > 0
+    }
+
+    /// Counts the reassignments and the moves between log directories.
+    pub(super) fn total(&self) -> usize {
+        self.rows.len() + self.dir_moves.len()
+    }
+
+    /// Counts those that have this status.
+    pub(super) fn count(&self, status: &CancelStatus) -> usize {
+        let rows = self.rows.iter().map(|row| &row.status);
+        let dir_moves = self.dir_moves.iter().map(|row| &row.status);
+        let statuses = rows.chain(dir_moves).flatten();
+        statuses.filter(|&found| found == status).count()
     }
 
     /// Prints the report. For machine-readable formats, the summary goes to standard error.
@@ -49,7 +65,10 @@ impl Report {
         let text = match format {
             Format::Table => return show(&self.table(out.look()), out),
             Format::Json => json_line(self),
-            Format::Plain => self.rows.iter().map(plain).collect(),
+            Format::Plain => {
+                let dir_moves = self.dir_moves.iter().map(DirMoveRow::plain);
+                self.rows.iter().map(plain).chain(dir_moves).collect()
+            }
         };
         let shown = show(&text, out);
         out.talk(self.summary(out.talk_look()).trim_end());
@@ -57,9 +76,18 @@ impl Report {
     }
 
     pub(super) fn table(&self, look: Look) -> String {
-        if self.rows.is_empty() {
-            return self.summary(look);
+        let mut sections = Vec::new();
+        if !self.rows.is_empty() {
+            sections.push(self.reassignments_table(look));
         }
+        if !self.dir_moves.is_empty() {
+            sections.push(dir_moves::table(&self.dir_moves, self.dry_run, look));
+        }
+        sections.push(self.summary(look));
+        sections.join("\n")
+    }
+
+    fn reassignments_table(&self, look: Look) -> String {
         let mut table = Table::new(&[
             ("PARTITION", Align::Text),
             ("REPLICAS", Align::Left),
@@ -76,30 +104,38 @@ impl Report {
                 self.state(row),
             ]);
         }
-        let table = first_rows(table.render(look), look);
-        format!("{table}\n{}", self.summary(look))
+        first_rows(table.render(look), look)
     }
 
     fn state(&self, row: &Progress) -> Cell {
         match (&row.status, &row.stuck) {
             (None, None) if row.original.is_none() => "hidden from this user".to_owned().into(),
             (None, None) if row.is_copied => "waits for --execute".to_owned().into(),
-            (None, None) => "running".to_owned().into(),
-            (None, Some(cause)) => Cell::new(format!("stuck: {cause}"), Style::Bad),
-            (Some(CancelStatus::Pending), _) if self.dry_run => {
-                Cell::new("would cancel", Style::Good)
-            }
-            (Some(CancelStatus::Cancelled), _) => Cell::new("cancelled", Style::Good),
-            (Some(status), _) => Cell::new(describe(status).0, Style::Bad),
+            (status, stuck) => state(status.as_ref(), stuck.as_deref(), self.dry_run),
         }
     }
 
     fn summary(&self, look: Look) -> String {
-        let total = plural(self.rows.len(), "reassignment");
+        let reassignments = plural(self.rows.len(), "reassignment");
+        let dir_moves = plural(self.dir_moves.len(), "move") + " between log directories";
+        let total = match (self.rows.len(), self.dir_moves.len()) {
+            (_, 0) => reassignments,
+            (0, _) => dir_moves,
+            _ => format!(
+                "{} reassignments and moves between log directories",
+                self.total()
+            ),
+        };
+
         let mut text = String::new();
-        for row in &self.rows {
-            if let Some((result, Some(detail))) = row.status.as_ref().map(describe) {
-                let line = format!("{} {result}: {detail}", row.id());
+        let rows = self
+            .rows
+            .iter()
+            .map(|row| (row.id().to_string(), &row.status));
+        let dir_moves = self.dir_moves.iter().map(|row| (row.name(), &row.status));
+        for (name, status) in rows.chain(dir_moves) {
+            if let Some((result, Some(detail))) = status.as_ref().map(describe) {
+                let line = format!("{name} {result}: {detail}");
                 text += &closing(&printable(&line), Style::Bad, look);
             }
         }
@@ -111,29 +147,40 @@ impl Report {
             let line = format!("{what} {}", abridged(&self.unstarted, MAX_NAMED));
             text += &closing(&printable(&line), Style::Bold, look);
         }
-        let count = |status| self.count(|row| row.status.as_ref() == Some(&status));
+        let count = |status| self.count(&status);
         let may_be_unfinished = !self.unstarted.is_empty() || self.traces.is_some();
-        let line = if self.rows.is_empty() && may_be_unfinished {
+        let line = if self.total() == 0 && may_be_unfinished {
             "no reassignment is running".to_owned()
-        } else if self.rows.is_empty() {
+        } else if self.total() == 0 {
             "no reassignments found".to_owned()
         } else if self.dry_run {
             format!("would cancel {} of {total}", count(CancelStatus::Pending))
         } else if self.cancel {
             format!("cancelled {} of {total}", count(CancelStatus::Cancelled))
         } else {
-            format!("{total}, {} stuck", self.count(|row| row.stuck.is_some()))
+            let stuck_rows = self.rows.iter().filter(|row| row.stuck.is_some());
+            let stuck_moves = self.dir_moves.iter().filter(|row| row.stuck.is_some());
+            format!(
+                "{total}, {} stuck",
+                stuck_rows.count() + stuck_moves.count()
+            )
         };
         text + &closing(&line, Style::Bold, look)
     }
+}
 
-    fn count(&self, condition: impl Fn(&Progress) -> bool) -> usize {
-        self.rows.iter().filter(|row| condition(row)).count()
+pub(super) fn state(status: Option<&CancelStatus>, stuck: Option<&str>, dry_run: bool) -> Cell {
+    match (status, stuck) {
+        (None, None) => "running".to_owned().into(),
+        (None, Some(cause)) => Cell::new(format!("stuck: {cause}"), Style::Bad),
+        (Some(CancelStatus::Pending), _) if dry_run => Cell::new("would cancel", Style::Good),
+        (Some(CancelStatus::Cancelled), _) => Cell::new("cancelled", Style::Good),
+        (Some(status), _) => Cell::new(describe(status).0, Style::Bad),
     }
 }
 
 /// Returns a status's name and its reason, if it has one.
-fn describe(status: &CancelStatus) -> (&'static str, Option<&str>) {
+pub(super) fn describe(status: &CancelStatus) -> (&'static str, Option<&str>) {
     match status {
         CancelStatus::Pending => ("pending", None),
         CancelStatus::Skipped(reason) => ("skipped", Some(reason)),
@@ -144,17 +191,22 @@ fn describe(status: &CancelStatus) -> (&'static str, Option<&str>) {
 }
 
 fn copied(new: &NewReplica, leader_bytes: Option<u64>) -> String {
-    let amount = match (new.in_sync, new.bytes, leader_bytes) {
-        (Some(true), ..) => "in sync".to_owned(),
-        (_, Some(bytes), Some(total @ 1..)) => {
-            // Retention and compaction can leave the leader's log smaller than an incomplete copy.
-            let percent = (bytes.saturating_mul(100) / total).min(99);
-            format!("{percent}% of {}", size(total))
-        }
-        (_, Some(bytes), _) => size(bytes),
-        (_, None, _) => "-".to_owned(),
+    let amount = match (new.in_sync, new.bytes) {
+        (Some(true), _) => "in sync".to_owned(),
+        (_, Some(bytes)) => portion(bytes, leader_bytes),
+        (_, None) => "-".to_owned(),
     };
     format!("{}: {amount}", new.broker)
+}
+
+/// Compares an incomplete copy with its source.
+pub(super) fn portion(bytes: u64, source_bytes: Option<u64>) -> String {
+    let Some(total @ 1..) = source_bytes else {
+        return size(bytes);
+    };
+    // Retention and compaction can leave the source smaller than the copy.
+    let percent = (bytes.saturating_mul(100) / total).min(99);
+    format!("{percent}% of {}", size(total))
 }
 
 fn plain(row: &Progress) -> String {
@@ -187,7 +239,40 @@ pub(super) fn list(values: Option<&[impl ToString]>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use klamm_plan::{BrokerId, DirMove, LogDir};
+
     use super::*;
+
+    #[test]
+    fn move_between_log_directories_is_listed_in_every_format() {
+        let mut dirs = [LogDir::default(), LogDir::default()];
+        (dirs[0].path, dirs[1].path) = ("/a".to_owned(), "/b".to_owned());
+        dirs[0].replicas.insert(("t".into(), 0), 400);
+        dirs[1].future_replicas.insert(("t".into(), 0), 100);
+        let moves = DirMove::running(BrokerId(1), &dirs);
+        let report = Report {
+            cluster_id: String::new(),
+            unstarted: BTreeSet::new(),
+            traces: None,
+            cancel: false,
+            dry_run: false,
+            rows: Vec::new(),
+            dir_moves: moves.map(|found| DirMoveRow::new(found, false)).collect(),
+            unverified: Vec::new(),
+        };
+
+        let table = report.table(Look::default());
+        for text in [
+            "/a -> /b",
+            "25% of 400 B",
+            "1 move between log directories, 0 stuck",
+        ] {
+            assert!(table.contains(text), "{table}");
+        }
+        let plain = report.dir_moves[0].plain();
+        assert!(plain.contains("broker=1 source=/a destination=/b copied_bytes=100"));
+        assert!(json_line(&report).contains(r#""log_dir_moves":[{"topic":"t""#));
+    }
 
     #[test]
     fn reassignment_progress_stays_below_100_percent_until_the_replica_joins_the_isr() {

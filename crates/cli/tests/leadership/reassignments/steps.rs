@@ -116,6 +116,8 @@ async fn config_is_set_again_only_once() {
             .unwrap();
     };
     let mut child = f.start_until(EXECUTE, COPYING).await;
+    let wait = "reassignments --wait 2m --journal @journal";
+    let watcher = f.start_until(wait, "waiting for").await;
     // The run may not have confirmed its own value when the next reset arrives.
     eventually("the stop", async || {
         if f.own_configs().await.contains(key) {
@@ -133,6 +135,10 @@ async fn config_is_set_again_only_once() {
     );
     assert!(finished.stderr.contains("keeps resetting"), "{finished}");
     f.assert_finished(&[1], "").await;
+
+    let watched = finish(watcher).await;
+    assert_eq!(watched.code, Some(1), "{watched}");
+    assert!(watched.stderr.contains("backed out"), "{watched}");
 }
 
 fn _run_is_send(reassigner: &mut klamm_client::leadership::Reassigner<'_>) {

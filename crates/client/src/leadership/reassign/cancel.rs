@@ -18,8 +18,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Overrides};
-use klamm_plan::{Partition, PartitionId, Unverified, View};
+use klamm_plan::{DirMove, Partition, PartitionId, Unverified, View};
 
+use super::alter_dirs;
 use super::originals::{Originals, compare_originals};
 use super::prepare::read_min_isrs;
 use crate::leadership::{LeadershipError, Poller, observe, topic_partition};
@@ -39,6 +40,8 @@ pub struct Cancellation {
     results: BTreeMap<PartitionId, CancelResult>,
     /// The replicas that each partition keeps.
     originals: BTreeMap<PartitionId, BTreeSet<BrokerId>>,
+    /// The moves between log directories of the replicas that are deleted, and their view.
+    dir_moves: Option<(Vec<DirMove>, View)>,
 }
 
 /// The result of cancelling one reassignment.
@@ -104,10 +107,12 @@ impl Cancellation {
             originals.insert(id.clone(), kept);
         }
 
+        let dir_moves = view.dir_moves_cancelled_with(partitions);
         Self {
             admin: admin.clone(),
             results,
             originals,
+            dir_moves: (!dir_moves.is_empty()).then(|| (dir_moves, view.clone())),
         }
     }
 
@@ -120,6 +125,8 @@ impl Cancellation {
     /// Cancels the pending reassignments, and waits until the metadata shows their original
     /// replicas.
     pub async fn run(&mut self) -> Result<(), LeadershipError> {
+        self.cancel_dir_moves().await;
+
         let pending = self.having(&CancelResult::Pending);
         // The controller's limit on records per operation applies to reassignments as well.
         for batch in pending.chunks(MAX_ELECTIONS_PER_REQUEST) {
@@ -127,6 +134,24 @@ impl Cancellation {
             self.confirm().await?;
         }
         Ok(())
+    }
+
+    /// Skips the partitions whose new replicas keep moving. A broker that loses a moving replica
+    /// applies no retention to that partition if it gets it again.
+    async fn cancel_dir_moves(&mut self) {
+        let Some((mut moves, view)) = self.dir_moves.take() else {
+            return;
+        };
+        moves.retain(|dir_move| {
+            self.results.get(&dir_move.partition) == Some(&CancelResult::Pending)
+        });
+
+        for ((id, broker), result) in alter_dirs::cancel(&self.admin, &view, &moves).await {
+            if let Some(cause) = result.unended_move() {
+                let cause = format!("the replica on broker {broker} is still moving: {cause}");
+                self.results.insert(id, CancelResult::Skipped(cause));
+            }
+        }
     }
 
     async fn request(&mut self, batch: &[PartitionId]) -> Result<(), ClientError> {
@@ -204,6 +229,17 @@ impl Cancellation {
 }
 
 impl CancelResult {
+    /// Says why a move between log directories may still be running, if so.
+    pub(super) fn unended_move(&self) -> Option<String> {
+        match self {
+            Self::Failed(error) if error.code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
+                Some(error.to_string())
+            }
+            Self::Unknown => Some("the broker has not confirmed it".to_owned()),
+            _ => None,
+        }
+    }
+
     /// Says why the reassignment keeps running, if it does.
     pub(super) fn lasting_failure(&self) -> Option<String> {
         let cause = match self {

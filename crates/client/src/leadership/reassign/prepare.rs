@@ -39,11 +39,15 @@ impl Reassigner<'_> {
         read_min_isrs(self.admin, &mut self.view, &topics).await?;
 
         let scheduled_at = Instant::now();
-        let (plan, mut schedule) =
+        let (mut plan, mut schedule) =
             ReassignmentSchedule::new(&self.view, journal, &targets, self.schedule_options())
                 .map_err(ReassignError::Refused)?;
         schedule.add_deleted(recreated.into_keys());
         schedule.force(&self.view, self.options.overrides.brokers.clone());
+        schedule
+            .add_dirs(&self.view, journal, &self.options.log_dirs)
+            .map_err(ReassignError::LogDirs)?;
+        plan.dir_moves = schedule.unfinished_dir_moves(&self.view);
 
         let rack_losses = plan.rack_losses(&self.view);
         if !rack_losses.is_empty() && !self.options.overrides.keys.covers_key(Self::RACK_KEY) {
@@ -56,6 +60,7 @@ impl Reassigner<'_> {
             require_alter(self.admin).await?;
         }
         self.check_configs(&plan, &schedule).await?;
+        schedule.set_foreign_rates(&self.foreign_rates);
 
         self.inconclusive = schedule.unverified_trials(&self.view);
         self.unverified = schedule.unverified_disks(&self.view);

@@ -112,6 +112,6 @@ impl Reassigner<'_> {
             .iter()
             .map(|removal| (removal.partition.clone(), removal.replicas.clone()))
             .collect();
-        Ok(self.request(&lists).await?)
+        self.request(&lists).await
     }
 }

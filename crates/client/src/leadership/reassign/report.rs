@@ -23,6 +23,8 @@ pub struct ReassignReport {
     pub copied_bytes: u64,
     /// Whether copies are running, but none has gained on the writes for a minute.
     pub is_stalled: bool,
+    /// Whether the run only waits for brokers to delete the logs that its moves have replaced.
+    pub awaits_deletion: bool,
     /// The journal's partitions that have finished their copies, but not their later steps.
     pub underway: BTreeSet<PartitionId>,
     /// The configs that this run has restored.
@@ -53,15 +55,15 @@ impl ReassignReport {
             .map(|(id, _)| id)
     }
 
-    /// Whether every existing partition has completed, the goal is met, and every min ISR is
-    /// restored. A throttle can [remain](Self::unrestored) on a broker that is down, or for another
+    /// Whether every existing partition has completed, the goal is met, and every min ISR and
+    /// cordon is restored. A throttle can [remain](Self::unrestored) on a broker that is down, or for another
     /// reassignment.
     pub fn is_complete(&self) -> bool {
         let all_finished = self.completed() + self.deleted().count() == self.partitions.len();
-        let has_lowered_min_isr = self.unrestored.keys().any(TemporaryConfig::is_min_isr)
+        let has_weakened_config = !self.unrestored.keys().all(TemporaryConfig::is_throttle)
             || self.unrecorded.iter().any(|min_isr| min_isr.looks_lowered);
 
-        all_finished && self.remaining_replicas.is_empty() && !has_lowered_min_isr
+        all_finished && self.remaining_replicas.is_empty() && !has_weakened_config
     }
 }
 
@@ -77,6 +79,7 @@ impl Reassigner<'_> {
             remaining_bytes,
             copied_bytes,
             is_stalled: schedule.is_stalled(),
+            awaits_deletion: schedule.awaits_deletion(),
             underway: journal.copied(&self.view).into_keys().collect(),
             restored: self.restored.clone(),
             unrestored: BTreeMap::new(),

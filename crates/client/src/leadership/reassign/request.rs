@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use klamm_plan::PartitionId;
 use tokio::time::timeout;
 
-use super::Reassigner;
+use super::{ReassignError, Reassigner};
 use crate::leadership::read::view::{Brokers, evidence_timeout};
 use crate::leadership::session::sending_once;
 use crate::leadership::{Poller, observe, topic_partition};
@@ -16,7 +16,10 @@ impl Reassigner<'_> {
     pub(super) async fn request(
         &mut self,
         lists: &BTreeMap<PartitionId, Vec<BrokerId>>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<(), ReassignError> {
+        let removed_moves = self.view.dir_moves_removed_by(lists);
+        Box::pin(self.require_cancelled(&removed_moves)).await?;
+
         let admin = sending_once(self.admin);
         let requests: Vec<_> = lists.iter().collect();
         let mut last_changed = None;
@@ -36,7 +39,7 @@ impl Reassigner<'_> {
                     }
                     continue;
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             };
 
             for (id, result) in results {

@@ -50,17 +50,26 @@ impl Reassigner<'_> {
     /// If a broker is refused as a leader, or another tool keeps resetting a config, the unfinished
     /// partitions return to their original replicas before the call fails. It also fails if a
     /// reassigned partition cannot commit, or has a dead coordinator.
+    ///
+    /// Kafka finishes the copies that outlast the call, but the moves between log directories
+    /// are [cancelled](Self::stop_dir_moves).
     pub async fn run(
         &mut self,
         timeout: Duration,
         mut notify: impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
-        if let Err(error) = self.run_rounds(timeout, &mut notify).await {
+        let result = self.run_rounds(timeout, &mut notify).await;
+        let stopped = Box::pin(self.stop_dir_moves()).await;
+        if let Err(error) = result {
+            if let Err(error) = stopped {
+                notify(ReassignEvent::Retrying(error));
+            }
             if error.causes_back_out() {
                 self.abort(&mut notify).await;
             }
             return Err(error);
         }
+        stopped?;
 
         self.restore_configs().await?;
 
@@ -225,6 +234,12 @@ impl Reassigner<'_> {
         &mut self,
         notify: &mut impl FnMut(ReassignEvent),
     ) -> Result<bool, ReassignError> {
+        let unsafe_moves = self.schedule.dir_cancellations(&self.view);
+        if !unsafe_moves.is_empty() {
+            Box::pin(self.require_cancelled(&unsafe_moves)).await?;
+            return Ok(true);
+        }
+
         let cancellations = self.schedule.cancellations();
         if !cancellations.is_empty() {
             let overrides = &self.options.overrides;
@@ -250,9 +265,13 @@ impl Reassigner<'_> {
         &mut self,
         notify: &mut impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
-        let lists = self.schedule.next_requests(&self.view, self.file.journal());
+        let dir_moves = self.schedule.next_dir_moves(&self.view);
+        let mut lists = self.schedule.next_requests(&self.view, self.file.journal());
         self.update_configs(notify).await?;
-        Ok(self.request(&lists).await?)
+
+        self.request_dir_moves(&dir_moves).await?;
+        self.announce(&mut lists).await?;
+        self.request(&lists).await
     }
 
     /// Reads the cluster. A failure that would end the run must last, because the brokers' metadata

@@ -95,6 +95,16 @@ impl Reassigner<'_> {
         self.restore(&due, self.file.journal().clone()).await
     }
 
+    /// Restores those of the selected configs that no longer have an obstacle.
+    pub(super) async fn restore_selected(
+        &mut self,
+        is_selected: impl Fn(&TemporaryConfig) -> bool,
+    ) -> Result<(), ReassignError> {
+        let mut due = self.restorable();
+        due.retain(is_selected);
+        self.restore(&due, self.file.journal().clone()).await
+    }
+
     async fn try_restore(&mut self) -> Result<(), ReassignError> {
         self.applied = ConfigValues::new();
         self.read().await?;

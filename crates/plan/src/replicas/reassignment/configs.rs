@@ -30,6 +30,10 @@ pub enum TemporaryConfig {
     LeaderRate(i32),
     /// A broker's `follower.replication.throttled.rate`.
     FollowerRate(i32),
+    /// A broker's `replica.alter.log.dirs.io.max.bytes.per.second`.
+    DirRate(i32),
+    /// A broker's `cordoned.log.dirs`. Kafka cancels no move out of a cordoned directory.
+    Cordon(i32),
 }
 
 /// The values that brokers and topics have set for themselves.
@@ -47,6 +51,8 @@ impl TemporaryConfig {
             Self::FollowerReplicas(_) => "follower.replication.throttled.replicas",
             Self::LeaderRate(_) => "leader.replication.throttled.rate",
             Self::FollowerRate(_) => "follower.replication.throttled.rate",
+            Self::DirRate(_) => "replica.alter.log.dirs.io.max.bytes.per.second",
+            Self::Cordon(_) => "cordoned.log.dirs",
         }
     }
 
@@ -56,14 +62,19 @@ impl TemporaryConfig {
             Self::MinIsr(name) | Self::LeaderReplicas(name) | Self::FollowerReplicas(name) => {
                 Some(name)
             }
-            Self::LeaderRate(_) | Self::FollowerRate(_) => None,
+            Self::LeaderRate(_) | Self::FollowerRate(_) | Self::DirRate(_) | Self::Cordon(_) => {
+                None
+            }
         }
     }
 
     /// Returns the broker, unless this is a topic's config.
     pub fn broker(&self) -> Option<BrokerId> {
         match *self {
-            Self::LeaderRate(id) | Self::FollowerRate(id) => Some(BrokerId(id)),
+            Self::LeaderRate(id)
+            | Self::FollowerRate(id)
+            | Self::DirRate(id)
+            | Self::Cordon(id) => Some(BrokerId(id)),
             _ => None,
         }
     }
@@ -71,6 +82,11 @@ impl TemporaryConfig {
     /// Whether this is a min ISR, and not part of a throttle.
     pub fn is_min_isr(&self) -> bool {
         matches!(self, Self::MinIsr(_))
+    }
+
+    /// Whether this is a rate, or a list of throttled replicas. Only those may outlast a run.
+    pub fn is_throttle(&self) -> bool {
+        !matches!(self, Self::MinIsr(_) | Self::Cordon(_))
     }
 
     /// Whether this is a list of throttled replicas.

@@ -2,7 +2,7 @@
 //!
 //! No reassignment starts either if, for any partition:
 //!
-//! - it is listed twice, or would need a move between log directories;
+//! - it is listed twice, or one of its log directories has a [`DirObstacle`](crate::DirObstacle);
 //! - it has no working leader, or is being reassigned to other replicas;
 //! - a broker in its list is repeated, unknown, down or cordoned, or a new replica's broker is
 //!   faulty or lacks the disk space;
@@ -16,7 +16,7 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::relocation::{is_same_set, overruled, without};
 use crate::replicas::placement::require_source;
-use crate::{Assignment, Cluster, Partition, PartitionId, PlacementObstacle, View};
+use crate::{Assignment, Cluster, DirMove, Partition, PartitionId, PlacementObstacle, View};
 
 /// The reassignments that give partitions their target replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub struct ReassignmentPlan {
     pub pending: Vec<Assignment>,
     /// The reassignments that are already running, or have completed.
     pub started: Vec<Assignment>,
+    /// The moves between log directories to start or to continue.
+    pub dir_moves: Vec<DirMove>,
     /// The min ISR during the copy, for the topics that would otherwise reject writes.
     ///
     /// Kafka caps the min ISR at the number of assigned replicas, including those that are being

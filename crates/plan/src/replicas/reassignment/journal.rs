@@ -21,7 +21,7 @@ use self::relocations::PartitionEntry;
 pub use self::unrecorded::UnrecordedMinIsr;
 use super::configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 use super::relocation::Relocation;
-use crate::{Cluster, FormatError, PartitionId, PlanError, Refusals, View};
+use crate::{Cluster, DirMove, FormatError, PartitionId, PlanError, Refusals, View};
 
 const VERSION: u32 = 1;
 const IN_USE: &str = "a running reassignment uses it";
@@ -156,11 +156,32 @@ impl ReassignmentJournal {
         updates
     }
 
+    /// Records the `current` cordons, and returns the updates that `lift` them.
+    pub fn record_cordons(
+        &mut self,
+        cluster: &Cluster,
+        lift: &ConfigValues,
+        current: &ConfigValues,
+    ) -> ConfigUpdates {
+        self.cluster_id.clone_from(&cluster.id);
+
+        let mut updates = ConfigUpdates::new();
+        for (config, value) in lift {
+            let now = current.get(config);
+            let entry = self.entry_in_effect(cluster, config, now);
+            let mut entry = entry.map_or_else(|| Entry::new(cluster, config, now), Entry::clone);
+            entry.written.insert(value.clone());
+            self.entries.insert(config.clone(), entry);
+            updates.insert(config.clone(), Some(value.clone()));
+        }
+        updates
+    }
+
     /// Says why a config of the journal must not be restored yet, if so.
     pub fn obstacle(&self, view: &View, config: &TemporaryConfig) -> Option<String> {
         let entry = self.entries.get(config)?;
         if let Some(broker) = config.broker() {
-            return rate_obstacle(view, broker).map(str::to_owned);
+            return broker_obstacle(view, config, broker).map(str::to_owned);
         }
         let topic = config.topic()?;
         if let Some(min_isr) = entry.min_isr {
@@ -320,7 +341,14 @@ impl ReassignmentJournal {
         let entry = self.entries.get(config)?;
         let topic_ids = entry.topic_id.clone().zip(topic_id(cluster, config));
         let is_recreated = topic_ids.is_some_and(|(old, new)| old != new);
-        let has_written_item = !entry.written.is_disjoint(&items(value));
+        let has_written_item = match config {
+            // klamm writes a cordon as a whole, and possibly without any item.
+            TemporaryConfig::Cordon(_) => {
+                let is_written = |written| items(Some(written)) == items(value);
+                value.is_some() && entry.written.iter().any(is_written)
+            }
+            _ => !entry.written.is_disjoint(&items(value)),
+        };
 
         (!is_recreated && has_written_item).then_some(entry)
     }
@@ -357,13 +385,29 @@ impl Entry {
     }
 }
 
-/// Explains why a broker's rate must stay. Any reassignment on the broker keeps it, because another
-/// tool may have set the same value since.
-fn rate_obstacle(view: &View, broker: BrokerId) -> Option<&'static str> {
+/// Explains why a broker's config must stay. Any reassignment or move on the broker keeps its rate,
+/// because another tool may have set the same value since.
+fn broker_obstacle(
+    view: &View,
+    config: &TemporaryConfig,
+    broker: BrokerId,
+) -> Option<&'static str> {
     if !view.is_configurable(broker) {
         return Some("the broker is down or faulty");
     }
-    view.is_copying(broker).then_some(IN_USE)
+
+    let dirs = view.reported_dirs(broker);
+    match config {
+        TemporaryConfig::Cordon(_) => None,
+        TemporaryConfig::DirRate(_) if dirs.is_empty() => {
+            Some("the broker does not report its log directories")
+        }
+        TemporaryConfig::DirRate(_) => {
+            let is_moving = DirMove::running(broker, dirs).next().is_some();
+            is_moving.then_some("a running move between log directories uses it")
+        }
+        _ => view.is_copying(broker).then_some(IN_USE),
+    }
 }
 
 /// Explains why a topic cannot return to its original `min_isr` yet, if so.

@@ -17,12 +17,16 @@
 //!
 //! A run without pacing takes these steps only for a new leader that is not known to work.
 //!
+//! `dirs` and `landing` decide in which log directory each replica ends up.
+//!
 //! Each partition's stage follows from the latest view and from its two replica lists. The journal
 //! has those lists from the first step to the last, so another run can continue or revert them.
 
 mod copies;
+mod dirs;
 mod focus;
 mod hand_over;
+mod landing;
 mod progress;
 mod review;
 
@@ -32,9 +36,12 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+pub use self::dirs::{DirObstacle, DirObstacles};
 use self::focus::is_current;
 pub use self::hand_over::{HandOver, Removal};
+use self::landing::Landings;
 use super::meter::Meter;
+use super::mover::Mover;
 use super::relocation::{Relocation, Stage, is_same_set, without};
 use super::window::Windows;
 use crate::{
@@ -72,6 +79,9 @@ pub struct ReassignmentSchedule {
     throttles_followers: bool,
     meter: Meter,
     windows: Windows,
+    /// The brokers with several log directories, on which the run names some.
+    movers: BTreeMap<BrokerId, Mover>,
+    landings: Landings,
     /// The partitions that the latest view has read, if it has not read all.
     focus: Option<BTreeSet<PartitionId>>,
     /// The brokers that this run has admitted as leaders.
@@ -232,6 +242,8 @@ impl ReassignmentSchedule {
             Some(focus) => self.meter.sample(view, now, focus.iter()),
             None => self.meter.sample(view, now, self.relocations.keys()),
         }
+        self.check_landings(view);
+        self.update_movers(view);
         self.update_windows(view, elapsed);
         self.note_obstacles_after_copy(view);
         if self.relocations.values().any(Relocation::is_underway) {
@@ -244,6 +256,12 @@ impl ReassignmentSchedule {
         self.is_aborted = true;
         self.is_backing_out = true;
 
+        for mover in self.movers.values_mut() {
+            mover.stop(
+                "the run stopped before the replica was in its directory",
+                |_| true,
+            );
+        }
         for relocation in self.relocations.values_mut() {
             if relocation.is_undo {
                 continue;
@@ -306,7 +324,12 @@ impl ReassignmentSchedule {
         // A cancellation does not know the pending partitions.
         if self.is_aborted || !self.is_backing_out {
             let may_start = !self.is_aborted && !self.is_overruled();
-            let is_pending = |relocation: &Relocation| may_start && relocation.is_pending();
+            let unmoved: BTreeSet<_> = self.movers.values().flat_map(Mover::pending).collect();
+            let is_pending = |relocation: &Relocation| {
+                let has_move_left =
+                    relocation.stage == Stage::Finished && unmoved.contains(&relocation.id);
+                may_start && (relocation.is_pending() || has_move_left)
+            };
             journal.update_pending(&view.cluster, self.relocations.values(), is_pending);
         }
         for relocation in self.relocations.values() {
@@ -331,6 +354,7 @@ impl ReassignmentSchedule {
     fn is_overruled(&self) -> bool {
         self.in_stage(&Stage::Overruled)
             .any(|relocation| relocation.is_requested)
+            || self.movers.values().any(Mover::is_overruled)
     }
 }
 

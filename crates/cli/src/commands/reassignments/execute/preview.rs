@@ -8,7 +8,7 @@ use klamm_plan::{Assignment, View};
 
 use crate::commands::reassignments::report::list;
 use crate::commands::reassignments::volume::Volume;
-use crate::commands::reassignments::{MAX_NAMED, effort};
+use crate::commands::reassignments::{MAX_NAMED, dir_moves, effort};
 use crate::ui::command;
 use crate::ui::number::size;
 use crate::ui::output::Output;
@@ -23,20 +23,41 @@ pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) ->
     if !plan.pending.is_empty() {
         text = table(view, &plan.pending, look) + "\n";
     }
+    if !plan.dir_moves.is_empty() {
+        text += &(dir_moves::preview(&plan.dir_moves, look) + "\n");
+    }
+
     let mut line = |line: String| text += &wrapped(&printable(&line), "", look.width);
-    let pending = plural(plan.pending.len(), "reassignment");
-    line(match plan.started.len() {
-        0 => format!("{pending} to start"),
-        started => format!("{pending} to start, {started} already running or complete"),
+    let moving: BTreeSet<_> = plan.dir_moves.iter().map(|it| &it.partition).collect();
+    let started = plan.started.iter();
+    let started = started.filter(|assignment| !moving.contains(&assignment.partition));
+    let mut counts = plural(plan.pending.len(), "reassignment");
+    if !moving.is_empty() {
+        let moves = plural(plan.dir_moves.len(), "move");
+        counts += &format!(" and {moves} between log directories");
+    }
+    line(match started.count() {
+        0 => format!("{counts} to start"),
+        started => format!("{counts} to start, {started} already running or complete"),
     });
     if !plan.pending.is_empty() {
         line(effort::describe(view, &plan.pending, reassigner.throttle()));
     }
-    if plan.assignments().any(|it| !it.adding.is_empty()) {
+    if !moving.is_empty() {
+        line(effort::describe_dir_moves(
+            &plan.dir_moves,
+            reassigner.throttle(),
+        ));
+    }
+
+    let has_copies = plan.assignments().any(|it| !it.adding.is_empty());
+    if has_copies {
         line(format!(
             "throttle: {} bytes per second for each broker, including what in-sync followers fetch",
             reassigner.throttle()
         ));
+    }
+    if has_copies || !moving.is_empty() {
         line(format!("journal: {}", journal.display()));
     }
     for (id, changes) in reassigner.differences() {

@@ -10,7 +10,8 @@ use klamm_client::leadership::{
 use klamm_client::{ElectLeadersError, ErrorCode};
 use klamm_plan::policy::Overrides;
 use klamm_plan::{
-    BrokerId, Cluster, Expectation, PartitionId, ReassignmentState, Unverified, View,
+    BrokerId, Cluster, DirObstacle, DirObstacles, Expectation, PartitionId, ReassignmentState,
+    Unverified, View,
 };
 
 use super::NOT_STARTED;
@@ -42,6 +43,7 @@ pub(super) fn of_preparation(error: ReassignError, view: &View) -> Problem {
             refusal(NOT_STARTED, &obstacles, "or generate the file again")
         }
         ReassignError::Incompatible(differences) => incompatible(NOT_STARTED, &differences, view),
+        ReassignError::LogDirs(obstacles) => refused_dirs(&obstacles),
         ReassignError::FewerRacks(partitions) => fewer_racks(&partitions),
         ReassignError::Uncompared(brokers, item) => uncompared(brokers, &item),
         ReassignError::Leadership(LeadershipError::Election(
@@ -165,6 +167,24 @@ fn incompatible(what: &str, differences: &[Incompatibility], view: &View) -> Pro
         .because(details.join("\n"))
         .next(next)
         .commands(lines)
+}
+
+fn refused_dirs(obstacles: &DirObstacles) -> Problem {
+    let blocked = obstacles.iter().flat_map(|(obstacle, partitions)| {
+        let names = partitions.iter();
+        names.map(move |(name, index)| (format!("{name}-{index}"), obstacle))
+    });
+    let causes = by_cause(blocked).join("\n");
+
+    let is_unknown = |obstacle: &DirObstacle| matches!(obstacle, DirObstacle::Unknown(..));
+    if obstacles.keys().any(is_unknown) {
+        return Problem::misuse(NOT_STARTED)
+            .because(causes)
+            .next("in log_dirs, name a path from the broker's log.dirs, or \"any\"");
+    }
+    Problem::failure(NOT_STARTED)
+        .because(causes)
+        .next("resolve the causes, name other directories in log_dirs, or generate the file again")
 }
 
 fn fewer_racks(partitions: &[PartitionId]) -> Problem {

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use klamm_client::leadership::Reassigner;
-use klamm_plan::{Assignment, View};
+use klamm_plan::{Assignment, ReplicaDirs, View};
 
 use super::NOT_STARTED;
 use crate::commands::reassignments::MAX_NAMED;
@@ -24,21 +24,28 @@ use crate::ui::table::abridged;
 pub(super) fn keep(
     prepared: &Reassigner<'_>,
     targets: &Targets,
+    dirs: &ReplicaDirs,
     journal: &Path,
 ) -> Result<Option<PathBuf>, Problem> {
     if targets.is_empty() {
         return Ok(None);
     }
-    let (checksum, originals) = (checksum(targets), prepared.originals());
+    let (checksum, originals) = (checksum(targets, dirs), prepared.originals());
     let path = |number| numbered(journal, checksum, number);
     let count = (1..).take_while(|&it| path(it).exists()).count();
+    let mut original_dirs = prepared.original_dirs();
     let file = File::new(&prepared.view().cluster, &originals, Vec::new());
+    let file = file.with_log_dirs(&original_dirs);
+    original_dirs.retain(|replica, _| dirs.contains_key(replica));
+
     // The same targets may be executed again from other replicas.
     let latest = (count > 0).then(|| path(count));
     if originals.is_empty()
-        || latest
-            .as_ref()
-            .is_some_and(|it| covers(it, &originals, targets) && has_same_topics(it, &file))
+        || latest.as_ref().is_some_and(|it| {
+            covers(it, &originals, targets)
+                && covers_dirs(it, &original_dirs)
+                && has_same_topics(it, &file)
+        })
     {
         return Ok(latest);
     }
@@ -52,8 +59,8 @@ pub(super) fn keep(
 }
 
 /// Whether a run of `targets` has begun before.
-pub(super) fn exists(targets: &Targets, journal: &Path) -> bool {
-    numbered(journal, checksum(targets), 1).exists()
+pub(super) fn exists(targets: &Targets, dirs: &ReplicaDirs, journal: &Path) -> bool {
+    numbered(journal, checksum(targets, dirs), 1).exists()
 }
 
 /// Lists what the operator must do before `--execute` accepts the rollback file.
@@ -77,11 +84,28 @@ pub(super) fn prerequisites(prepared: &Reassigner<'_>, targets: &Targets) -> Vec
         .filter(|id| !cluster.brokers.contains_key(id));
     let mut steps = Vec::from_iter(cordoned.map(|id| format!("uncordon broker {id}")));
     steps.extend(down.map(|id| format!("start broker {id}")));
+    steps.extend(cordoned_dirs(prepared));
     if !topics.is_empty() {
         let topics = abridged(topics, MAX_NAMED);
         steps.push(format!(
             "lower min.insync.replicas of {topics} to the old number of replicas"
         ));
+    }
+    steps
+}
+
+/// Returns a step for each cordoned directory to which a replica would return.
+fn cordoned_dirs(prepared: &Reassigner<'_>) -> BTreeSet<String> {
+    let view = prepared.view();
+    let mut steps = BTreeSet::new();
+    for (replica, path) in prepared.original_dirs() {
+        let broker = replica.1;
+        let is_cordoned = view
+            .replica_dir(&replica)
+            .is_some_and(|dir| dir.is_cordoned);
+        if is_cordoned && !view.is_cordoned(broker) {
+            steps.insert(format!("uncordon {path} of broker {broker}"));
+        }
     }
     steps
 }
@@ -114,6 +138,19 @@ fn covers(path: &Path, originals: &[Assignment], targets: &Targets) -> bool {
     })
 }
 
+/// Whether the file returns these replicas to the same directories, unless it removes them.
+fn covers_dirs(path: &Path, originals: &ReplicaDirs) -> bool {
+    let stored = File::read(path).and_then(|file| Ok((file.targets(path)?, file.log_dirs(path)?)));
+    let Ok((lists, dirs)) = stored else {
+        return false;
+    };
+
+    originals.iter().all(|(replica @ (id, broker), original)| {
+        let is_removed = lists.get(id).is_some_and(|list| !list.contains(broker));
+        is_removed || dirs.get(replica) == Some(original)
+    })
+}
+
 /// Whether none of the topics of `new` has been recreated since the file was written.
 fn has_same_topics(path: &Path, new: &File) -> bool {
     File::read(path).is_ok_and(|old| {
@@ -125,11 +162,17 @@ fn numbered(journal: &Path, checksum: u32, number: usize) -> PathBuf {
     journal.with_extension(format!("rollback-{checksum:08x}-{number}.json"))
 }
 
-fn checksum(targets: &Targets) -> u32 {
-    targets.iter().fold(0, |sum, ((name, index), replicas)| {
-        let line = format!("{name} {index} {}\n", list(Some(replicas)));
-        crc32c::crc32c_append(sum, line.as_bytes())
-    })
+fn checksum(targets: &Targets, dirs: &ReplicaDirs) -> u32 {
+    let lists = targets
+        .iter()
+        .map(|((name, index), replicas)| format!("{name} {index} {}\n", list(Some(replicas))));
+    let dirs = dirs
+        .iter()
+        .map(|(((name, index), broker), path)| format!("{name} {index} {broker} {path}\n"));
+
+    lists
+        .chain(dirs)
+        .fold(0, |sum, line| crc32c::crc32c_append(sum, line.as_bytes()))
 }
 
 fn create(path: &Path, text: &str) -> io::Result<()> {

@@ -115,7 +115,11 @@ impl<'a> Status<'a> {
             "partition",
         );
         let partitions = format!("{} of {total} reassigned", report.completed());
-        let bytes = describe(self.samples[0], now);
+        let bytes = if report.awaits_deletion {
+            "waiting until the brokers have deleted the old logs".to_owned()
+        } else {
+            describe(self.samples[0], now)
+        };
         if self.out.can_redraw() {
             // Some terminals wrap as soon as the last column is filled.
             let width = self

@@ -59,7 +59,11 @@ impl Summary {
         let view = reassigner.view();
         let plan = reassigner.plan();
         let pending = plan.pending.iter().map(|it| Row::new(it, "pending"));
-        let started = plan.started.iter().map(|it| Row::new(it, "started"));
+        let moving: BTreeSet<_> = plan.dir_moves.iter().map(|it| &it.partition).collect();
+        let started = plan.started.iter().map(|assignment| {
+            let has_move = moving.contains(&assignment.partition);
+            Row::new(assignment, if has_move { "pending" } else { "started" })
+        });
         let min_isrs = plan.min_isrs.iter();
         let unrecorded = unrecorded::unverified(reassigner);
         let doubts = reassigner

@@ -11,6 +11,7 @@ use klamm_protocol::SmallString;
 use crate::ConfigEntry;
 
 const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
+const DELETION_DELAY: &str = "log.segment.delete.delay.ms";
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 const TRANSACTION_FACTOR: &str = "transaction.state.log.replication.factor";
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
@@ -22,9 +23,10 @@ pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub(crate) struct Settings(pub(super) BTreeMap<SmallString, ConfigEntry>);
 
 impl Settings {
-    pub(super) const KEYS: [&str; 7] = [
+    pub(super) const KEYS: [&str; 8] = [
         "broker.id",
         FETCH_BACKOFF,
+        DELETION_DELAY,
         OFFSETS_FACTOR,
         TRANSACTION_FACTOR,
         MIN_ISR,
@@ -35,6 +37,7 @@ impl Settings {
     pub(super) fn apply_to(&self, broker: &mut BrokerState) {
         let millis = self.parse::<u32>(FETCH_BACKOFF);
         broker.fetch_backoff = millis.map(|millis| Duration::from_millis(millis.into()));
+        broker.deletion_delay = self.parse(DELETION_DELAY).map(Duration::from_millis);
         broker.default_min_isr = self.parse(MIN_ISR);
         broker.offsets_replication_factor = self.parse(OFFSETS_FACTOR);
         broker.transaction_replication_factor = self.parse(TRANSACTION_FACTOR);

@@ -75,6 +75,14 @@ impl ReassignmentJournal {
         copied
     }
 
+    /// Iterates over the recorded partitions, each with its target replicas.
+    pub fn targets(&self) -> impl Iterator<Item = (PartitionId, Vec<BrokerId>)> {
+        self.partitions.iter().map(|(id, entry)| {
+            let target = entry.target.iter().copied().map(BrokerId);
+            (id.clone(), target.collect())
+        })
+    }
+
     /// Returns the existing topics with partitions that a run has yet to start. Nothing in the
     /// cluster shows those.
     pub fn pending_topics(&self, view: &View) -> BTreeSet<String> {

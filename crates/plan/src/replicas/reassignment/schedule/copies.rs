@@ -8,9 +8,10 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::focus::is_current;
 use super::{Lists, ReassignmentSchedule};
-use crate::TemporaryConfig::{FollowerRate, FollowerReplicas};
+use crate::TemporaryConfig::{Cordon, DirRate, FollowerRate, FollowerReplicas};
 use crate::replicas::reassignment::execution::{is_writable, require_successors, validate};
 use crate::replicas::reassignment::meter::{Meter, is_internal};
+use crate::replicas::reassignment::mover::Mover;
 use crate::replicas::reassignment::relocation::{Relocation, Stage};
 use crate::replicas::reassignment::window::Demand;
 use crate::{
@@ -32,9 +33,6 @@ struct Capacity {
     list_lengths: BTreeMap<SmallString, usize>,
 }
 
-/// The bytes that each broker can still receive, if it reports its space.
-struct Room(BTreeMap<BrokerId, u64>);
-
 impl ReassignmentSchedule {
     /// Returns the replica lists to request next: the copies that fit, and the changes of order.
     /// The caller must first [update](Self::update_journal) the journal, and apply
@@ -52,7 +50,12 @@ impl ReassignmentSchedule {
             .map(|relocation| (relocation.id.clone(), relocation.target.clone()))
             .collect();
 
-        let mut room = Room::new(view);
+        let mut rooms = self.rooms(view);
+        for (broker, mover) in &self.movers {
+            if let Some(room) = rooms.get_mut(broker) {
+                mover.charge_growth(view, room);
+            }
+        }
         let mut capacity = Capacity::new(self.options.batch_size);
         for relocation in self.in_stage(&Stage::Copying) {
             capacity.add(view, relocation, &self.meter.demand(view, relocation));
@@ -92,14 +95,17 @@ impl ReassignmentSchedule {
             }
 
             let demand = self.meter.demand(view, relocation);
-            if let Some(broker) = room.full_broker(&demand) {
-                relocation.obstacle = Some(format!(
-                    "the fullest log directory of broker {broker} has too little free space, and \
-                     Kafka may choose it"
-                ));
-                short_of_space.push((relocation.id.clone(), broker));
-                continue;
-            }
+            let chosen = self
+                .landings
+                .choose(&rooms, &self.movers, &relocation.id, &demand);
+            let dirs = match chosen {
+                Ok(dirs) => dirs,
+                Err((broker, cause)) => {
+                    relocation.obstacle = Some(cause);
+                    short_of_space.push((relocation.id.clone(), broker));
+                    continue;
+                }
+            };
 
             // `try_add` reserves room in the windows, so it must be the last condition.
             let fits = capacity.allows(view, relocation, &demand)
@@ -110,7 +116,7 @@ impl ReassignmentSchedule {
             }
 
             capacity.add(view, relocation, &demand);
-            room.reserve(&demand);
+            self.landings.record(&mut rooms, &relocation.id, dirs);
             self.meter
                 .record_remaining(&relocation.id, demand.remaining_bytes());
 
@@ -126,8 +132,11 @@ impl ReassignmentSchedule {
         }
 
         // Any other partition may still free space by removing its old replicas.
-        if !is_queued && !self.relocations.values().any(Relocation::is_underway) {
-            self.give_up_on_space(short_of_space);
+        let is_busy = is_queued
+            || self.relocations.values().any(Relocation::is_underway)
+            || self.movers.values().any(Mover::is_busy);
+        if !is_busy {
+            self.give_up_on_space(view, short_of_space);
         }
         requests
     }
@@ -159,7 +168,9 @@ impl ReassignmentSchedule {
     /// A follower applies its own throttle while its lag is unknown, as after a new leader epoch,
     /// even if it is in the ISR. A paced run therefore throttles only the leaders, where it can.
     pub fn configs(&self, view: &View) -> ConfigValues {
-        self.configs_of(view, self.throttled(view).collect())
+        let mut configs = self.configs_of(view, self.throttled(view).collect());
+        configs.extend(self.dir_rates(view, Mover::is_moving));
+        configs
     }
 
     /// Returns the written partitions whose copies are about to finish, and must not be throttled.
@@ -195,7 +206,9 @@ impl ReassignmentSchedule {
     pub fn configs_in_use(&self, view: &View) -> ConfigValues {
         let is_listed =
             |assignment: &Assignment| view.reassignments.contains_key(&assignment.partition);
-        self.configs_of(view, self.throttled(view).filter(is_listed).collect())
+        let mut configs = self.configs_of(view, self.throttled(view).filter(is_listed).collect());
+        configs.extend(self.dir_rates(view, Mover::is_moving));
+        configs
     }
 
     /// Returns every config that the run may set. Each list has only one item, to keep it valid.
@@ -210,6 +223,7 @@ impl ReassignmentSchedule {
         for value in configs.values_mut() {
             value.truncate(value.find(',').unwrap_or(value.len()));
         }
+        configs.extend(self.dir_rates(view, Mover::is_open));
         configs
     }
 
@@ -221,6 +235,11 @@ impl ReassignmentSchedule {
                 self.min_isrs.contains_key(name.as_str())
                     && waiting.any(|relocation| *relocation.id.0 == **name)
             }
+            DirRate(id) => {
+                let mover = self.movers.get(&BrokerId(*id));
+                mover.is_some_and(|mover| mover.is_open() || mover.is_deleting())
+            }
+            Cordon(_) => false,
             _ => config.broker().is_some() && waiting.next().is_some(),
         }
     }
@@ -283,7 +302,7 @@ impl ReassignmentSchedule {
     }
 
     /// Fails the partitions whose brokers will get no more space from this run.
-    fn give_up_on_space(&mut self, short_of_space: Vec<(PartitionId, BrokerId)>) {
+    fn give_up_on_space(&mut self, view: &View, short_of_space: Vec<(PartitionId, BrokerId)>) {
         // These brokers may still be deleting the replicas that this run has removed.
         let mut freed = BTreeSet::<BrokerId>::new();
         if self.now < self.active_at + DELETION_TIME {
@@ -293,6 +312,11 @@ impl ReassignmentSchedule {
             }
         }
 
+        for (broker, mover) in &mut self.movers {
+            if !freed.contains(broker) {
+                mover.give_up_blocked(view);
+            }
+        }
         for (id, broker) in short_of_space {
             if !freed.contains(&broker)
                 && let Some(relocation) = self.relocations.get_mut(&id)
@@ -365,29 +389,6 @@ fn may_lower_min_isr(view: &View, journal: &ReassignmentJournal, name: &str) -> 
             .iter()
             .all(|partition| is_writable(&view.cluster, name, partition))
     })
-}
-
-impl Room {
-    fn new(view: &View) -> Self {
-        let space = view.disk_space().into_iter();
-        Self(space.map(|(id, space)| (id, space.room())).collect())
-    }
-
-    fn full_broker(&self, demand: &Demand) -> Option<BrokerId> {
-        demand
-            .remaining
-            .iter()
-            .find(|(id, bytes)| self.0.get(id).is_some_and(|room| bytes >= room))
-            .map(|&(id, _)| id)
-    }
-
-    fn reserve(&mut self, demand: &Demand) {
-        for (id, bytes) in &demand.remaining {
-            if let Some(room) = self.0.get_mut(id) {
-                *room = room.saturating_sub(*bytes);
-            }
-        }
-    }
 }
 
 impl Capacity {

@@ -26,6 +26,10 @@ impl ReassignmentSchedule {
                 focus.insert(relocation.id.clone());
             }
         }
+        focus.extend(view.dir_moves().map(|dir_move| dir_move.partition));
+        for mover in self.movers.values() {
+            focus.extend(mover.focus(view));
+        }
         (!focus.is_empty()).then_some(focus)
     }
 }

@@ -1,23 +1,31 @@
 //! How far a run has come.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::ReassignmentSchedule;
+use crate::replicas::reassignment::STALL;
+use crate::replicas::reassignment::mover::Mover;
 use crate::replicas::reassignment::relocation::{Relocation, Stage, without};
 use crate::{PartitionId, ReassignmentState, View};
 
-/// A throttled copy advances in bursts, so a shorter time without a gain means nothing.
-const STALL: Duration = Duration::from_secs(60);
+const OVERRULED: &str =
+    "not started, because another partition's reassignment was cancelled or replaced";
 
 impl ReassignmentSchedule {
-    /// Counts the partitions that still need a step.
+    /// Counts the partitions and the moves between directories that still need a step, and the
+    /// brokers whose old logs the run awaits.
     pub fn open_count(&self) -> usize {
         let may_start = !self.is_overruled();
         let is_open = |relocation: &&Relocation| {
             relocation.is_underway() || (may_start && relocation.is_pending())
         };
-        self.relocations.values().filter(is_open).count()
+        let may_move =
+            |id: &PartitionId| may_start && self.relocations[id].stage != Stage::Overruled;
+        let open_moves = self.movers.values().map(|mover| {
+            let awaits_deletion = mover.is_deleting() && !self.is_backing_out;
+            mover.open_count(may_move) + usize::from(awaits_deletion)
+        });
+        self.relocations.values().filter(is_open).count() + open_moves.sum::<usize>()
     }
 
     /// Iterates over the partitions whose copies are running.
@@ -42,6 +50,13 @@ impl ReassignmentSchedule {
                 .any(|relocation| relocation.obstacle.is_none())
     }
 
+    /// Whether the run only waits for brokers to delete the logs that its moves have replaced.
+    pub fn awaits_deletion(&self) -> bool {
+        let deleting = self.movers.values().filter(|mover| mover.is_deleting());
+        let count = deleting.count();
+        count > 0 && count == self.open_count()
+    }
+
     /// Returns the state of each partition.
     pub fn states(&self, view: &View) -> BTreeMap<PartitionId, ReassignmentState> {
         use ReassignmentState::{Completed, Deleted, Failed, Stuck, Waiting};
@@ -51,19 +66,44 @@ impl ReassignmentSchedule {
             Completed if self.is_aborted && relocation.is_undo => {
                 Failed("the run has restored the original replicas".to_owned())
             }
-            Waiting | Stuck(_) if is_overruled && !relocation.is_underway() => Failed(
-                "not started, because another partition's reassignment was cancelled or replaced"
-                    .to_owned(),
-            ),
+            Completed if self.landings.strays.contains_key(&relocation.id) => {
+                Failed(self.landings.strays[&relocation.id].clone())
+            }
+            Waiting | Stuck(_) if is_overruled && !relocation.is_underway() => {
+                Failed(OVERRULED.to_owned())
+            }
             state => state,
         };
 
         let deleted = self.deleted.iter().map(|id| (id.clone(), Deleted));
-        self.relocations
+        let mut states: BTreeMap<_, _> = self
+            .relocations
             .values()
             .map(|relocation| (relocation.id.clone(), state(relocation)))
             .chain(deleted)
-            .collect()
+            .collect();
+
+        // A partition with its target replicas has the state of its least advanced move.
+        let mut moves: Vec<_> = self.movers.values().flat_map(Mover::states).collect();
+        moves.retain(|(id, state)| {
+            let relocation = &self.relocations[*id];
+            let is_reverted = relocation.is_undo && matches!(states[*id], Failed(_));
+            *state != Completed && relocation.stage == Stage::Finished && !is_reverted
+        });
+        moves.sort_by_key(|(_, state)| match state {
+            Waiting => 0,
+            Stuck(_) => 2,
+            Failed(_) => 3,
+            _ => 1,
+        });
+        for (id, state) in moves {
+            let state = match state {
+                Waiting if is_overruled => Failed(OVERRULED.to_owned()),
+                state => state,
+            };
+            states.insert(id.clone(), state);
+        }
+        states
     }
 
     /// Returns the [hazards](crate::Assignment::hazard) of the running copies.
@@ -98,6 +138,14 @@ impl ReassignmentSchedule {
             let total = size.saturating_mul(new.len() as u64);
             copied = copied.saturating_add(total.saturating_sub(lacking));
             remaining = remaining.saturating_add(lacking);
+        }
+
+        for mover in self.movers.values() {
+            copied = copied.saturating_add(mover.moved_bytes());
+        }
+        for dir_move in self.unfinished_dir_moves(view) {
+            copied = copied.saturating_add(dir_move.copied_bytes);
+            remaining = remaining.saturating_add(dir_move.remaining_bytes());
         }
         (copied, remaining)
     }

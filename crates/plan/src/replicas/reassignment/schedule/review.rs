@@ -5,16 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use super::ReassignmentSchedule;
+use crate::replicas::reassignment::mover::Mover;
 use crate::replicas::reassignment::relocation::{Relocation, Stage, without};
-use crate::{Assignment, PartitionId, ReassignmentPlan, Unverified, View, drained_by_order};
+use crate::{
+    Assignment, PartitionId, ReassignmentPlan, ReassignmentState, Unverified, View,
+    drained_by_order,
+};
 
 /// The most partitions that a trial elects.
 const TRIAL_PARTITIONS: usize = 2;
 
 impl ReassignmentSchedule {
-    /// Returns the assignments that undo the unfinished partitions.
+    /// Returns the assignments that undo the unfinished partitions, including those that only move
+    /// between log directories.
     pub fn originals(&self) -> Vec<Assignment> {
-        let originals = self.unfinished().map(|relocation| Assignment {
+        let mut ids: BTreeSet<_> = self.unfinished().map(|relocation| &relocation.id).collect();
+        for (id, state) in self.movers.values().flat_map(Mover::states) {
+            if state != ReassignmentState::Completed {
+                ids.insert(id);
+            }
+        }
+
+        let relocations = ids.into_iter().map(|id| &self.relocations[id]);
+        let originals = relocations.map(|relocation| Assignment {
             partition: relocation.id.clone(),
             replicas: relocation.original.clone(),
             adding: without(&relocation.original, &relocation.target),
@@ -68,9 +81,11 @@ impl ReassignmentSchedule {
     /// Lists the brokers that are to receive a copy, and whose space is unknown.
     pub fn unverified_disks(&self, view: &View) -> Vec<Unverified> {
         let space = view.disk_space();
+        let moves = self.unfinished_dir_moves(view);
         let receivers: BTreeSet<_> = self
             .in_stage(&Stage::Waiting)
             .flat_map(|relocation| relocation.adding(view))
+            .chain(moves.iter().map(|dir_move| dir_move.broker))
             .filter(|id| !space.contains_key(id))
             .collect();
 

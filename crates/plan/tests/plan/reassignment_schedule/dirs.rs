@@ -1,0 +1,214 @@
+//! The log directories of a run.
+
+use klamm_plan::TemporaryConfig::{Cordon, DirRate};
+use klamm_plan::{DirObstacle, ReplicaDirs};
+use klamm_protocol::ErrorCode;
+
+use super::*;
+
+const DISK: u64 = 100_000;
+
+fn dir(path: &str, logs: &[(i32, u64)]) -> LogDir {
+    let mut dir = LogDir::default();
+    dir.path = path.to_owned();
+    dir.replicas = logs
+        .iter()
+        .map(|&(index, size)| (id(index), size))
+        .collect();
+    dir.total_bytes = Some(DISK);
+    dir.usable_bytes = Some(DISK - dir.replicas.values().sum::<u64>());
+    dir
+}
+
+/// Broker 1 has 55%, 50% and 20% of its three disks in one replica each.
+fn three_disks() -> Run {
+    let mut run = Run::new(3, &[1], 0);
+    *run.dirs(1) = vec![
+        dir("/a", &[(0, 55_000)]),
+        dir("/b", &[(1, 50_000)]),
+        dir("/c", &[(2, 20_000)]),
+    ];
+    run.to(&[1])
+}
+
+impl Run {
+    fn name(&mut self, broker: i32, dirs: &[(i32, &str)]) -> Result<(), Vec<DirObstacle>> {
+        let dirs: ReplicaDirs = dirs
+            .iter()
+            .map(|&(index, path)| ((id(index), BrokerId(broker)), path.to_owned()))
+            .collect();
+        let added = self.schedule.add_dirs(&self.view, &self.journal, &dirs);
+        added.map_err(|obstacles| obstacles.into_keys().collect())
+    }
+
+    /// Runs a round after `seconds`, and returns the partitions whose moves it starts on broker 1.
+    fn move_after(&mut self, seconds: u64) -> Vec<i32> {
+        self.observe(seconds);
+        let moves = self.schedule.next_dir_moves(&self.view);
+        self.start();
+
+        for dir_move in &moves {
+            let mut dirs = self.dirs(1).iter_mut();
+            let dir = dirs.find(|dir| dir.path == dir_move.destination).unwrap();
+            dir.future_replicas.insert(dir_move.partition.clone(), 0);
+        }
+        moves.iter().map(|dir_move| dir_move.partition.1).collect()
+    }
+
+    fn failure(&self, index: i32) -> String {
+        match self.state(index) {
+            ReassignmentState::Failed(cause) => cause,
+            state => panic!("t-{index} is {state:?}"),
+        }
+    }
+}
+
+#[test]
+fn impossible_directory_starts_nothing() {
+    let refusal = |path, change: fn(&mut Vec<LogDir>)| {
+        let mut run = three_disks();
+        change(run.dirs(1));
+        run.name(1, &[(0, path)]).unwrap_err().remove(0).to_string()
+    };
+    let fail = |dirs: &mut Vec<LogDir>| dirs[1].error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+
+    assert!(refusal("/d", |_| {}).contains("no log directory /d"));
+    assert!(refusal("/b", |_| {}).contains("too little free space"));
+    assert!(refusal("/c", |dirs| dirs[2].is_cordoned = true).contains("cordoned"));
+    assert!(refusal("/c", fail).contains("/b of broker 1 is offline"));
+    assert!(refusal("/a", Vec::clear).contains("does not report"));
+}
+
+#[test]
+fn replica_in_its_directory_needs_no_step() {
+    let mut run = three_disks();
+    run.dirs(1)[0].is_cordoned = true;
+    run.name(1, &[(0, "/a/")]).unwrap();
+    assert_eq!(run.schedule.open_count(), 0);
+    assert!(run.schedule.originals().is_empty());
+}
+
+#[test]
+fn move_waits_until_the_old_log_in_its_destination_is_deleted() {
+    let mut run = three_disks();
+    run.name(1, &[(0, "/b"), (1, "/c")]).unwrap();
+    let origins: Vec<_> = run
+        .schedule
+        .original_dirs(&run.view)
+        .into_values()
+        .collect();
+    assert_eq!(origins, ["/a", "/b"]);
+    assert!(run.move_after(1).is_empty(), "the writes are not measured");
+    assert!(run.journal.pending_topics(&run.view).contains("t"));
+    assert_eq!(run.move_after(3), [1]);
+    assert!(run.schedule.configs(&run.view).contains_key(&DirRate(1)));
+
+    run.dirs(1)[1].replicas.clear();
+    run.dirs(1)[2] = dir("/c", &[(1, 50_000), (2, 20_000)]);
+    assert!(run.move_after(50).is_empty() && run.move_after(59).is_empty());
+    assert!(matches!(run.state(0), ReassignmentState::Stuck(_)));
+
+    run.dirs(1)[1] = dir("/b", &[]);
+    assert_eq!(run.move_after(1), [0]);
+}
+
+#[test]
+fn move_that_stops_gaining_is_cancelled() {
+    let mut run = three_disks();
+    run.name(1, &[(1, "/c")]).unwrap();
+    assert_eq!(run.move_after(3), [1]);
+    for (seconds, count) in [(1, 0), (59, 0), (1, 1)] {
+        run.observe(seconds);
+        assert_eq!(run.schedule.dir_cancellations(&run.view).len(), count);
+    }
+
+    run.dirs(1)[2].future_replicas.clear();
+    run.observe(1);
+    assert!(run.failure(1).contains("--throttle"));
+}
+
+#[test]
+fn idle_replica_leaves_a_source_that_keeps_filling() {
+    let mut run = three_disks();
+    run.name(1, &[(1, "/c")]).unwrap();
+    assert_eq!(run.move_after(3), [1]);
+    for free in [1_000, 10] {
+        run.dirs(1)[1].usable_bytes = Some(free);
+        run.observe(1);
+        assert!(run.schedule.dir_cancellations(&run.view).is_empty());
+    }
+}
+
+#[test]
+fn failed_destination_needs_a_restart() {
+    let mut run = three_disks();
+    run.name(1, &[(1, "/c")]).unwrap();
+    assert_eq!(run.move_after(3), [1]);
+
+    run.dirs(1)[2] = dir("/c", &[]);
+    run.dirs(1)[2].error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+    run.observe(1);
+    assert!(run.failure(1).contains("restart"));
+}
+
+#[test]
+fn cancellation_by_another_command_stops_further_moves() {
+    let mut run = three_disks();
+    run.name(1, &[(1, "/c"), (2, "/a")]).unwrap();
+    assert_eq!(run.move_after(3), [2]);
+    run.observe(1);
+
+    run.dirs(1)[0].future_replicas.clear();
+    assert!(run.move_after(1).is_empty() && run.move_after(1).is_empty());
+    assert!(run.failure(2).contains("cancelled") && run.failure(1).contains("not started"));
+}
+
+#[test]
+fn new_replicas_get_the_emptiest_directories_unless_one_is_named() {
+    let mut run = Run::new(3, &[1], 30_000);
+    run.options.pace = false;
+    *run.dirs(2) = vec![
+        dir("/a", &[(9, 85_000)]),
+        dir("/b", &[]),
+        dir("/c", &[(8, 10_000)]),
+    ];
+    run = run.to(&[1, 2]);
+    run.name(2, &[(0, "/c")]).unwrap();
+
+    let lists = run.schedule.next_requests(&run.view, &run.journal);
+    let dirs: Vec<_> = run.schedule.announcements(&lists).into_values().collect();
+    assert_eq!(dirs, ["/c", "/b", "/b"]);
+}
+
+#[test]
+fn stray_copy_is_cancelled_only_if_it_does_not_fit() {
+    for (used, is_cancelled) in [(50_000, false), (85_000, true)] {
+        let mut run = Run::new(1, &[1], 30_000);
+        *run.dirs(2) = vec![dir("/a", &[(9, used)]), dir("/b", &[])];
+        run = run.to(&[1, 2]);
+        run.start();
+
+        run.append(2, 0, 0);
+        run.observe(1);
+        assert_eq!(
+            run.schedule.cancellations().len(),
+            usize::from(is_cancelled)
+        );
+    }
+}
+
+#[test]
+fn lifted_cordon_is_restored_unless_another_tool_has_changed_it() {
+    let run = three_disks();
+    let value = |text: &str| BTreeMap::from([(Cordon(1), text.to_owned())]);
+
+    for (present, restored) in [("", Some(Some("*".to_owned()))), ("/b", None)] {
+        let mut journal = ReassignmentJournal::default();
+        journal.record_cordons(&run.view.cluster, &value(""), &value("*"));
+        let mut journal = ReassignmentJournal::from_json(&journal.to_json()).unwrap();
+
+        let mut updates = journal.restore(&run.view, &[Cordon(1)], &value(present), &[].into());
+        assert_eq!(updates.remove(&Cordon(1)), restored);
+        assert!(journal.is_empty());
+    }
+}
