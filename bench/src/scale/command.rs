@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use klamm_protocol::ApiKey;
+
 use super::cluster::{Cluster, RACKS, Spec, Status};
 use super::mock::Mock;
 use super::traffic::Traffic;
@@ -52,6 +54,8 @@ pub(super) struct Cost {
     pub(super) state: Traffic,
     /// The number of offsets that were looked up by timestamp.
     pub(super) lookups: usize,
+    /// The rounds of an `--execute`, each of which starts one batch of copies.
+    pub(super) rounds: Option<usize>,
     pub(super) mock_cpu: Duration,
     /// For a roll, the traffic in each of [`PHASES`].
     pub(super) phases: Vec<PhaseTraffic>,
@@ -125,9 +129,12 @@ impl Command {
             (child.join().expect("sampling does not panic"), phases)
         });
         mock.require_no_error()?;
+        let traffic = mock.traffic();
+        let batches = traffic.responses(ApiKey::ALTER_PARTITION_REASSIGNMENTS);
         let cost = Cost {
             process: process?,
-            traffic: mock.traffic(),
+            rounds: matches!(self, Self::Execute).then_some(batches),
+            traffic,
             state,
             lookups: mock.cluster().read().lookups.load(Ordering::Relaxed),
             mock_cpu: usage::cpu_time(std::process::id())? - cpu_before,

@@ -33,7 +33,7 @@ impl Comparison {
             it.traffic.megabytes() / it.state.megabytes()
         });
         states.notes = self.notes(|it| Unit::Megabytes.format(it.state.megabytes()) + " of state");
-        let cpu = self.row("CPU", Unit::Milliseconds, limits.cpu, cpu_milliseconds);
+        let cpu = self.row(self.cpu_name(), Unit::Milliseconds, limits.cpu, cpu_milliseconds);
         let memory = self.row("peak memory", Unit::MiB, limits.memory, |it| {
             it.process.mebibytes
         });
@@ -59,7 +59,14 @@ impl Comparison {
             )
             .row(name, Unit::Factor, limits.growth)
         };
-        [row("responses", megabytes), row("CPU", cpu_milliseconds)]
+        [row("responses", megabytes), row(self.cpu_name(), cpu_milliseconds)]
+    }
+
+    fn cpu_name(&self) -> &'static str {
+        match self.klamm.as_ref().and_then(|cost| cost.rounds) {
+            Some(_) => "CPU per round",
+            None => "CPU",
+        }
     }
 
     pub(super) fn rates(&self, limits: &Limits) -> impl Iterator<Item = Row> {
@@ -97,8 +104,9 @@ fn megabytes(cost: &Cost) -> f64 {
     cost.traffic.megabytes()
 }
 
+/// A larger file has more rounds, and each scans the larger cluster, so their total says little.
 fn cpu_milliseconds(cost: &Cost) -> f64 {
-    cost.process.cpu_milliseconds
+    cost.process.cpu_milliseconds / cost.rounds.unwrap_or(1) as f64
 }
 
 fn samples(klamm: Option<f64>, baseline: Option<f64>) -> Samples {

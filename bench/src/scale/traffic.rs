@@ -41,6 +41,10 @@ impl Traffic {
         self
     }
 
+    pub(super) fn responses(&self, api: ApiKey) -> usize {
+        self.apis.get(&api).map_or(0, |count| count.responses)
+    }
+
     pub(super) fn megabytes(&self) -> f64 {
         self.apis.values().map(|it| it.bytes).sum::<usize>() as f64 / 1e6
     }

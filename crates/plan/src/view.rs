@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
-use crate::{Certificate, Cluster, Quorum, ReplicaLag, StalledLink, VoterFault};
+use crate::{Certificate, Cluster, Quorum, ReplicaLag, SettingSource, StalledLink, VoterFault};
 
 /// A topic name and a partition index.
 pub type PartitionId = (SmallString, i32);
@@ -97,8 +97,10 @@ pub struct BrokerState {
     pub deletion_delay: Option<Duration>,
     /// The broker's `min.insync.replicas`, if it was read. Topics without their own inherit it.
     pub default_min_isr: Option<usize>,
-    /// Whether the broker reported a leader or follower replication throttle rate.
-    pub has_throttle_rate: bool,
+    /// The sources of the leader and follower replication throttle rates that the broker reported.
+    pub throttle_sources: BTreeSet<SettingSource>,
+    /// The broker's `follower.replication.throttled.rate`, if it has one and that was read.
+    pub follower_rate: Option<u64>,
     /// Whether a replication throttle applies to one of the broker's replicas that are behind.
     pub is_throttled: bool,
     /// The leader of the only [stalled link](View::stalled_links) in which this broker follows.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
-use crate::{Controllers, Finding, FindingKind, Topic, Verdict, View};
+use crate::{Controllers, Finding, FindingKind, SettingSource, Topic, Verdict, View};
 
 /// Leadership is imbalanced if a broker leads this many times as many partitions as a follower.
 const IMBALANCE_FACTOR: usize = 2;
@@ -33,8 +33,8 @@ pub enum Correction {
     Elect,
     /// Restore a drain, or balance the leaders. An election would not help.
     Reorder,
-    /// Delete this broker's replication throttle rates.
-    RemoveThrottle(BrokerId),
+    /// Delete this broker's replication throttle rates, which have this source.
+    RemoveThrottle(BrokerId, SettingSource),
     /// Raise this topic's min ISR to this value, which still lets one replica restart.
     RaiseMinIsr(SmallString, usize),
     /// Raise this topic's replication factor to this value before its min ISR.
@@ -121,7 +121,9 @@ impl View {
             let detail = format!(
                 "broker {id} has a replication throttle, but takes part in no reassignment"
             );
-            let correction = Correction::RemoveThrottle(id);
+            // An own rate hides the others, so the next check reports those.
+            let source = self.brokers[&id].throttle_sources.first().copied();
+            let correction = Correction::RemoveThrottle(id, source.unwrap_or(SettingSource::Node));
             risk(FindingKind::IdleThrottle, detail, correction)
         })
     }
@@ -132,7 +134,7 @@ impl View {
 
         self.brokers
             .iter()
-            .filter(move |(_, broker)| knows_reassignments && broker.has_throttle_rate)
+            .filter(move |(_, broker)| knows_reassignments && !broker.throttle_sources.is_empty())
             .map(|(&id, _)| id)
             .filter(|&id| !self.is_copying(id))
     }

@@ -2,7 +2,8 @@ use klamm_plan::Correction::{
     AddReplicas, AwaitReassignment, Elect, RaiseMinIsr, RemoveThrottle, Reorder,
 };
 use klamm_plan::{
-    BrokerId, BrokerStatus, Controllers, Correction, FindingKind, Reassignment, Unverified, View,
+    BrokerId, BrokerStatus, Controllers, Correction, FindingKind, Reassignment, SettingSource,
+    Unverified, View,
 };
 
 use crate::{balance, cluster, healthy, ids, partitions_mut};
@@ -30,7 +31,9 @@ fn after_reassignment(replicas: &[i32]) -> View {
     let mut view = View::new(cluster(3, &[replicas]));
     for (id, broker) in &mut view.brokers {
         broker.default_min_isr = Some(2);
-        broker.has_throttle_rate = id.0 == 1;
+        broker
+            .throttle_sources
+            .extend((id.0 == 1).then_some(SettingSource::Node));
     }
     view
 }
@@ -119,7 +122,10 @@ fn min_isr_is_raised_only_with_a_spare_replica() {
             Some(("min_isr_below_default", RaiseMinIsr("t".into(), 2))),
         ),
     ] {
-        let mut expected = vec![("idle_throttle", Some(RemoveThrottle(BrokerId(1))))];
+        let mut expected = vec![(
+            "idle_throttle",
+            Some(RemoveThrottle(BrokerId(1), SettingSource::Node)),
+        )];
         expected.extend(correction.map(|(kind, it)| (kind, Some(it))));
         assert_eq!(risks(&after_reassignment(replicas)), expected);
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::TemporaryConfig::{LeaderRate, LeaderReplicas};
+use klamm_plan::TemporaryConfig::{FollowerRate, LeaderRate, LeaderReplicas};
 use klamm_plan::{
     BrokerStatus, Gap, LogDir, PartitionId, PlacementObstacle, Reassignment, ReassignmentJournal,
     ReassignmentPlan, ReassignmentSchedule, ReassignmentState, ScheduleOptions, TimedOffset, View,
@@ -564,6 +564,31 @@ fn follower_is_throttled_only_if_its_leader_cannot_be() {
             .count(),
         2
     );
+}
+
+#[test]
+fn lower_follower_rate_is_replaced_only_for_a_listed_replica() {
+    for (rate, listed, is_replaced) in [
+        (1, "*", true),
+        (1, "0:1,0:2", true),
+        (1, "0:1", false),
+        (THROTTLE + 1, "*", false),
+    ] {
+        let mut run = Run::new(1, &[1], 0);
+        run.view
+            .brokers
+            .get_mut(&BrokerId(2))
+            .unwrap()
+            .follower_rate = Some(rate);
+        run = run.to(&[1, 2]);
+        let names = run.schedule.follower_lists(&run.view).into_iter();
+        let lists = names.map(|name| (name, listed.to_owned())).collect();
+        run.schedule.find_limited_followers(&run.view, &lists);
+
+        run.start();
+        let configs = run.schedule.configs(&run.view);
+        assert_eq!(configs.contains_key(&FollowerRate(2)), is_replaced);
+    }
 }
 
 #[test]

@@ -447,7 +447,7 @@ fn interrupted_retirement_keeps_its_topic_and_its_broker_gets_nothing() {
         layout.add("unfinished", &lists, || 100);
         let mut view = layout.view();
         let throttled = view.brokers.get_mut(&BrokerId(1)).unwrap();
-        throttled.has_throttle_rate = true;
+        throttled.throttle_sources = [klamm_plan::SettingSource::Node].into();
 
         let filling = place(&view, &goal());
         assert!(!filling.assignments.is_empty());

@@ -57,10 +57,8 @@ fn drained() -> View {
 /// `t-0` has been copied to broker 3, but is still on broker 4. Broker 1 is throttled.
 fn interrupted_retirement() -> View {
     let mut view = View::new(cluster(4, &[&[4, 1, 2, 3], &[1, 2, 3], &[1, 2, 3]]));
-    view.brokers
-        .get_mut(&BrokerId(1))
-        .unwrap()
-        .has_throttle_rate = true;
+    view.brokers.get_mut(&BrokerId(1)).unwrap().throttle_sources =
+        [klamm_plan::SettingSource::Node].into();
     view
 }
 
@@ -88,7 +86,10 @@ fn one_trace_alone_shows_no_reassignment() {
 
     let mut level = interrupted_retirement();
     level.cluster = cluster(4, &[&[1, 2, 3]]);
-    let removal = vec![Correction::RemoveThrottle(BrokerId(1))];
+    let removal = vec![Correction::RemoveThrottle(
+        BrokerId(1),
+        klamm_plan::SettingSource::Node,
+    )];
     assert!(advises(&level, Mitigation::Correct(removal)));
 
     let mut copying = interrupted_retirement();

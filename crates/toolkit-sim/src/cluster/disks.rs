@@ -1,7 +1,8 @@
 //! The brokers' log directories. One broker can have two, and move replicas between them.
 //!
-//! As in Apache Kafka, a move fills a future log at the broker's rate, and suspends the retention of
-//! its replica. A log that is replaced or removed keeps its space for a while, but is not listed.
+//! As in Apache Kafka, a move fills a future log at the broker's rate, and suspends the retention
+//! of its replica. A log that is replaced or removed keeps its space for a while, but is not
+//! listed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

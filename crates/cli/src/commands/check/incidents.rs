@@ -543,7 +543,7 @@ impl Site {
     fn leave_settings(&mut self) {
         self.add_topic("events", &[1, 2, 3]);
         self.broker(1).default_min_isr = Some(2);
-        self.broker(1).has_throttle_rate = true;
+        self.broker(1).throttle_sources = [klamm_plan::SettingSource::Node].into();
     }
 
     fn set_racks(&mut self, rack_of: fn(i32) -> &'static str) {

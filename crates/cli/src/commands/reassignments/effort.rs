@@ -20,6 +20,10 @@ pub(super) fn describe(view: &View, assignments: &[Assignment], throttle: u64) -
         plural(effort.leader_changes, "leader change")
     );
 
+    if effort.preferred_changes > 0 {
+        let count = plural(effort.preferred_changes, "new preferred leader");
+        text += &format!(", {count} for a later election");
+    }
     if effort.bytes > 0 && !effort.has_unknown_size {
         let time = rounded(effort.copy_time(throttle).as_secs());
         text += &format!("; about {time} at {}/s", size(throttle));

@@ -1,5 +1,6 @@
 //! `klamm reassignments --execute`: confirms a reassignment file, and runs it to its end.
 
+mod election;
 mod goal;
 mod preview;
 mod problems;
@@ -201,6 +202,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let result =
             result.and_then(|()| goal::require_empty(&goal, &report, reassigner.throttle(), args));
         if result.is_ok() {
+            election::show_remaining(path, &targets, reassigner.view(), out);
             goal::show_last_steps(&goal, reassigner.view(), &report, args, out);
         }
         conclude(result.map(|()| Exit::Done), shown, out)
@@ -293,8 +295,8 @@ async fn confirm<'a>(
 
 /// Cancels the moves between log directories after a signal, unless a second one arrives.
 async fn stop_dir_moves(reassigner: &mut Reassigner<'_>, out: &Output) {
-    const REMAINING: &str = "moves between log directories may still be running, and can fill a disk; cancel them \
-         with 'klamm reassignments --cancel --topic NAME'";
+    const REMAINING: &str = "a move between log directories may still fill a disk; cancel it with \
+                             'klamm reassignments --cancel --topic NAME'";
 
     let warned = reassigner.warnings().len();
     let stopped = Interrupt::new()

@@ -1,5 +1,5 @@
-//! `klamm reassignments --wait`: waits for reassignments, for moves between log directories, and for
-//! a running `--execute`.
+//! `klamm reassignments --wait`: waits for reassignments, for moves between log directories, and
+//! for a running `--execute`.
 
 use std::collections::BTreeSet;
 use std::path::Path;

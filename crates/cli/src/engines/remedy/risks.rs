@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::advice::Mitigation;
-use klamm_plan::{BrokerId, Correction, Finding, View};
+use klamm_plan::{BrokerId, Correction, Finding, SettingSource, View};
 
 use super::goals::level_factors;
 use super::{GENERATE, Remedy, add_replicas, min_isr, topic_flag};
@@ -122,10 +122,9 @@ fn correct(corrections: &[Correction]) -> Remedy {
              stay drained, and then replace --dry-run with --plan FILE. It undoes a placement by \
              load or by rack, which may be deliberate"
         }
-        Correction::RemoveThrottle(_) => {
-            "remove the throttle (a cluster-wide one with --broker-defaults), unless it is \
-             intended or a reassignment is unfinished. It can keep a restarted broker from \
-             catching up"
+        Correction::RemoveThrottle(..) => {
+            "remove the throttle, unless it is intended or a reassignment is unfinished. It can \
+             keep a restarted broker from catching up"
         }
         Correction::RaiseMinIsr(..) => {
             "raise the min ISR while all replicas are in sync, unless the lower one is intended or \
@@ -154,9 +153,16 @@ fn correct(corrections: &[Correction]) -> Remedy {
         _ => "see \"Risks\" in docs/reference/klamm-check.md",
     };
 
+    // All brokers share the command for a cluster-wide default.
+    let mut commands = Vec::new();
+    for command in corrections.iter().filter_map(command_for) {
+        if !commands.contains(&command) {
+            commands.push(command);
+        }
+    }
     Remedy {
         advice: advice.to_owned(),
-        commands: corrections.iter().filter_map(command_for).collect(),
+        commands,
     }
 }
 
@@ -166,10 +172,17 @@ fn command_for(correction: &Correction) -> Option<String> {
     Some(match correction {
         Correction::Elect => command::planned("elect --all --dry-run"),
         Correction::Reorder => command::planned("balance --dry-run"),
-        Correction::RemoveThrottle(id) => command::kafka(
-            "kafka-configs.sh",
-            &format!("--alter --broker {id} --delete-config {THROTTLE_RATES}"),
-        ),
+        Correction::RemoveThrottle(id, SettingSource::File) => {
+            format!("# delete the rates from the properties file of broker {id}, and restart it")
+        }
+        Correction::RemoveThrottle(id, source) => {
+            let entity = match source {
+                SettingSource::Cluster => "--broker-defaults".to_owned(),
+                _ => format!("--broker {id}"),
+            };
+            let arguments = format!("--alter {entity} --delete-config {THROTTLE_RATES}");
+            command::kafka("kafka-configs.sh", &arguments)
+        }
         Correction::RaiseMinIsr(topic, value) => min_isr::set(&topic_flag(topic), *value),
         Correction::StoreMinIsr(value) => min_isr::set("--broker-defaults", *value),
         Correction::AddReplicas(topic, factor) => command::klamm(&format!(
@@ -187,7 +200,7 @@ fn resume(instead_of: Option<&Correction>) -> &'static str {
             "or a command has refused this broker, repeat that command with its file instead"
         }
         Some(Correction::Reorder) => "repeat its command, and do not balance",
-        Some(Correction::RemoveThrottle(_)) => {
+        Some(Correction::RemoveThrottle(..)) => {
             "finish it first. An interrupted reassignment leaves such a throttle, and its tool, \
              which may have run on another host, also clears the topics' lists of throttled \
              replicas"

@@ -101,6 +101,43 @@ async fn copied_partition_is_listed_and_can_be_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn reorder_prints_the_election_that_it_leaves() {
+    let f = Fixture::new(&[&[1, 2]]).await;
+    f.create("other", &[&[2, 3] as &[i32]; 3]).await;
+    f.write_file(1, &[2, 1]);
+
+    let executed = klamm(&f.line(EXECUTE)).await;
+    for text in [
+        "0 leader changes, 1 new preferred leader",
+        "elect --path-to-json-file",
+    ] {
+        assert!(executed.stderr.contains(text), "{executed}");
+    }
+    f.run("elect --path-to-json-file @file").await;
+    f.wait_for_replicas(&[2, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_prints_the_removal_of_a_default_rate() {
+    let f = Fixture::new(&[&[1, 2]]).await;
+    let change = ConfigChange {
+        name: "follower.replication.throttled.rate".into(),
+        operation: ConfigOperation::Set("1000".into()),
+    };
+    let changes = [(ConfigResource::broker_default(), vec![change])].into();
+    f.admin
+        .incremental_alter_configs(&changes, Default::default())
+        .await
+        .unwrap();
+
+    eventually("the advice", async || {
+        let report = klamm(&f.line("check")).await.stdout;
+        report.matches("--broker-defaults --delete-config").count() == 1
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn config_is_set_again_only_once() {
     let f = Fixture::with_slow_copy().await;
     let (topic, key) = (|| ConfigResource::topic("t"), "min.insync.replicas");

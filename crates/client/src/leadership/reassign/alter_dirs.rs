@@ -1,6 +1,6 @@
-//! Sends AlterReplicaLogDirs, which has three meanings. It starts a move, it announces the directory
-//! of a replica that the broker does not have yet, and it cancels a move if it names the replica's
-//! current directory.
+//! Sends AlterReplicaLogDirs, which has three meanings. It starts a move, it announces the
+//! directory of a replica that the broker does not have yet, and it cancels a move if it names the
+//! replica's current directory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

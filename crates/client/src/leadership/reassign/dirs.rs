@@ -37,8 +37,9 @@ impl Reassigner<'_> {
         lifted.and(restored).map(|()| results)
     }
 
-    /// Cancels this run's moves between log directories, and restores their configs. Call this after
-    /// dropping the future of [`Self::run`], because a move that is not watched can fill a disk.
+    /// Cancels this run's moves between log directories, and restores their configs. Call this
+    /// after dropping the future of [`Self::run`], because a move that is not watched can fill a
+    /// disk.
     pub async fn stop_dir_moves(&mut self) -> Result<(), ReassignError> {
         let moves = self.schedule.active_dir_moves(&self.view);
         let is_for_moves = |config: &TemporaryConfig| {
@@ -80,8 +81,8 @@ impl Reassigner<'_> {
         Ok(())
     }
 
-    /// Requests `moves`, and gives up those that a broker rejects. The next view shows the effect of
-    /// a request that has failed.
+    /// Requests `moves`, and gives up those that a broker rejects. The next view shows the effect
+    /// of a request that has failed.
     pub(super) async fn request_dir_moves(&mut self, moves: &[DirMove]) -> Result<(), ClientError> {
         let destinations = moves
             .iter()

@@ -59,6 +59,10 @@ impl Reassigner<'_> {
         if has_more_than_running_copies {
             require_alter(self.admin).await?;
         }
+
+        let names: Vec<_> = schedule.follower_lists(&self.view).into_iter().collect();
+        let lists = configs::read(self.admin, &self.view, &names).await?;
+        schedule.find_limited_followers(&self.view, &lists);
         self.check_configs(&plan, &schedule).await?;
         schedule.set_foreign_rates(&self.foreign_rates);
 

@@ -56,8 +56,8 @@ impl ReassignReport {
     }
 
     /// Whether every existing partition has completed, the goal is met, and every min ISR and
-    /// cordon is restored. A throttle can [remain](Self::unrestored) on a broker that is down, or for another
-    /// reassignment.
+    /// cordon is restored. A throttle can [remain](Self::unrestored) on a broker that is down, or
+    /// for another reassignment.
     pub fn is_complete(&self) -> bool {
         let all_finished = self.completed() + self.deleted().count() == self.partitions.len();
         let has_weakened_config = !self.unrestored.keys().all(TemporaryConfig::is_throttle)

@@ -290,7 +290,7 @@ fn correct(group: Vec<Correction>) -> Vec<Step> {
             correction.when(Condition::NoMaintenance),
         ],
         Correction::Elect
-        | Correction::RemoveThrottle(_)
+        | Correction::RemoveThrottle(..)
         | Correction::RaiseMinIsr(..)
         | Correction::AlignRetention { .. } => vec![correction, resume(Some(first))],
         Correction::AddReplicas(..)

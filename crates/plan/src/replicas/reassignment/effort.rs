@@ -1,11 +1,11 @@
 //! What executing some assignments takes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
-use crate::{Assignment, Partition, View};
+use crate::{Assignment, View};
 
 /// The copies and the leader changes of some assignments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,8 +15,11 @@ pub struct ReassignmentEffort {
     pub bytes: u64,
     /// Whether the bytes omit a partition whose size no broker has reported.
     pub has_unknown_size: bool,
-    /// The partitions that get another leader, or another preferred leader.
+    /// The partitions for which the run elects another leader.
     pub leader_changes: usize,
+    /// The partitions that keep their leader, and get a preferred leader that needs no trial. Only
+    /// a later election changes their leaders.
+    pub preferred_changes: usize,
     /// The most bytes that one broker sends, or that one receives.
     busiest_bytes: u64,
 }
@@ -28,12 +31,27 @@ impl ReassignmentEffort {
         let mut sent: BTreeMap<Option<BrokerId>, u64> = BTreeMap::new();
         let mut received: BTreeMap<BrokerId, u64> = BTreeMap::new();
 
+        // As in the run, a broker is proven only by the partitions outside the file.
+        let listed: BTreeSet<_> = assignments.iter().map(|it| &it.partition).collect();
+        let proven = view
+            .proven_leaders(|name, partition| !listed.contains(&(name.clone(), partition.index)));
+
         for assignment in assignments {
             let (name, index) = &assignment.partition;
             let Some(now) = view.cluster.partition(name, *index) else {
                 continue;
             };
-            effort.leader_changes += usize::from(changes_leader(now, &assignment.replicas));
+            let target = &assignment.replicas;
+            let promoted = target.first().copied().filter(|&first| {
+                now.preferred_leader() != Some(first) && now.leader != Some(first)
+            });
+            let needs_trial = |id| !now.replicas.contains(&id) || !proven.contains(&id);
+            let loses_leader = now.leader.is_some_and(|id| !target.contains(&id));
+            if loses_leader || promoted.is_some_and(needs_trial) {
+                effort.leader_changes += 1;
+            } else if promoted.is_some() {
+                effort.preferred_changes += 1;
+            }
 
             let size = view.partition_bytes(&assignment.partition);
             for &id in &assignment.adding {
@@ -55,10 +73,4 @@ impl ReassignmentEffort {
     pub fn copy_time(&self, throttle: u64) -> Duration {
         Duration::from_secs(self.busiest_bytes.div_ceil(throttle.max(1)))
     }
-}
-
-fn changes_leader(now: &Partition, target: &[BrokerId]) -> bool {
-    let first = target.first().copied();
-    let loses_leader = now.leader.is_some_and(|id| !target.contains(&id));
-    loses_leader || (first != now.preferred_leader() && first != now.leader)
 }

@@ -216,7 +216,8 @@ impl Mover {
         self.forecast(view).charge_growth(room, self.rate());
     }
 
-    /// Gives up the replicas that cannot start their moves, unless the broker may just be restarting.
+    /// Gives up the replicas that cannot start their moves, unless the broker may just be
+    /// restarting.
     pub(super) fn give_up_blocked(&mut self, view: &View) {
         if !self.is_responding(view) {
             return;

@@ -25,6 +25,7 @@
 mod copies;
 mod dirs;
 mod focus;
+mod followers;
 mod hand_over;
 mod landing;
 mod progress;
@@ -77,6 +78,8 @@ pub struct ReassignmentSchedule {
     min_isrs: BTreeMap<SmallString, usize>,
     /// Whether every new replica is also throttled as a follower.
     throttles_followers: bool,
+    /// The brokers whose follower rate would limit a copy below the throttle.
+    limited_followers: BTreeSet<BrokerId>,
     meter: Meter,
     windows: Windows,
     /// The brokers with several log directories, on which the run names some.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use klamm_plan::BrokerState;
+use klamm_plan::{BrokerState, SettingSource};
 use klamm_protocol::SmallString;
 
-use crate::ConfigEntry;
+use crate::{ConfigEntry, ConfigSource};
 
 const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
 const DELETION_DELAY: &str = "log.segment.delete.delay.ms";
@@ -41,9 +41,11 @@ impl Settings {
         broker.default_min_isr = self.parse(MIN_ISR);
         broker.offsets_replication_factor = self.parse(OFFSETS_FACTOR);
         broker.transaction_replication_factor = self.parse(TRANSACTION_FACTOR);
-        broker.has_throttle_rate = [LEADER_RATE, FOLLOWER_RATE]
-            .iter()
-            .any(|&key| self.0.get(key).is_some_and(is_limit));
+
+        let limit = |key: &str| self.0.get(key).filter(|rate| is_limit(rate));
+        let limits = [LEADER_RATE, FOLLOWER_RATE].into_iter().filter_map(limit);
+        broker.throttle_sources = limits.map(source_of).collect();
+        broker.follower_rate = limit(FOLLOWER_RATE).and(self.parse(FOLLOWER_RATE));
     }
 
     fn parse<T: FromStr>(&self, key: &str) -> Option<T> {
@@ -54,4 +56,13 @@ impl Settings {
 /// Whether a throttle rate differs from the default. A value that the broker hides does.
 pub(super) fn is_limit(rate: &ConfigEntry) -> bool {
     rate.value.as_deref().map(str::parse) != Some(Ok(i64::MAX))
+}
+
+/// A rate from an unknown source counts as the broker's own, which is the usual case.
+fn source_of(rate: &ConfigEntry) -> SettingSource {
+    match rate.source {
+        ConfigSource::DynamicBrokerDefault => SettingSource::Cluster,
+        ConfigSource::StaticBroker => SettingSource::File,
+        _ => SettingSource::Node,
+    }
 }

@@ -36,7 +36,10 @@ impl ReassignmentJournal {
             .assignments()
             .map(|assignment| &assignment.partition.0)
             .collect();
-        let is_throttled = view.brokers.values().any(|broker| broker.has_throttle_rate);
+        let is_throttled = view
+            .brokers
+            .values()
+            .any(|broker| !broker.throttle_sources.is_empty());
         if topics.is_empty() && is_throttled && self.is_empty() {
             topics.extend(view.cluster.topics.keys());
         }

@@ -284,10 +284,13 @@ impl ReassignmentSchedule {
             return configs;
         }
 
-        // Only the copies whose leader cannot be throttled keep the follower throttle.
+        // Only the copies whose leader cannot be throttled get a list of throttled followers.
         let is_for_followers =
             |config: &TemporaryConfig| matches!(config, FollowerRate(_) | FollowerReplicas(_));
-        configs.retain(|config, _| !is_for_followers(config));
+        configs.retain(|config, _| match config {
+            FollowerRate(id) => self.limited_followers.contains(&BrokerId(*id)),
+            _ => !is_for_followers(config),
+        });
         plan.started.retain(|assignment| {
             let (name, index) = &assignment.partition;
             let leader = view
