@@ -203,6 +203,13 @@ def test_format_flags_create_a_dynamic_quorum(container: Container) -> None:
             "KLAMM_FORMAT_FLAGS": "--initial-controllers "
             "1@127.0.0.1:9093:JqbemOafR4WCDy6yrjoT0Q,2@127.0.0.1:9094:MkU3OEVBNTcwNTJENDM2Qg",
         },
+        *(
+            {
+                "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "127.0.0.1:9093,127.0.0.1:9094",
+                "KLAMM_FORMAT_FLAGS": flags,
+            }
+            for flags in ["--standalone", "-s --output plain"]
+        ),
     ],
 )
 def test_one_of_several_voters_is_formatted_only_on_request(
