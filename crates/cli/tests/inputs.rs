@@ -52,23 +52,28 @@ async fn undecodable_input_is_rejected_with_its_line_and_elects_nothing() {
     let reassignment = format!("reassignments {} --dry-run --execute", cluster.flag());
     let json = b"{\"partitions\":\r[{\"topic\": \"\xE9\", \"partition\": 0}]}";
 
-    for (command, latin1, line) in [
-        (&*client, &b"# \xE9\nclient.id=\xE9"[..], "input:2: "),
-        (
-            "server --config",
-            b"# \xE9\r\nbroker.rack=\xE9",
-            "input:2: ",
-        ),
-        (&election, json, "line 2 "),
-        (&reassignment, json, "line 2 "),
+    let properties = b"# \xE9\nclient.id=\xE9";
+    let server = b"# \xE9\r\nbroker.rack=\xE9";
+
+    // Apache Kafka would read other values from a converted properties file.
+    let (escape, convert) = ("write it as \\uXXXX", "save the file as UTF-8");
+    for (command, latin1, line, advice) in [
+        (&*client, &properties[..], "input:2: ", escape),
+        ("server --config", server, "input:2: ", escape),
+        (&election, json, "line 2 ", convert),
+        (&reassignment, json, "line 2 ", convert),
     ] {
         let unmarked_utf16: Vec<u8> = latin1.iter().flat_map(|&byte| [byte, 0]).collect();
-        for (bytes, line) in [(latin1, line), (&unmarked_utf16, "line 1 ")] {
+        for (bytes, line, advice) in [
+            (latin1, line, advice),
+            (&unmarked_utf16, "line 1 ", convert),
+        ] {
             fs::write(&path, bytes).unwrap();
             let run = klamm(&format!("{command} {}", path.display())).await;
             assert_eq!(run.code, Some(2), "{run}");
             assert!(run.stderr.contains(line), "{run}");
-            assert!(run.stderr.contains("save the file as UTF-8"), "{run}");
+            assert!(run.stderr.contains(advice), "{run}");
+            assert_eq!(run.stderr.contains("as UTF-8"), advice == convert, "{run}");
         }
     }
     assert_eq!(cluster.elections(), []);

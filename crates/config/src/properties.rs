@@ -81,7 +81,10 @@ pub enum PropertiesErrorKind {
     #[error("\\u{0:04X} is half of a surrogate pair: write both halves, or the character itself")]
     LoneSurrogate(u16),
     /// A key or value has bytes that [could not be decoded](crate::decode_commented).
-    #[error("a character is not valid UTF-8: save the file as UTF-8, or write it as \\uXXXX")]
+    ///
+    /// The advice omits a conversion of the file, because Apache Kafka would still read it as
+    /// ISO-8859-1, and so get another value.
+    #[error("a character is not valid UTF-8: write it as \\uXXXX, which Apache Kafka reads too")]
     Undecodable,
 }
 
