@@ -1,10 +1,12 @@
 //! The plan of a rolling restart: its nodes, and their progress. `step` chooses the next ones.
 
+mod canary;
 pub(crate) mod change;
 mod comparison;
 mod drain;
 mod external;
 mod listeners;
+mod lost;
 mod node;
 mod phase;
 mod progress;
@@ -55,12 +57,21 @@ pub struct RollPlan {
     pub refusals: Refusals,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     untested_leaders: BTreeSet<i32>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    lost_brokers: BTreeSet<i32>,
+    /// The last step before the latest correction or revert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    corrected_after_step: Option<usize>,
+    /// The number of steps that the pending nodes need, unless each needs one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pending_steps: Option<usize>,
 }
 
 impl RollPlan {
     /// Plans to restart the `named` nodes, or all brokers if there are none, and with `controllers`
     /// also all voters. The nodes of a `stored` plan keep their progress; only its untouched ones
-    /// are left out if others are named, or if they are down and no longer have replicas.
+    /// are left out if others are named, or if they are down and no longer have replicas. A
+    /// restarted broker leaves the plan only if it is [lost](Self::lost_brokers).
     ///
     /// A finished plan is not extended if that would skip a selected node, because it is probably
     /// left over from an earlier roll.
@@ -82,6 +93,9 @@ impl RollPlan {
         }
 
         let mut plan = stored.cloned().unwrap_or_else(|| Self::empty(view));
+        plan.remove_lost_brokers(view);
+        let selected = &selected - &plan.lost_brokers();
+
         plan.nodes.retain(|node| {
             let exists = node.is_controller || brokers.contains(&node.id);
             node.is_touched() || (named.is_empty() && exists)
@@ -122,6 +136,9 @@ impl RollPlan {
             unverified: Vec::new(),
             refusals: Refusals::default(),
             untested_leaders: BTreeSet::new(),
+            lost_brokers: BTreeSet::new(),
+            corrected_after_step: None,
+            pending_steps: None,
         }
     }
 
@@ -168,6 +185,7 @@ impl RollPlan {
         node.spent_ms = 0;
         node.external = None;
         self.unverified.retain(|item| item.node != Some(id.0));
+        self.corrected_after_step = Some(self.latest_step());
         Ok(())
     }
 

@@ -56,7 +56,7 @@ use crate::report::{Limit, Milestone};
 /// How long a fault may go unnoticed: the time between a command's last read and its action.
 const OBSERVATION_TIME: Duration = Duration::from_secs(1);
 
-/// Every scenario must end within this time.
+/// Every scenario must end within this time, and two downtimes for each broker.
 const TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// A failed check.
@@ -167,7 +167,8 @@ impl Checker {
         self.check_outages(cluster);
         self.check_retention(cluster);
         self.check_copies(cluster);
-        if cluster.now > TIME_LIMIT {
+        let downtimes = cluster.spec.downtime * 2 * cluster.spec.brokers.unsigned_abs();
+        if cluster.now > TIME_LIMIT + downtimes {
             self.fail(
                 cluster,
                 Check::Progress,

@@ -120,6 +120,8 @@ pub(crate) struct ClusterSpec {
     /// The most records that a follower outside the ISR copies in a tick, in which its leader gets one.
     pub(crate) catch_up_rate: Option<usize>,
     pub(crate) has_second_listener: bool,
+    /// How much longer than after a crash a node stays down in a roll's restart.
+    pub(crate) downtime: Duration,
     /// How long the producers take to find a new leader.
     pub(crate) discovery_time: Duration,
     /// A period in which no producer writes. The checker still treats steady producers as steady.
@@ -278,8 +280,10 @@ pub(crate) struct RollSpec {
     /// The index of a call of the restart command that fails.
     pub(crate) failure: Option<(usize, CommandFailure)>,
     pub(crate) change: Option<BadChange>,
-    /// Whether the bad change happens to work on the first node.
-    pub(crate) spares_first: bool,
+    /// The number of restarts in which the bad change happens to work, before it shows.
+    pub(crate) spared_restarts: usize,
+    /// The index of a call of the restart command after which the host never returns.
+    pub(crate) lost_restart: Option<usize>,
     /// What the operator tries first when the bad change stops the roll.
     pub(crate) mistake: Option<Mistake>,
     /// Whether the operator then corrects the change, instead of reverting it.
@@ -399,6 +403,7 @@ impl Default for ClusterSpec {
             is_old: false,
             catch_up_rate: None,
             has_second_listener: false,
+            downtime: Duration::ZERO,
             discovery_time: Duration::ZERO,
             producer_pause: Range::default(),
             round_trip: Duration::from_millis(30),
@@ -530,7 +535,8 @@ impl RollSpec {
         change: None,
         delay: Duration::ZERO,
         failure: None,
-        spares_first: false,
+        spared_restarts: 0,
+        lost_restart: None,
         mistake: None,
         corrects: false,
         verifies: false,

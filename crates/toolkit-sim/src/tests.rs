@@ -12,6 +12,7 @@ mod records;
 mod removals;
 mod roll_admission;
 mod roll_failures;
+mod roll_parallel;
 mod roll_settings;
 mod rolls;
 mod sampling;

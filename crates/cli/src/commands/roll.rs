@@ -11,6 +11,7 @@ mod planning;
 mod preview;
 mod progress;
 mod report;
+mod secrets;
 mod shell;
 mod status;
 mod terminal;

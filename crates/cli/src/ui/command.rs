@@ -141,10 +141,14 @@ pub(crate) fn planned_within(
 /// Formats a flag for a shell, on one line.
 pub(crate) fn flag(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
-    let value = quoted(value)
+    format!("--{name}{separator}{}", word_on_one_line(value))
+}
+
+/// Quotes `text` for a shell, without a line break or a tab.
+pub(crate) fn word_on_one_line(text: &str) -> String {
+    quoted(text)
         .replace('\n', r"'$'\n''")
-        .replace('\t', r"'$'\t''");
-    format!("--{name}{separator}{value}")
+        .replace('\t', r"'$'\t''")
 }
 
 /// Quotes a path so that neither the shell nor klamm reads it as anything else.

@@ -5,6 +5,7 @@ mod changes;
 mod drains;
 mod failures;
 mod halves;
+mod parallel;
 mod records;
 mod stops;
 mod trials;

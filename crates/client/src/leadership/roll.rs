@@ -31,6 +31,7 @@ mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::num::NonZeroUsize;
 
 use klamm_plan::{
     Cluster, Controllers, Gap, Partition, RollNode, RollPhase, RollPlan, RollState, View,
@@ -87,6 +88,8 @@ pub struct Roll<'a> {
     plan: RollPlan,
     /// Whether there was no stored plan, and no run has reached the first step.
     is_new: bool,
+    /// See [`Self::newly_lost`].
+    newly_lost: BTreeSet<BrokerId>,
     /// The view that the plan was made with.
     view: View,
     /// Reads the later views.
@@ -146,7 +149,9 @@ impl<'a> Roll<'a> {
         checked.retain_topics(&is_checked);
         plan.verify_feasible(&checked)?;
 
+        let earlier_lost = stored.map(RollPlan::lost_brokers).unwrap_or_default();
         let mut roll = Self {
+            newly_lost: &plan.lost_brokers() - &earlier_lost,
             admin,
             options,
             is_checked: Box::new(is_checked),
@@ -170,6 +175,7 @@ impl<'a> Roll<'a> {
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners(|_| true).await?;
         roll.record_baselines().await?;
+        roll.record_forecast();
         Ok(roll)
     }
 
@@ -185,7 +191,15 @@ impl<'a> Roll<'a> {
 
     /// When the roll finished, in Unix milliseconds, if it has. A run then restarts nothing.
     pub fn finished_at_ms(&self) -> Option<u64> {
-        self.plan.finished_at_ms()
+        // If only a lost broker was unfinished, a run has yet to record the end of the roll.
+        self.plan
+            .finished_at_ms()
+            .filter(|_| self.newly_lost.is_empty())
+    }
+
+    /// The [lost brokers](RollPlan::lost_brokers) that were still nodes of the stored plan.
+    pub fn newly_lost(&self) -> &BTreeSet<BrokerId> {
+        &self.newly_lost
     }
 
     /// The names of the listeners that the nodes advertised before their restarts.
@@ -234,26 +248,25 @@ impl<'a> Roll<'a> {
 
     /// Predicts the remaining steps. A run chooses each step from the cluster's state at that time.
     pub fn forecast(&self) -> Vec<BTreeSet<BrokerId>> {
+        self.forecast_with(self.options.parallel)
+    }
+
+    /// Like [`Self::forecast`], with another value of [`RollOptions::parallel`].
+    pub fn forecast_with(&self, parallel: NonZeroUsize) -> Vec<BTreeSet<BrokerId>> {
         match self.options.part {
             RollPart::Whole => {}
             RollPart::Before(id) => return vec![[id].into()],
             RollPart::After(_) => return Vec::new(),
         }
 
-        let mut plan = self.plan.clone();
         let mut view = self.view.clone();
         view.retain_topics(&self.is_checked);
+        self.plan.forecast(&view, self.active_controller, parallel)
+    }
 
-        let mut steps = Vec::new();
-        loop {
-            let step = plan.next_step(&view, self.active_controller, self.options.parallel);
-            if step.is_empty() {
-                return steps;
-            }
-
-            plan.nodes.retain(|node| !step.contains(&node.id));
-            steps.push(step);
-        }
+    fn record_forecast(&mut self) {
+        let steps = self.forecast();
+        self.plan.record_forecast(&steps);
     }
 
     /// Restarts the remaining nodes. `restart` may return before the node has stopped, and its

@@ -146,6 +146,22 @@ impl RollPlan {
         plan.operation = Operation::Drain(&staying | &waiting);
         self.set_drain(plan);
     }
+
+    /// Ends the drain of a broker whose replicas have all moved. The orders that name it cannot be
+    /// restored, but those of another drained leader stay, so that its restore reports them.
+    pub(super) fn remove_from_drain(&mut self, lost: BrokerId) {
+        let staying = &self.drained() - &[lost].into();
+        let Some(mut plan) = self.drain.take().filter(|_| !staying.is_empty()) else {
+            return;
+        };
+
+        plan.moves.retain(|change| {
+            !change.original.contains(&lost) || staying.contains(&change.original[0])
+        });
+        plan.reasons.remove(&lost);
+        plan.operation = Operation::Drain(staying);
+        self.set_drain(plan);
+    }
 }
 
 /// Whether the restore of the `returning` brokers includes a partition. It waits for its `staying`

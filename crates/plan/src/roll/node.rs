@@ -72,6 +72,9 @@ pub struct RollNode {
     /// Whether the broker was neither a leader nor a preferred leader before its first restart.
     #[serde(default, skip_serializing_if = "is_default")]
     pub led_nothing: bool,
+    /// Whether the broker had a replica when one of its restarts was requested.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub had_replicas: bool,
     /// A stored plan may have this key, which nothing reads.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) observation: Option<String>,
@@ -127,6 +130,7 @@ impl RollNode {
             old_addresses: BTreeSet::new(),
             is_firewalled: false,
             led_nothing: false,
+            had_replicas: false,
             observation: None,
             comparison: Comparison::default(),
         }

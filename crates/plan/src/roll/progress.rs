@@ -1,11 +1,12 @@
 //! What a roll reports about all its runs: the remaining time, and the missing evidence.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::{RollPhase, RollPlan, RollState};
+use super::{RollNode, RollPhase, RollPlan, RollState};
 use crate::Unverified;
 
 /// The progress of a roll, including its earlier runs.
@@ -16,7 +17,7 @@ pub struct RollProgress {
     pub total: usize,
     /// The number of nodes that have left [`RollPhase::Waiting`].
     pub begun: usize,
-    /// The time that the unfinished nodes need at the pace of the finished ones, if there are any.
+    /// The time that the unfinished steps need at the pace of the finished ones, if there are any.
     pub remaining: Option<Duration>,
 }
 
@@ -48,22 +49,38 @@ impl RollPlan {
         }
     }
 
-    fn remaining_time(&self) -> Option<Duration> {
-        let finished_ms = self
-            .in_state(RollState::Finished)
-            .map(|node| node.spent_ms)
-            .filter(|&spent_ms| spent_ms > 0);
-        let count = finished_ms.clone().count() as u64;
-        let mean_ms = finished_ms
-            .fold(0, u64::saturating_add)
-            .checked_div(count)?;
+    /// Records a [forecast](Self::forecast), so that the plan alone gives the remaining time.
+    pub fn record_forecast(&mut self, steps: &[BTreeSet<BrokerId>]) {
+        let pending: BTreeSet<_> = self
+            .in_state(RollState::Pending)
+            .map(|node| node.id)
+            .collect();
+        let step_sizes = steps.iter().map(|step| step.intersection(&pending).count());
+        let saved_steps: usize = step_sizes.map(|nodes| nodes.saturating_sub(1)).sum();
 
-        let remaining_ms = self
-            .nodes
+        self.pending_steps = (saved_steps > 0).then(|| pending.len().saturating_sub(saved_steps));
+    }
+
+    fn remaining_time(&self) -> Option<Duration> {
+        let finished = self.in_state(RollState::Finished);
+        let finished_ms = time_of_each_step(finished.filter(|node| node.spent_ms > 0));
+        let mean_ms = finished_ms
             .iter()
-            .filter(|node| node.state != RollState::Finished)
-            .map(|node| mean_ms.saturating_sub(node.spent_ms))
-            .fold(0, u64::saturating_add);
+            .copied()
+            .fold(0, u64::saturating_add)
+            .checked_div(finished_ms.len() as u64)?;
+
+        let pending_nodes = self.in_state(RollState::Pending).count();
+        let pending_steps = self.pending_steps.unwrap_or(pending_nodes);
+        let pending_ms = mean_ms.saturating_mul(pending_steps as u64);
+
+        let running = self
+            .in_state(RollState::Restarting)
+            .chain(self.in_state(RollState::Restarted));
+        let remaining_ms = time_of_each_step(running)
+            .into_iter()
+            .map(|spent_ms| mean_ms.saturating_sub(spent_ms))
+            .fold(pending_ms, u64::saturating_add);
         Some(Duration::from_millis(remaining_ms))
     }
 
@@ -104,4 +121,15 @@ impl RollPlan {
             });
         }
     }
+}
+
+/// Sums the milliseconds that the `nodes` of each step have spent.
+fn time_of_each_step<'a>(nodes: impl Iterator<Item = &'a RollNode>) -> Vec<u64> {
+    let mut steps = BTreeMap::new();
+    for node in nodes {
+        // In a plan without `step`, each node counts as one.
+        let spent_ms: &mut u64 = steps.entry(node.step.ok_or(node.id)).or_default();
+        *spent_ms = spent_ms.saturating_add(node.spent_ms);
+    }
+    steps.into_values().collect()
 }

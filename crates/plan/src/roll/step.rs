@@ -6,8 +6,12 @@ use std::num::NonZeroUsize;
 
 use klamm_protocol::BrokerId;
 
-use super::{RollNode, RollPlan, RollState};
+use super::{RollNode, RollPhase, RollPlan, RollState};
 use crate::{BrokerStatus, View};
+
+/// The in-sync replicas that must keep running if a step stops several replicas of a partition.
+/// With Kafka's default min ISR of 1, the check of a stop alone would accept a single copy.
+const MIN_COPIES: usize = 2;
 
 impl RollPlan {
     /// Returns a node that is to be [restarted again](Self::repeat) and is down. Its restart stops
@@ -23,9 +27,12 @@ impl RollPlan {
     ///
     /// [Repairs](Self::next_repair) come first, then interrupted and repeated restarts. A running
     /// broker that is out of sync is next if it can stop, because its peers often cannot. Brokers
-    /// follow by rack, then dedicated controllers, and the `active` controller. A step has up to
-    /// `parallel` brokers of one rack that can stop together. An unreachable broker restarts alone:
-    /// the client may depend on it to see the others restart.
+    /// follow by rack, then dedicated controllers, and the `active` controller.
+    ///
+    /// A step has one broker until a broker has passed all its checks, and again after a
+    /// correction. It then has up to `parallel` brokers of one rack that can stop together, and
+    /// leave two in-sync replicas of each partition that they share. An unreachable broker restarts
+    /// alone: the client may depend on it to see the others restart.
     pub fn next_step(
         &self,
         view: &View,
@@ -36,10 +43,14 @@ impl RollPlan {
             return [node.id].into();
         }
 
+        let has_passed_canary = self.has_passed_canary();
+        let limit = if has_passed_canary { usize::MAX } else { 1 };
+
         // An earlier run has requested these restarts together, and has not confirmed them.
         let interrupted: BTreeSet<_> = self
             .in_state(RollState::Restarting)
             .map(|node| node.id)
+            .take(limit)
             .collect();
         if !interrupted.is_empty() {
             return interrupted;
@@ -56,6 +67,14 @@ impl RollPlan {
         }
         if let Some(id) = stoppable_impaired_broker(&pending, view) {
             return [id].into();
+        }
+
+        if !has_passed_canary && parallel.get() > 1 {
+            let candidates = pending
+                .iter()
+                .copied()
+                .filter(|node| Some(node.id) != active);
+            return [self.choose_canary(candidates, view).unwrap_or(first.id)].into();
         }
 
         let is_unreachable = |id| view.status(id) == Some(BrokerStatus::Unreachable);
@@ -75,12 +94,43 @@ impl RollPlan {
 
             let mut larger = step.clone();
             larger.insert(node.id);
-            if view.check_stop(&larger).problems.is_empty() {
+            if leaves_two_copies(&larger, view) && view.check_stop(&larger).problems.is_empty() {
                 step = larger;
             }
         }
 
         step
+    }
+
+    /// Predicts the results of [`Self::next_step`], if every node passes and `view` stays the same.
+    pub fn forecast(
+        &self,
+        view: &View,
+        active: Option<BrokerId>,
+        parallel: NonZeroUsize,
+    ) -> Vec<BTreeSet<BrokerId>> {
+        // The restarted nodes pass their checks before another node stops.
+        let mut plan = self.clone();
+        for node in &mut plan.nodes {
+            if node.state == RollState::Restarted {
+                node.enter(RollPhase::Verified);
+            }
+        }
+
+        let mut steps = Vec::new();
+        loop {
+            let step = plan.next_step(view, active, parallel);
+            if step.is_empty() {
+                return steps;
+            }
+
+            let number = plan.latest_step().saturating_add(1);
+            for node in plan.nodes.iter_mut().filter(|node| step.contains(&node.id)) {
+                node.step = Some(number);
+                node.enter(RollPhase::Verified);
+            }
+            steps.push(step);
+        }
     }
 
     /// Names a node for which `step` must wait even if [`View::check_stop`] accepts it, and says
@@ -122,6 +172,19 @@ impl RollPlan {
 
         None
     }
+}
+
+/// Whether each partition with several replicas in `step` keeps [`MIN_COPIES`] outside it.
+fn leaves_two_copies(step: &BTreeSet<BrokerId>, view: &View) -> bool {
+    view.cluster.partitions().all(|(.., partition)| {
+        let stopping = partition.replicas.iter().filter(|id| step.contains(id));
+        let remaining = partition
+            .isr
+            .iter()
+            .filter(|&&id| !step.contains(&id) && view.is_usable(id));
+
+        stopping.count() < 2 || remaining.count() >= MIN_COPIES
+    })
 }
 
 /// Returns the first of the `pending` nodes to be restarted again.

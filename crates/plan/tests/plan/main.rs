@@ -37,6 +37,7 @@ mod replication;
 mod risks;
 mod roll;
 mod roll_listeners;
+mod roll_parallel;
 mod unfinished;
 mod unrelated;
 mod verdict;

@@ -10,7 +10,7 @@ use crate::{cluster, ids};
 
 /// Brokers 1 to 9 in three racks, with partitions that span the racks. Broker 2 and the dedicated
 /// controllers 10 and 11 are voters.
-fn view() -> View {
+pub(crate) fn view() -> View {
     let mut cluster = cluster(9, &[&[1, 2, 3], &[4, 5, 6], &[7, 8, 9], &[1, 5, 9]]);
     for (id, rack) in &mut cluster.brokers {
         *rack = Some(["c", "a", "b"][id.0 as usize % 3].into());
@@ -23,19 +23,22 @@ fn view() -> View {
     view
 }
 
-fn steps(mut plan: RollPlan, view: &View, active: i32, parallel: usize) -> String {
+pub(crate) fn steps(plan: RollPlan, view: &View, active: i32, parallel: usize) -> String {
     let (active, parallel) = (Some(BrokerId(active)), NonZeroUsize::new(parallel).unwrap());
-    let steps = std::iter::from_fn(|| {
-        let step = plan.next_step(view, active, parallel);
-        assert_eq!(view.check_stop(&step).problems, []);
-        plan.nodes.retain(|node| !step.contains(&node.id));
-        let ids = Vec::from_iter(step.iter().map(ToString::to_string));
-        (!ids.is_empty()).then(|| ids.join(","))
+    let forecast = plan.forecast(view, active, parallel);
+    let steps = forecast.iter().map(|step| {
+        assert_eq!(view.check_stop(step).problems, []);
+        Vec::from_iter(step.iter().map(ToString::to_string)).join(",")
     });
     Vec::from_iter(steps).join(" ")
 }
 
-fn plan(view: &View, named: &[i32], controllers: bool, stored: Option<&RollPlan>) -> RollPlan {
+pub(crate) fn plan(
+    view: &View,
+    named: &[i32],
+    controllers: bool,
+    stored: Option<&RollPlan>,
+) -> RollPlan {
     RollPlan::new(view, &ids(named), controllers, stored).unwrap()
 }
 
@@ -43,13 +46,13 @@ fn plan(view: &View, named: &[i32], controllers: bool, stored: Option<&RollPlan>
 fn rolling_restart_proceeds_rack_by_rack_and_restarts_the_active_controller_last() {
     let mut view = view();
     let (brokers, all) = (plan(&view, &[], false, None), plan(&view, &[], true, None));
-    assert_eq!(steps(brokers.clone(), &view, 10, 3), "1,4,7 2,5,8 3,6,9");
-    assert_eq!(steps(all.clone(), &view, 10, 2), "1,4 7 2,5 8 3,6 9 11 10");
-    assert_eq!(steps(all, &view, 2, 9), "1,4,7 5,8 3,6,9 10 11 2");
+    assert_eq!(steps(brokers.clone(), &view, 10, 3), "1 4,7 2,5,8 3,6,9");
+    assert_eq!(steps(all.clone(), &view, 10, 2), "1 4,7 2,5 8 3,6 9 11 10");
+    assert_eq!(steps(all, &view, 2, 9), "1 4,7 5,8 3,6,9 10 11 2");
 
     view.cluster.topics.get_mut("t").unwrap().partitions[3] =
-        klamm_plan::Partition::new(3, ids(&[1, 4, 9]));
-    assert_eq!(steps(brokers, &view, 10, 3), "1,7 4 2,5,8 3,6,9");
+        klamm_plan::Partition::new(3, ids(&[2, 5, 9]));
+    assert_eq!(steps(brokers, &view, 10, 3), "1 4,7 2,8 5 3,6,9");
 }
 
 #[test]

@@ -37,6 +37,26 @@ impl Checker {
             .collect();
         self.judge(cluster, Check::Stop, findings);
     }
+
+    /// A step may stop several replicas of a partition only if two others remain.
+    pub(crate) fn check_copies_outside(
+        &mut self,
+        cluster: &mut Cluster,
+        step: &BTreeSet<BrokerId>,
+    ) {
+        let exposed = cluster.partitions.values().filter(|partition| {
+            let replicas = &partition.assignment;
+            let stopped = replicas.iter().filter(|id| step.contains(id)).count();
+            let is_checked = cluster.is_stable(partition)
+                && !self.stop_rules.excluded_topics.contains(&partition.topic);
+
+            is_checked && stopped > 1 && replicas.len() - stopped < 2
+        });
+        let findings = exposed
+            .map(|it| Finding::new(format!("stopping {step:?} leaves one copy of {it}")))
+            .collect();
+        self.judge(cluster, Check::Stop, findings);
+    }
 }
 
 pub(super) fn outage(

@@ -24,7 +24,10 @@ impl Cluster {
     /// Ends a process. The service manager starts another, which takes a JVM a few seconds.
     pub(super) fn exit(&mut self, id: BrokerId) {
         let node = &mut self.nodes[id];
-        let until = self.now + Duration::from_millis(self.rng.u64(3_000..6_000));
+        let mut until = self.now + Duration::from_millis(self.rng.u64(3_000..6_000));
+        if node.is_restarting {
+            until += self.spec.downtime;
+        }
         node.process = Process::Down { until };
         node.memory = Default::default();
         node.clean_shutdown_epoch = None;

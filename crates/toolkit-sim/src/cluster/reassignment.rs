@@ -47,6 +47,25 @@ impl Cluster {
         true
     }
 
+    /// Moves the replicas of a lost broker to the next broker of its rack.
+    pub(crate) fn replace_broker(&mut self, lost: BrokerId) {
+        let heir = self.spec.broker_after(lost, 3);
+
+        let mut targets = Vec::new();
+        for partition in self.partitions.values_mut() {
+            let mut target = partition.state.replicas().to_wire();
+            if let Some(replica) = target.iter_mut().find(|id| **id == lost.0) {
+                *replica = heir.0;
+                partition.reassigned_at = Some(self.now);
+                targets.push((partition.topic.clone(), partition.index, target));
+            }
+        }
+
+        for (topic, index, target) in targets {
+            self.reassign(&topic, index, &target);
+        }
+    }
+
     fn reassign(&mut self, topic: &str, index: i32, target: &[i32]) {
         let request = AlterPartitionReassignmentsRequest {
             topics: vec![ReassignableTopic {

@@ -33,6 +33,9 @@ impl Operator {
         if spec.change.is_some() {
             self.deploy_bad_change(&mut deployment, spec).await;
         }
+        if spec.lost_restart.is_some() {
+            self.replace_lost_broker(&deployment).await;
+        }
         let exit = self.finish_roll(&mut deployment).await;
         self.require("roll", exit);
     }
@@ -99,6 +102,31 @@ impl Operator {
             true => matches!(it, RollChoice::Correct(_)),
             false => matches!(it, RollChoice::Revert(_)),
         });
+    }
+
+    /// Rolls until a broker does not return, and then moves its replicas.
+    async fn replace_lost_broker(&self, deployment: &Deployment<'_>) {
+        // The checker judges a success. The second run must not forget a broker with replicas.
+        for _ in 0..2 {
+            let _ = deployment.execute().await;
+            self.world.check(Checker::end_command);
+        }
+
+        let Some(lost) = deployment.lost_broker() else {
+            return self.require("roll", Err("it stopped before the broker was lost".into()));
+        };
+        self.trace(format_args!(
+            "the operator moves the replicas of broker {lost}"
+        ));
+        self.world.cluster().replace_broker(lost);
+        self.world
+            .wait_until(|cluster| {
+                cluster
+                    .partitions
+                    .values()
+                    .all(|it| it.replica(lost).is_none())
+            })
+            .await;
     }
 
     /// Continues a good roll for as long as the model explains why it has stopped.

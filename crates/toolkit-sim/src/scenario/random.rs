@@ -396,7 +396,7 @@ impl RollSpec {
             is_blocking: true,
             delay: Duration::ZERO,
             failure: None,
-            spares_first: false,
+            spared_restarts: 0,
             parallel: 1,
             ..Self::random(rng, change)
         }
@@ -417,7 +417,8 @@ impl RollSpec {
             delay: Duration::from_secs(pick(rng, [0, 0, 0, 0, 6])),
             failure: (rng.u8(..5) == 0).then(|| (rng.usize(..2), pick(rng, CommandFailure::ALL))),
             change,
-            spares_first: rng.u8(..5) == 0,
+            spared_restarts: usize::from(rng.u8(..5) == 0),
+            lost_restart: None,
             mistake: (rng.u8(..3) == 0)
                 .then(|| pick(rng, [Mistake::Continues, Mistake::BadCorrection])),
             corrects: rng.u8(..3) == 0,
@@ -441,10 +442,7 @@ fn select_nodes(rng: &mut Rng, cluster: &ClusterSpec, command: Command) -> BTree
     };
     let second = match command {
         Command::Roll(_) if rng.u8(..24) == 0 => return (1..=last).map(BrokerId).collect(),
-        // Neighbours share partitions, and only brokers of one rack restart together.
-        Command::Roll(roll) if roll.parallel > 1 => {
-            cluster.broker_after(first, if cluster.has_racks { 3 } else { 1 })
-        }
+        Command::Roll(roll) if roll.parallel > 1 => return select_parallel_nodes(cluster, first),
         Command::Roll(roll) if roll.change == Some(BadChange::ClosesControllerPort) => {
             BrokerId(rng.i32(cluster.voters()).min(last))
         }
@@ -452,6 +450,17 @@ fn select_nodes(rng: &mut Rng, cluster: &ClusterSpec, command: Command) -> BTree
         _ => first,
     };
     [first, second].into()
+}
+
+/// Selects a canary, and two brokers that follow it in a roll. Those three apart are in one rack,
+/// and share no partition on six brokers. Neighbours share partitions, and must restart in turn.
+fn select_parallel_nodes(cluster: &ClusterSpec, drawn: BrokerId) -> BTreeSet<BrokerId> {
+    let nodes = match (cluster.has_racks, cluster.brokers) {
+        (true, _) => [3, 1, 4],
+        (false, 6..) if drawn.0 > 2 => [1, 2, 5],
+        (false, _) => [1, 2, 3],
+    };
+    nodes.map(BrokerId).into()
 }
 
 pub(crate) fn seconds(rng: &mut Rng, range: Range<u64>) -> Duration {

@@ -410,7 +410,7 @@ fn good_rolls() -> Vec<Base> {
     let undrained = roll(&[1, 2], |it| it.drain = false);
     let expect = roll(&[1], |it| it.expects = true);
     let patient = roll(&[1], |it| it.settle = RollOptions::default().settle);
-    let parallel = roll(&[1, 4], |it| it.parallel = 2);
+    let parallel = roll(&[3, 1, 4], |it| it.parallel = 2);
     let halves = roll(&[1, 2], |it| it.is_external = true);
     let killing = roll(&[1, 2], |it| {
         (it.restart, it.is_blocking) = (Restart::Kill, false);
@@ -458,7 +458,7 @@ fn bad_rolls() -> Vec<Base> {
                 (it.change, it.corrects) = (Some(change), corrects);
                 it.mistake = corrects.then_some(Mistake::Continues);
                 it.expects = change.is_only_unintended();
-                it.spares_first = corrects;
+                it.spared_restarts = usize::from(corrects);
             });
             let name = format!("roll-{change:?}-{ending}");
             bases.push(base(&name, 0.03, &scenario, |it| {

@@ -131,26 +131,27 @@ fn each_corrected_broker_has_an_idle_trial() {
         mistake: Some(Mistake::Continues),
         corrects: true,
         parallel: 2,
+        spared_restarts: 1,
         ..DEFAULT
     };
-    let mut roll = Scenario::new(Command::Roll(spec), &[1, 4], &[3]);
+    let mut roll = Scenario::new(Command::Roll(spec), &[1, 2, 5], &[3]);
     roll.cluster.brokers = 6;
     roll.cluster.topics[0].partitions = 6;
     roll.cluster.topics[0].traffic = Traffic::Idle;
 
-    // Broker 4 crashes during the first run, and broker 1 during the continued one.
-    let first = simulate(0, |_| roll.clone()).time_of("reason: Trial");
-    roll.inject(Fault::Crash, 4, first.unwrap(), 5);
+    // Broker 5 crashes during the first run, and broker 2 during the continued one.
+    let first = simulate(0, |_| roll.clone()).time_of("Entered(BrokerId(2), Compared)");
+    roll.inject(Fault::Crash, 5, first.unwrap(), 5);
     let continued = simulate(0, |_| roll.clone()).since("klamm fails");
     roll.inject(
         Fault::Crash,
-        1,
+        2,
         continued.time_of("reason: Trial").unwrap(),
         5,
     );
 
     let report = roll.pass(0).since("--again");
-    for broker in [1, 4] {
+    for broker in [2, 5] {
         let trial = report.time_of(&format!("Trial(BrokerId({broker}))"));
         assert!(trial.is_some(), "{:#?}", report.trace);
     }

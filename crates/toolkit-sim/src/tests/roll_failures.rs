@@ -47,7 +47,7 @@ fn late_failure_drains_the_untested_broker_of_the_next_step() {
 
     let isolating = RollSpec {
         change: Some(BadChange::Isolates),
-        spares_first: true,
+        spared_restarts: 1,
         ..RollSpec::GOOD
     };
     let report = crash(roll(isolating, 4, 3), 1, restarted_at);

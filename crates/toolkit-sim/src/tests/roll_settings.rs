@@ -10,7 +10,7 @@ fn scenario(change: BadChange, corrects: bool) -> Scenario {
     let spec = RollSpec {
         change: Some(change),
         mistake: Some(Mistake::Continues),
-        spares_first: change == BadChange::MissesSetting,
+        spared_restarts: usize::from(change == BadChange::MissesSetting),
         expects: change.is_only_unintended(),
         corrects,
         ..RollSpec::GOOD

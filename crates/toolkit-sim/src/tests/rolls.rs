@@ -30,7 +30,7 @@ fn tunnel_hides_no_restart() {
             parallel: 2,
             ..GOOD
         };
-        let mut roll = scenario(spec, &[1, 4], &[3]);
+        let mut roll = scenario(spec, &[1, 2, 5], &[3]);
         roll.cluster.brokers = 6;
         (roll.cluster.access, roll.cluster.denied) = (Access::Tunnel, denied);
         for seed in 0..3 {
@@ -167,17 +167,15 @@ fn failed_trial_drains_the_untested_brokers() {
     let mut roll = scenario(
         RollSpec {
             parallel: 2,
+            spared_restarts: 1,
             ..ISOLATING
         },
-        &[1, 4],
+        &[1, 2, 5],
         &[3],
     );
     (roll.cluster.brokers, roll.cluster.topics[0].partitions) = (6, 6);
-    assert!(
-        roll.pass(0)
-            .time_of("Draining({BrokerId(1), BrokerId(4)})")
-            .is_some()
-    );
+    let report = roll.pass(0).since("Restarted(BrokerId(5))");
+    report.assert_order("Draining({BrokerId(2), BrokerId(5)})", "--again");
 }
 
 #[test]
@@ -308,17 +306,19 @@ fn isolated_brokers_are_drained_after_a_rebalance() {
         let spec = RollSpec {
             restart,
             parallel: 2,
+            spared_restarts: 1,
             settle: DEFAULT_SETTLE,
             // A drain would keep the rebalancer from electing the brokers.
             drain: false,
             ..ISOLATING
         };
-        let mut roll = scenario(spec, &[1, 4], &[3]);
+        let mut roll = scenario(spec, &[1, 2, 5], &[3]);
         (roll.cluster.brokers, roll.cluster.topics[0].partitions) = (6, 6);
-        let waiting = roll.pass(0).since("Restarted").time_of(wait).unwrap();
+        let restarted = roll.pass(0).since("Restarted(BrokerId(2))");
+        let waiting = restarted.time_of(wait).unwrap();
         roll.inject(Fault::Rebalance, 1, waiting + TICK, 1);
         let report = roll.pass(0).since("Rebalance ends");
-        for failover in ["t0-0 (leader 2", "t0-3 (leader 5"] {
+        for failover in ["t0-1 (leader 3", "t0-4 (leader 6"] {
             let outage = report.time_of(failover).unwrap().abs_diff(waiting);
             assert!(
                 outage < roll.cluster.max_lag,

@@ -10,6 +10,7 @@ use klamm_client::leadership::{RollChoice, RollFile, RollOptions, RollPart, Waiv
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Expectation, Expectations};
 
+use super::secrets::Secrets;
 use crate::connect::ConnectionArgs;
 use crate::engines::leadership::brokers_in_rack;
 use crate::ui::command::{self, flag};
@@ -137,6 +138,8 @@ pub(crate) struct RollArgs {
     pub(super) controllers: bool,
 
     /// Restart up to this many brokers of one rack together, if they can stop together.
+    ///
+    /// One broker must pass its checks first. Use a tenth of the brokers on a large cluster.
     #[arg(long, value_name = "COUNT", default_value = "1")]
     #[arg(value_parser = between(NonZeroUsize::MIN, NonZeroUsize::MIN.saturating_add(999)))]
     pub(super) parallel: NonZeroUsize,
@@ -353,11 +356,16 @@ impl RollArgs {
                 .iter()
                 .map(|it| ("exclude-listener", Some(it.clone()))),
         );
-        let mut flags = Vec::from_iter(
-            values
-                .into_iter()
-                .filter_map(|(name, it)| Some(flag(name, &it?))),
-        );
+
+        let secrets = Secrets::from_environment();
+        let format = |name, value: String| match name {
+            "restart" | "verify" => secrets.flag(name, &value),
+            _ => flag(name, &value),
+        };
+        let mut flags: Vec<_> = values
+            .into_iter()
+            .filter_map(|(name, value)| Some(format(name, value?)))
+            .collect();
         flags.extend(self.evidence.strict.then(|| "--strict".to_owned()));
         flags.extend(self.no_pace.then(|| "--no-pace".to_owned()));
         flags.extend(self.no_drain.then(|| "--no-drain".to_owned()));

@@ -1,6 +1,7 @@
 //! Shows what a planned roll will do, in a dry run or before the prompt.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 
 use klamm_client::leadership::{Pacing, Roll};
 use klamm_plan::{NodeProfile, RollNode, RollState};
@@ -12,6 +13,9 @@ use crate::engines::leadership::{note_backoff, warn_about_preview};
 use crate::ui::errors::Problem;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::table::printable;
+
+/// A step of one in this many brokers adds little to the load of the others.
+const BROKERS_PER_PARALLEL_RESTART: usize = 10;
 
 pub(super) async fn show_dry_run(
     args: &RollArgs,
@@ -30,7 +34,10 @@ pub(super) async fn show_dry_run(
     note_hidden_settings(args, roll, out);
     warn_about_preview(&roll.compare_leaders().await, out);
 
-    let forecast = Report::new(roll.current_plan(), &roll.forecast(), true);
+    let steps = roll.forecast();
+    note_parallel(args, roll, steps.len(), out);
+
+    let forecast = Report::new(roll.current_plan(), &steps, true);
     show(&forecast.render(args.output, out.look()), out)
 }
 
@@ -46,6 +53,7 @@ pub(super) async fn confirm(args: &RollArgs, roll: &Roll<'_>, out: &Output) -> R
     out.talk(forecast.render(Format::Table, out.talk_look()).trim_end());
     out.talk(&describe_intent(args, roll));
     note_hidden_settings(args, roll, out);
+    note_parallel(args, roll, steps.len(), out);
     warn_about_preview(&admissions, out);
 
     if out.confirm("Continue?").await {
@@ -70,6 +78,36 @@ fn describe_intent(args: &RollArgs, roll: &Roll<'_>) -> String {
     format!("Expected changes: {}\nDrain: {drain}", printable(&expected))
 }
 
+fn note_parallel(args: &RollArgs, roll: &Roll<'_>, steps: usize, out: &Output) {
+    let brokers = roll.view().brokers.len();
+    let steps_with = |parallel| roll.forecast_with(parallel).len();
+    if let Some(hint) = parallel_hint(brokers, args.parallel, steps, steps_with) {
+        out.note(&hint);
+    }
+}
+
+/// Names `--parallel` if a tenth of the `brokers` would at least halve the `steps` that the
+/// `chosen` value needs.
+fn parallel_hint(
+    brokers: usize,
+    chosen: NonZeroUsize,
+    steps: usize,
+    steps_with: impl FnOnce(NonZeroUsize) -> usize,
+) -> Option<String> {
+    let tenth = NonZeroUsize::new(brokers / BROKERS_PER_PARALLEL_RESTART)?;
+    if tenth <= chosen {
+        return None;
+    }
+
+    let fewer_steps = steps_with(tenth);
+    (1..=steps / 2).contains(&fewer_steps).then(|| {
+        format!(
+            "with --parallel {tenth}, this roll takes {fewer_steps} steps instead of {steps}; the \
+             other brokers then need spare capacity, and the restart command cannot prompt"
+        )
+    })
+}
+
 /// Names the settings in which a roll with `--expect` cannot see an unexpected change.
 fn note_hidden_settings(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     let baselines = roll.nodes().iter().filter_map(RollNode::baseline);
@@ -79,5 +117,27 @@ fn note_hidden_settings(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
             "Kafka hides the values of {}, so --expect cannot compare them; use --verify",
             Vec::from_iter(keys).join(", ")
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parallel_is_named_only_if_a_tenth_of_the_brokers_halves_the_steps() {
+        let hint = |brokers, chosen, steps, fewer_steps| {
+            let chosen = NonZeroUsize::new(chosen).unwrap();
+            parallel_hint(brokers, chosen, steps, |_| fewer_steps)
+        };
+
+        let expected = "with --parallel 15, this roll takes 13 steps instead of 26;";
+        assert!(hint(159, 1, 26, 13).unwrap().starts_with(expected));
+        assert!(hint(150, 2, 76, 13).is_some());
+
+        assert_eq!(hint(150, 1, 25, 13), None);
+        assert_eq!(hint(150, 15, 26, 13), None);
+        assert_eq!(hint(19, 1, 19, 4), None);
+        assert_eq!(hint(150, 1, 0, 0), None);
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct Report<'a> {
     steps: usize,
     nodes: Vec<Row<'a>>,
     drained: Vec<i32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost_brokers: Vec<i32>,
     unverified: Vec<String>,
     #[serde(skip)]
     pub(super) changes: String,
@@ -79,6 +81,7 @@ impl<'a> Report<'a> {
             steps: steps.len(),
             nodes: rows,
             drained: plan.drained().iter().map(|id| id.0).collect(),
+            lost_brokers: plan.lost_brokers().iter().map(|id| id.0).collect(),
             unverified: plan.unverified().map(|it| it.to_string()).collect(),
             changes: changes::summary(plan),
             completed: None,
@@ -171,7 +174,11 @@ impl<'a> Report<'a> {
 
     /// Returns the end of the last line.
     pub(super) fn caveats(&self) -> String {
-        let text = caveats(&self.differing, &self.untested);
+        let mut text = caveats(&self.differing, &self.untested);
+        for id in &self.lost_brokers {
+            text += &format!("; broker {id} is lost");
+        }
+
         let verb = match self.still_drained.len() {
             0 => return text,
             1 => "appears",

@@ -71,6 +71,12 @@ fn print_node_states(roll: &Roll<'_>, out: &Output) {
         }
     }
 
+    for id in roll.newly_lost() {
+        out.warn(&format!(
+            "broker {id} is down and its replicas have moved, so the roll continues without it"
+        ));
+    }
+
     if let Some(warning) = lost_plan::warning(roll) {
         out.warn(&warning);
     }

@@ -66,7 +66,11 @@ async fn parallel_roll_fails_no_write() {
         let (steps, failed_writes) = under_load(f.config.clone(), 6, async {
             let mut steps = Vec::new();
             while let Some(first) = f.request_of(&mut roll).await {
-                let mut step = [first, f.request_of(&mut roll).await.unwrap()];
+                // The canary restarts alone, and so does the rest of its rack.
+                let mut step = vec![first];
+                if steps.len() >= 2 {
+                    step.push(f.request_of(&mut roll).await.unwrap());
+                }
                 step.sort_by_key(|request| request.node);
                 for request in &step {
                     f.stop_node(request.node).await;
@@ -76,14 +80,14 @@ async fn parallel_roll_fails_no_write() {
                     f.start_node(request.node).await;
                     request.exit(0);
                 }
-                steps.push(step.map(|request| request.node.0));
+                steps.push(Vec::from_iter(step.iter().map(|request| request.node.0)));
             }
             steps
         })
         .await;
         let finished = finish(roll).await;
         assert_eq!(finished.code, Some(0), "{finished}");
-        assert_eq!(steps, [[1, 4], [2, 5], [3, 6]]);
+        assert_eq!(steps, [&[1][..], &[4], &[2, 5], &[3, 6]]);
         assert_eq!(failed_writes, [""; 0]);
         assert_eq!(f.partitions().await, before);
         fs::remove_file(f.expand("@roll.json")).unwrap();

@@ -15,7 +15,8 @@ pub struct RollOptions {
     pub nodes: BTreeSet<BrokerId>,
     /// Whether to restart all voters of the controller quorum too.
     pub controllers: bool,
-    /// The most brokers of one rack to restart together. The default is 1.
+    /// The most brokers of one rack to restart together, once one broker has passed its checks.
+    /// The default is 1.
     pub parallel: NonZeroUsize,
     /// The limit of each wait: for a safe stop, for the restart, for the node to be in sync, and
     /// for its verification. Elections do not count towards it. The default is 30 minutes.

@@ -123,8 +123,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let roll = &mut *self.roll;
         let step: BTreeSet<_> = watches.iter().map(|watch| watch.node).collect();
 
-        let previous_step = roll.nodes().iter().filter_map(|node| node.step).max();
-        let step_number = previous_step.unwrap_or_default().saturating_add(1);
+        let step_number = roll.plan.latest_step().saturating_add(1);
         let only_followers = roll.select(|node| {
             let is_first_restart = step.contains(&node.id) && !node.is_touched();
             is_first_restart
@@ -154,6 +153,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
             node.step = Some(step_number);
             node.led_nothing |= only_followers.contains(&node.id);
+            node.had_replicas |= view
+                .cluster
+                .partitions()
+                .any(|(.., partition)| partition.replicas.contains(&node.id));
             node.failure = None;
             node.is_reachable |= watch.is_reachable;
             node.old_session = watch.session();

@@ -127,6 +127,9 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             let share_ms = millis(elapsed) / nodes.len() as u64;
             node.spent_ms = node.spent_ms.saturating_add(share_ms);
         }
+        if phase == RollPhase::Stopping {
+            self.roll.record_forecast();
+        }
         self.save()?;
 
         self.emit(RollEvent::Progress(self.roll.plan.progress()));

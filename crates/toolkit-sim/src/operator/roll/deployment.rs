@@ -53,6 +53,10 @@ struct History {
     /// The nodes for which a restart command has had a working host.
     located: BTreeSet<BrokerId>,
     restart_calls: usize,
+    /// Whether a broker has passed all checks since the change was last replaced.
+    has_passed_canary: bool,
+    /// The broker whose host has not returned from its restart.
+    lost: Option<BrokerId>,
     /// The nodes whose restart with the current change the roll has confirmed.
     confirmed: BTreeSet<BrokerId>,
     /// The running nodes whose latest restart command did nothing.
@@ -184,6 +188,7 @@ impl<'a> Deployment<'a> {
         });
         self.is_revert = matches!(choice, RollChoice::Revert(_));
         self.failed.clone_from(&advice.failed);
+        history.has_passed_canary = false;
         let again = match self.options.part {
             RollPart::Before(id) => [id].into(),
             _ => self.options.again.clone(),
@@ -191,6 +196,10 @@ impl<'a> Deployment<'a> {
         history.replaced.retain(|id, _| !again.contains(id));
         history.confirmed.retain(|id| !again.contains(id));
         self.operator.world.checker().stop_rules.again = again;
+    }
+
+    pub(super) fn lost_broker(&self) -> Option<BrokerId> {
+        self.history.borrow().lost
     }
 
     pub(super) fn waiver(&self) -> Option<Waiver> {
@@ -308,6 +317,7 @@ impl<'a> Deployment<'a> {
         } else {
             WAIT
         };
+        options.wait += self.operator.scenario.cluster.downtime;
         let world = &self.operator.world;
         world.check(|checker, cluster| checker.kills.record_start(cluster.now));
         let mut file = RollFile::open(&self.operator.plan_file)?;
@@ -381,11 +391,20 @@ impl<'a> Deployment<'a> {
 
     fn check_success(&self, checker: &mut Checker, cluster: &mut Cluster, history: &History) {
         let scenario = &self.operator.scenario;
-        let nodes = &match self.options.part {
+        let mut nodes = match self.options.part {
             RollPart::Whole => self.options.nodes.clone(),
             RollPart::After(id) => [id].into(),
             _ => return,
         };
+        let is_replaced = |id| {
+            cluster
+                .partitions
+                .values()
+                .all(|it| it.replica(id).is_none())
+        };
+        nodes.retain(|&id| history.lost != Some(id) || !is_replaced(id));
+        let nodes = &nodes;
+
         let unchecked = &history.unchecked & nodes;
         let detail = format_args!("the roll has not checked {unchecked:?} again");
         checker.require(cluster, Check::Success, unchecked.is_empty(), detail);
@@ -510,7 +529,11 @@ impl<'a> Deployment<'a> {
             };
             history.run.has_hidden_restart |=
                 spec.restart == Restart::Instant && cluster.nodes[id].faults().any(hides_session);
-            let is_spared = call == 0 && spec.spares_first;
+            if spec.lost_restart == Some(call) {
+                history.lost = Some(id);
+                cluster.inject(Fault::Crash, id, Duration::MAX);
+            }
+            let is_spared = call < spec.spared_restarts;
             let change = if is_spared { None } else { spec.change };
             cluster.nodes[id].has_new_file = !self.is_revert;
             cluster.restart_after(spec.delay, id, spec.restart, change);
@@ -606,6 +629,7 @@ impl<'a> Deployment<'a> {
                         checker.require(cluster, Check::Success, skipped.is_none(), detail);
                         checker.check_coordinators(cluster);
                         history.unchecked.remove(id);
+                        history.has_passed_canary |= cluster.nodes[*id].is_broker;
                     }
                     _ => {}
                 }
@@ -615,6 +639,9 @@ impl<'a> Deployment<'a> {
                 history.run.last_step.clone_from(step);
                 if step.len() > 1 {
                     cluster.reach(Milestone::ParallelStep);
+                    let detail = format_args!("{step:?} restart before any broker has passed");
+                    checker.require(cluster, Check::BadChange, history.has_passed_canary, detail);
+                    checker.check_copies_outside(cluster, step);
                 }
                 // A correction cannot be verified before all failed nodes have it.
                 let has_failed =
