@@ -117,7 +117,7 @@ jobs:
           - applications junit timers
           - quorum mixed
           - broker records
-          - migration detection upgrade
+          - migration detection upgrade racks
           - storage site captures
           - gaps scheduling
           - compare

@@ -30,6 +30,7 @@ mod ledger;
 mod logs;
 mod method;
 mod namespace;
+pub(crate) mod parallel;
 pub(crate) mod reassign;
 pub(crate) mod rebalance;
 mod restart;

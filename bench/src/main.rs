@@ -59,6 +59,8 @@ enum Benchmark {
     Reassign(elect::reassign::Options),
     /// `klamm reassignments --generate --rebalance` on an untidy cluster, against Kafka's tool
     Rebalance(elect::rebalance::Options),
+    /// A roll of twelve brokers with slow restarts: a script, `klamm roll` and `--parallel 4`
+    Roll(elect::parallel::Options),
     /// The toolkit's downloads, CPU time and memory on a mock of a large cluster
     Scale(scale::Options),
     /// `klamm check` on a healthy cluster, and `klamm recover` on offline partitions
@@ -82,6 +84,7 @@ fn main() -> ExitCode {
         Benchmark::Outage(options) => outage::run(&options, &mut report),
         Benchmark::Reassign(options) => elect::reassign::run(&options, &mut report),
         Benchmark::Rebalance(options) => elect::rebalance::run(&options, &mut report),
+        Benchmark::Roll(options) => elect::parallel::run(&options, &mut report),
         Benchmark::Scale(options) => scale::run(&options, &mut report),
         Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
         Benchmark::Traffic => traffic::run(&mut report),

@@ -33,10 +33,11 @@ pub(super) enum Phase {
     Restore,
 }
 
-/// Restarts all brokers as an operator's script would.
-pub(super) fn run_script(cluster: &Cluster) -> Result<()> {
-    for id in BROKERS {
+/// Restarts all brokers as an operator's script would. Each stays down for `delay`.
+pub(super) fn run_script(cluster: &Cluster, delay: Duration) -> Result<()> {
+    for id in cluster.nodes.broker_ids() {
         cluster.nodes.stop(id);
+        thread::sleep(delay);
         cluster.nodes.restart(id);
         cluster.wait_for_full_isrs()?;
         cluster.elect_all()?;
@@ -97,7 +98,7 @@ pub(super) fn run_in_phases(
 ///
 /// The brokers are children of this process, so the restart command only creates a file that
 /// requests the restart.
-fn supervise(
+pub(super) fn supervise(
     nodes: &Nodes,
     flags: &[&str],
     mut poll: impl FnMut(Option<u32>) -> Result<()>,
@@ -119,7 +120,7 @@ fn supervise(
         let roll = scope.spawn(|| process::sample(&klamm_tool("roll"), &arguments));
         while !roll.is_finished() {
             thread::sleep(POLL_INTERVAL);
-            poll(BROKERS.into_iter().find(is_requested))?;
+            poll(nodes.broker_ids().into_iter().find(is_requested))?;
         }
         roll.join().or(Err("the roll's thread panicked"))?
     })

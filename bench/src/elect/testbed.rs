@@ -138,7 +138,7 @@ impl Testbed {
             Method::UnpacedRoll => roll(&["--no-drain", "--no-pace"])?,
             Method::Script => {
                 let start = now_ms();
-                roll::run_script(cluster)?;
+                roll::run_script(cluster, Duration::ZERO)?;
                 return Ok(vec![(Figure::Time, (now_ms() - start) as f64)]);
             }
             Method::PacedDrain | Method::BaselineDrain | Method::UnpacedDrain => {
