@@ -3,6 +3,8 @@
 //! Unlike in Apache Kafka, an invalid leader recovery state gets INVALID_REQUEST instead of making
 //! the controller resign. A repeated partition gets INVALID_UPDATE_VERSION, where Kafka applies
 //! both entries to the original state.
+//!
+//! A replica whose log directory has failed gets INELIGIBLE_REPLICA. Kafka adds it to the ISR.
 
 use std::collections::BTreeSet;
 

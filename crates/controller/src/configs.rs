@@ -4,6 +4,10 @@
 //!
 //! - An unknown operation, or APPEND without a value, gets INVALID_REQUEST for its resource. Kafka
 //!   fails the whole request with UNKNOWN_SERVER_ERROR.
+//! - The configs of a registered controller can be altered even if it is not in
+//!   `controller.quorum.voters`. Kafka returns BROKER_ID_NOT_REGISTERED.
+//! - In the `match` of a client metrics subscription, only brackets, repetitions and escapes are
+//!   checked. Kafka compiles it as a Java regular expression.
 //! - A value that is too long for a record gets INVALID_CONFIG. Kafka counts characters instead of
 //!   bytes, and accepts some such values.
 //! - A cluster default of `min.insync.replicas` that is not a number counts as unset. Kafka's

@@ -1,4 +1,7 @@
 //! The CreatePartitions handler.
+//!
+//! A topic with mixed replication factors gets that of partition 0. Apache Kafka uses that of an
+//! arbitrary partition.
 
 use std::collections::BTreeSet;
 

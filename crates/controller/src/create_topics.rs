@@ -1,4 +1,7 @@
 //! The CreateTopics handler.
+//!
+//! Of two names in one request that differ only in `.` and `_`, the second is refused. Apache Kafka
+//! creates both topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 

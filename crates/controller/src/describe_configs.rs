@@ -2,6 +2,9 @@
 //!
 //! A repeated resource gets one result with the keys of all its entries. Apache Kafka returns one
 //! result per entry, and does not limit the number of resources.
+//!
+//! If a cluster default is invalid, the stored values are returned. Kafka returns no values, or the
+//! previous ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,8 @@
 //!
 //! - If a heartbeat reports a failed directory and requests a state change, the directory is
 //!   handled first, and the state change with the next heartbeat. Kafka applies both independently.
+//! - A controlled shutdown continues if the broker withdraws its request, or registers again. Kafka
+//!   cancels it.
 //! - A fenced broker that requests shutdown causes no record. Kafka fences it again, which also
 //!   runs pending unclean elections.
 //! - A broker whose last directory fails leaves its ISRs, and its registration keeps the directory.

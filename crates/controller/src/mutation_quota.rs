@@ -6,6 +6,9 @@
 //!
 //! When there are too many buckets, the one that is furthest from its limit is forgotten. Apache
 //! Kafka keeps each until it has been idle for an hour.
+//!
+//! A client in debt gets THROTTLING_QUOTA_EXCEEDED, or is only delayed if its request version is
+//! older than that error.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! A repeated partition gets INVALID_REQUEST. Apache Kafka applies both entries to the original
 //! state.
+//!
+//! If a cancellation removes the last known leader, only the remaining replicas can be elected.
+//! Kafka may elect the removed one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

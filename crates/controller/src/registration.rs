@@ -1,4 +1,8 @@
 //! The BrokerRegistration handler.
+//!
+//! A new process may register before the old session has expired, if the old connections are
+//! closed. In addition, the old process must be fenced, or the new one must hold one of its log
+//! directories. Apache Kafka returns DUPLICATE_BROKER_REGISTRATION until the session expires.
 
 use std::collections::BTreeSet;
 

@@ -7,6 +7,9 @@
 //!
 //! `pcap-parser` parses the file's blocks, and `etherparse` the network headers. The readers of
 //! `pcap-parser` pull their input, so this crate splits the pushed chunks into blocks itself.
+//!
+//! A connection counts as open until it is reset, or until each captured direction has sent a FIN.
+//! The summary lists up to 100,000 connections. Further closed ones are only decoded and counted.
 
 mod connection;
 mod connections;

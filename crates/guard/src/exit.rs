@@ -2,6 +2,9 @@
 //!
 //! The controller would fence it anyway when its session expires, so the min ISR does not matter.
 //! One healthy ISR member for each partition is enough.
+//!
+//! Without one, the order of fencing would decide which broker must return. The last member of an
+//! ISR is not fenced while another replica is live, because that could cause an unclean election.
 
 use std::time::Duration;
 

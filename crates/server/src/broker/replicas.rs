@@ -9,6 +9,10 @@
 //!   and heartbeats report it. Other log errors fail only the request.
 //! - After a crash, logs are scanned from their recovery points, and producer state is rebuilt from
 //!   the snapshot written at the last segment roll or clean shutdown.
+//!
+//! A Produce or DeleteRecords request that waits while its topic is deleted gets
+//! NOT_LEADER_OR_FOLLOWER. Its retry gets UNKNOWN_TOPIC_OR_PARTITION, which Apache Kafka returns at
+//! once.
 
 mod alter_log_dirs;
 mod backlog;

@@ -3,6 +3,16 @@
 //! Changes of one kind form an event until a broker or the active controller changes state, another
 //! kind of election begins, a partition changes a second time, or [`MAX_PAUSE_MS`] passes without a
 //! change. Only an unfinished event keeps all of its partitions.
+//!
+//! | Row | Its nodes | Its partitions |
+//! | --- | --- | --- |
+//! | A cause | The broker that lost its role, or else the elected ones | The listed changes |
+//! | `broker unfenced` | The broker that returned, unless it is new | Those that elected it |
+//! | `unclean election` | The new leaders | Also those of a failover |
+//! | `leaderless` | The last leader | Those that the preceding event left without one |
+//! | `below min ISR` | The broker that left the ISR | Shown when the first falls below it |
+//! | `min ISR restored` | The brokers that joined | Shown when the last reaches it |
+//! | `controller change` | The new active controller | None |
 
 use std::collections::{BTreeMap, BTreeSet};
 

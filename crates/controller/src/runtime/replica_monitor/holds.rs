@@ -6,6 +6,15 @@
 //!
 //! A broker that hangs repeatedly gets no longer hold, because partitions may need it for min ISR.
 //! The rebalancer already returns its leaderships slowly.
+//!
+//! The log gives one of these reasons for the end of a hold:
+//!
+//! | Reason | Meaning |
+//! | --- | --- |
+//! | `CaughtUp` | The stalled replicas have caught up, or their log directories complete writes |
+//! | `OfflinePartition` | The broker has a replica of an offline partition |
+//! | `MinIsr` | A partition below min ISR has a replica in a directory not known to be stalled |
+//! | `Expired` | The broker cannot be read any more, or has shown no progress for five minutes |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

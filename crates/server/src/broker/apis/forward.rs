@@ -1,4 +1,7 @@
 //! Forwards admin requests to the active controller in an Envelope (KIP-590).
+//!
+//! If a voter change reaches a former quorum leader, the broker retries it at the new one. Apache
+//! Kafka returns NOT_LEADER_OR_FOLLOWER to the client.
 
 use std::net::IpAddr;
 use std::time::Duration;
