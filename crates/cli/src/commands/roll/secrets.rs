@@ -110,7 +110,8 @@ mod tests {
         let mut shell = Command::new("/bin/bash");
         shell.env_clear().envs(variables.iter().copied());
         let script = format!("printf '%s|' {flag}");
-        shell.args(["-c", &script]).output().unwrap()
+        let output = shell.args(["-c", &script]).output();
+        output.expect("bash is installed")
     }
 
     #[test]
