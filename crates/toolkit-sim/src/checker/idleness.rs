@@ -103,7 +103,9 @@ impl Checker {
         let was_in_sync = partition
             .replica(id)
             .is_some_and(|replica| replica.unavailable_at + SEARCH_TIME <= time);
-        let suits_trial = partition.state.isr().len() >= partition.min_isr.max(2);
+        // A trial must not elect a replica with a gap, which would delete records.
+        let suits_trial =
+            partition.state.isr().len() >= partition.min_isr.max(2) && !partition.has_gap_on(id);
 
         // Producers also pause while they look for a new leader, or if the present one rejects
         // them.
