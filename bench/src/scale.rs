@@ -28,6 +28,8 @@ use figures::{Comparison, Limits};
 
 /// How many times more partitions the second cluster of a scenario has.
 const GROWTH: u32 = 10;
+/// The disks of each broker for `--generate`.
+const DISKS: usize = 12;
 const SHORT_BACKOFF_MS: u32 = 50;
 /// The start of a wait, whose one-time reads are reported apart from its rate.
 const LEAD_IN: Duration = Duration::from_secs(5);
@@ -217,6 +219,11 @@ impl Scenario {
             },
             is_aged: self == Self::Aged,
             is_untidy: matches!(self, Self::Rebalance | Self::RebalanceWide),
+            disks: match self {
+                Self::Generate | Self::GenerateWide | Self::Remove | Self::Factor => DISKS,
+                Self::Rebalance | Self::RebalanceWide => DISKS,
+                _ => 1,
+            },
             partitions: options.partitions.unwrap_or(partitions),
             has_growing_logs: matches!(self, Self::Traffic | Self::Balance),
             backoff_ms: match self {

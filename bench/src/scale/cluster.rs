@@ -44,6 +44,8 @@ pub(super) struct Spec {
     pub(super) is_aged: bool,
     /// Whether every second topic ignores the racks, and the sizes of the topics differ.
     pub(super) is_untidy: bool,
+    /// The log directories of each broker, each on a volume of its own.
+    pub(super) disks: usize,
     pub(super) partitions: u32,
     /// Whether the log sizes grow. The offsets never do.
     pub(super) has_growing_logs: bool,
@@ -242,6 +244,13 @@ impl Cluster {
         }
     }
 
+    /// Returns the disk that a partition has on each of its brokers. The last disk of an untidy
+    /// broker is new.
+    pub(super) fn disk(&self, topic: usize, index: i32) -> usize {
+        let used_disks = (self.spec.disks - usize::from(self.spec.is_untidy)).max(1);
+        (topic * PARTITIONS_PER_TOPIC as usize + index as usize) % used_disks
+    }
+
     /// The bytes that each replica of `partition` has gained since the start.
     pub(super) fn growth(&self, partition: &Partition) -> i64 {
         partition.bytes_per_second * self.elapsed_ms() / 1_000
@@ -402,6 +411,9 @@ impl fmt::Display for Spec {
         )?;
         if self.is_aged {
             write!(f, ", aged")?;
+        }
+        if self.disks > 1 {
+            write!(f, ", {} disks", self.disks)?;
         }
         if self.backoff_ms != DEFAULT_BACKOFF_MS {
             write!(f, ", {} ms backoff", self.backoff_ms)?;

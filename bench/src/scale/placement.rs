@@ -1,7 +1,7 @@
 //! Verifies the files of `reassignments --generate`, by generating each once more, and the result
 //! of `--execute`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
 use serde_json::json;
@@ -11,6 +11,8 @@ use crate::Result;
 
 /// The most that a rebalance may leave on the fullest broker, as a multiple of the mean.
 const MAX_FULLEST: f64 = 1.1;
+/// The same for a disk, which may have only a dozen replicas.
+const MAX_FULLEST_DISK: f64 = 1.25;
 
 #[derive(Deserialize)]
 struct File {
@@ -22,6 +24,8 @@ struct Entry {
     topic: String,
     partition: usize,
     replicas: Vec<i32>,
+    #[serde(default)]
+    log_dirs: Vec<String>,
 }
 
 /// Checks that the file gives the new brokers most of their share. A broker's rack may hold less
@@ -49,11 +53,12 @@ pub(super) fn require_moves(command: &[String], expected: usize) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the file puts every partition into all racks, and evens out the bytes.
+/// Checks that the file puts every partition into all racks, and evens out the brokers and disks.
 pub(super) fn require_rebalance(command: &[String], shared: &SharedCluster) -> Result<()> {
     let entries = generate(command)?;
     let cluster = shared.read();
-    let lists = lists_after(&cluster, entries)?;
+    let lists = lists_after(&cluster, &entries)?;
+    require_even_disks(&cluster, &entries, &lists)?;
 
     let mut stored = vec![0; cluster.brokers.len()];
     for (topic, lists) in lists.iter().enumerate() {
@@ -67,12 +72,51 @@ pub(super) fn require_rebalance(command: &[String], shared: &SharedCluster) -> R
         }
     }
 
-    let mean = stored.iter().sum::<i64>() as f64 / stored.len() as f64;
-    let fullest = stored.into_iter().max().unwrap_or_default() as f64 / mean;
+    let fullest = peak(&stored);
     if fullest > MAX_FULLEST {
         return Err(format!("the fullest broker keeps {fullest:.2} times the mean").into());
     }
     Ok(())
+}
+
+fn require_even_disks(
+    cluster: &Cluster,
+    entries: &[Entry],
+    lists: &[Vec<[i32; RACKS]>],
+) -> Result<()> {
+    let mut named = HashMap::new();
+    for entry in entries {
+        for (&id, path) in entry.replicas.iter().zip(&entry.log_dirs) {
+            if let Some(disk) = path.strip_prefix("/data/") {
+                named.insert((entry.topic.as_str(), entry.partition, id), disk.parse()?);
+            }
+        }
+    }
+
+    let mut stored = vec![vec![0; cluster.spec.disks]; cluster.brokers.len()];
+    for (position, (topic, lists)) in cluster.topics.iter().zip(lists).enumerate() {
+        for (index, replicas) in lists.iter().enumerate() {
+            for &id in replicas {
+                let is_kept = topic.partitions[index].replicas.contains(&id);
+                let present = is_kept.then(|| cluster.disk(position, index as i32));
+                let disk = named.get(&(topic.name.as_str(), index, id)).copied();
+                let disk = disk.or(present).ok_or("a new replica has no directory")?;
+                stored[id as usize - 1][disk] += cluster.size_factor(position);
+            }
+        }
+    }
+
+    let fullest = peak(&stored.concat());
+    if fullest > MAX_FULLEST_DISK {
+        return Err(format!("the fullest disk keeps {fullest:.2} times the mean").into());
+    }
+    Ok(())
+}
+
+/// Returns the largest amount as a multiple of the mean.
+fn peak(amounts: &[i64]) -> f64 {
+    let mean = amounts.iter().sum::<i64>() as f64 / amounts.len() as f64;
+    amounts.iter().copied().max().unwrap_or_default() as f64 / mean
 }
 
 /// Returns a file that gives the last broker all replicas that `follower` does not lead.
@@ -109,7 +153,7 @@ pub(super) fn require_executed(cluster: &Cluster, follower: i32, led: usize) -> 
 }
 
 /// Returns the replica lists of each topic.
-fn lists_after(cluster: &Cluster, entries: Vec<Entry>) -> Result<Vec<Vec<[i32; RACKS]>>> {
+fn lists_after(cluster: &Cluster, entries: &[Entry]) -> Result<Vec<Vec<[i32; RACKS]>>> {
     let mut lists = Vec::new();
     for topic in &cluster.topics {
         let partitions = topic.partitions.iter();

@@ -21,6 +21,7 @@ const SPEC: Spec = Spec {
     empty_brokers: 0,
     is_aged: false,
     is_untidy: false,
+    disks: 1,
     partitions: 2_010,
     has_growing_logs: false,
     backoff_ms: DEFAULT_BACKOFF_MS,

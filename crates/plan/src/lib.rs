@@ -54,8 +54,8 @@ pub use recovery::{
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, SurvivingLog, plan_recovery,
 };
 pub use replicas::placement::{
-    Assignment, BrokerUsage, DiskSpace, Filling, PlacementObstacle, PlacementOptions, Rebalance,
-    Remainder, fill_brokers, place_replicas,
+    Assignment, BrokerUsage, DiskSpace, Filling, FullestDisk, LogDirError, PlacementObstacle,
+    PlacementOptions, Rebalance, Remainder, fill_brokers, place_replicas,
 };
 pub use replicas::reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,

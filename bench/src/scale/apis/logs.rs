@@ -20,7 +20,9 @@ use klamm_protocol::messages::list_offsets::{
 use klamm_protocol::{ErrorCode, SmallString};
 
 use super::{Handler, error_code};
-use crate::scale::cluster::{Cluster, FIRST_RETAINED, RETENTION_HOURS, SharedCluster, Topic};
+use crate::scale::cluster::{
+    Cluster, FIRST_RETAINED, RACKS, RETENTION_HOURS, SharedCluster, Topic,
+};
 
 const DEBUGGING_REPLICA: i32 = -2;
 const LATEST_TIMESTAMP: i64 = -1;
@@ -33,9 +35,8 @@ const FINAL_EPOCH: i32 = -1;
 
 const REPLICA_BYTES: i64 = 100 << 20;
 const LATE_REPLICA_BYTES: i64 = 90 << 20;
-const DISK_BYTES: i64 = 10 << 40;
-/// The space for the logs, including what they already take.
-const LOG_SPACE_BYTES: i64 = 8 << 40;
+/// Keeps the chance differences of a small cluster from filling a disk.
+const SPARE_REPLICAS: i64 = 4;
 
 impl Handler for ListOffsetsRequest {
     fn handle(self, cluster: &SharedCluster, broker: i32) -> crate::Result<ListOffsetsResponse> {
@@ -158,39 +159,62 @@ impl Handler for DescribeLogDirsRequest {
                 .filter(|replica| hosted.binary_search(replica).is_ok())
                 .collect()
         });
-        let by_topic = named.as_ref().unwrap_or(hosted).chunk_by(|a, b| a.0 == b.0);
-        let topics = by_topic.map(|replicas| {
-            let topic = &cluster.topics[replicas[0].0];
-            let factor = cluster.size_factor(replicas[0].0);
-            let size = |index: i32| match topic.partitions[index as usize].late_replica {
-                Some(late) if late == broker => factor * LATE_REPLICA_BYTES,
-                _ => factor * REPLICA_BYTES,
-            };
-            let partitions = replicas.iter().map(|&(_, index)| DescribeLogDirsPartition {
-                partition_index: index,
-                partition_size: size(index) + cluster.growth(&topic.partitions[index as usize]),
-                ..Default::default()
-            });
-            DescribeLogDirsTopic {
-                name: topic.name.clone(),
-                partitions: partitions.collect(),
+
+        let directory = |disk| {
+            let is_on_disk = |&&(topic, index): &&(usize, i32)| cluster.disk(topic, index) == disk;
+            let listed = named.as_ref().unwrap_or(hosted).iter().filter(is_on_disk);
+            let listed: Vec<_> = listed.copied().collect();
+            let stored = hosted.iter().filter(is_on_disk);
+            let stored: i64 = stored.map(|&(topic, _)| cluster.size_factor(topic)).sum();
+
+            let total_bytes = disk_bytes(&cluster);
+            DescribeLogDirsResult {
+                log_dir: format!("/data/{disk}").as_str().into(),
+                topics: log_sizes(&cluster, broker, &listed).collect(),
+                total_bytes,
+                usable_bytes: total_bytes - stored * REPLICA_BYTES,
                 ..Default::default()
             }
-        });
-
-        let factors = hosted.iter().map(|&(topic, _)| cluster.size_factor(topic));
-        let stored = factors.sum::<i64>() * REPLICA_BYTES;
+        };
         Ok(DescribeLogDirsResponse {
-            results: vec![DescribeLogDirsResult {
-                log_dir: "/var/lib/kafka".into(),
-                topics: topics.collect(),
-                total_bytes: DISK_BYTES,
-                usable_bytes: LOG_SPACE_BYTES - stored,
-                ..Default::default()
-            }],
+            results: (0..cluster.spec.disks).map(directory).collect(),
             ..Default::default()
         })
     }
+}
+
+/// Returns a size that leaves the disks of the old brokers about a third full.
+fn disk_bytes(cluster: &Cluster) -> i64 {
+    let spec = cluster.spec;
+    let disks = i64::from(spec.brokers - spec.empty_brokers) * spec.disks as i64;
+    let replicas = i64::from(spec.partitions) * RACKS as i64;
+    let mean_factor = (0..3).map(|topic| cluster.size_factor(topic)).sum::<i64>() / 3;
+    3 * mean_factor * REPLICA_BYTES * (replicas / disks + SPARE_REPLICAS)
+}
+
+fn log_sizes(
+    cluster: &Cluster,
+    broker: i32,
+    replicas: &[(usize, i32)],
+) -> impl Iterator<Item = DescribeLogDirsTopic> {
+    replicas.chunk_by(|a, b| a.0 == b.0).map(move |replicas| {
+        let topic = &cluster.topics[replicas[0].0];
+        let factor = cluster.size_factor(replicas[0].0);
+        let size = |index: i32| match topic.partitions[index as usize].late_replica {
+            Some(late) if late == broker => factor * LATE_REPLICA_BYTES,
+            _ => factor * REPLICA_BYTES,
+        };
+        let partitions = replicas.iter().map(|&(_, index)| DescribeLogDirsPartition {
+            partition_index: index,
+            partition_size: size(index) + cluster.growth(&topic.partitions[index as usize]),
+            ..Default::default()
+        });
+        DescribeLogDirsTopic {
+            name: topic.name.clone(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
+    })
 }
 
 /// Each partition has one idempotent producer.

@@ -254,6 +254,11 @@ fn empty_broker(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
     Some(Finding::general(FindingKind::EmptyBroker, detail))
 }
 
+pub(super) fn has_nearly_full_disk(id: BrokerId, broker: &BrokerState) -> bool {
+    let mut dirs = broker.log_dirs.iter().flatten();
+    dirs.any(|dir| nearly_full_disk(id, dir).is_some())
+}
+
 fn nearly_full_disk(id: BrokerId, dir: &LogDir) -> Option<Finding> {
     let total = dir.total_bytes.filter(|&bytes| bytes > 0)?;
     let percent_of_volume = |bytes: u64| u128::from(bytes) * 100 / u128::from(total);

@@ -1,6 +1,7 @@
-//! Places replicas, to change a replication factor, to replace brokers, to fill new ones, or to
-//! rebalance a cluster.
+//! Places replicas, to change a replication factor, to replace brokers, to fill new ones, to
+//! rebalance a cluster, or to empty a log directory.
 
+mod disks;
 mod fill;
 mod leaderships;
 mod rebalance;
@@ -14,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::{BrokerId, SmallString};
 use thiserror::Error;
 
+pub(crate) use self::disks::empty_log_dirs;
+pub use self::disks::{FullestDisk, LogDirError};
 pub(crate) use self::fill::fill_around;
 pub use self::fill::{Filling, fill_brokers};
 pub(crate) use self::rebalance::{Avoided, rebalance_around};
@@ -109,6 +112,9 @@ pub enum PlacementObstacle {
     /// factor. An interrupted run leaves such lists.
     #[error("more replicas than other partitions of the topic, as after an interrupted move")]
     ExtraReplicas,
+    /// A replica must leave its log directory, but would take any other disk of its broker to 90%.
+    #[error("the other disks of broker {0} would reach 90%")]
+    NoDiskSpace(BrokerId),
 }
 
 /// A replica list in which `None` stands for a replica that has yet to be placed.

@@ -66,14 +66,18 @@ fn empty_directories_count_as_disks_if_those_of_a_peer_are() {
 }
 
 #[test]
-fn any_volume_may_receive_all_copies() {
+fn copies_spread_over_the_volumes_but_one_replica_does_not() {
     let equal = space(&[(1_000, 500, 500); 4]);
-    assert_eq!(equal.nearly_full_percent(480), Some(98));
+    assert_eq!(equal.nearly_full_percent(480, 480), Some(98));
+    assert_eq!(equal.nearly_full_percent(1_500, 100), None);
+    assert_eq!(equal.nearly_full_percent(1_600, 100), Some(90));
+}
 
-    // The volume with the most free space is the closest to its limits.
-    let unequal = space(&[(1_000, 900, 100), (10_000, 1_200, 8_800)]);
-    assert_eq!(unequal.nearly_full_percent(200), Some(90));
-    assert_eq!(unequal.room(), 700);
+#[test]
+fn empty_directories_count_as_disks_beside_an_older_one_of_their_size() {
+    let free = |older: Dir| space(&[older, (1_000, 1_000, 0), (1_000, 1_000, 0)]).free_bytes;
+    assert_eq!(free((1_000, 200, 800)), 2_200);
+    assert_eq!(free((500, 200, 300)), 1_200);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use klamm_plan::PlacementObstacle::{
     AbsentReplica, CordonedReplica, MissingRack, NoLeader, Reassigning, UnknownBroker,
     UnusableBroker,
 };
-use klamm_plan::{BrokerId, Cluster, LogDir, Partition, Topic, View, fill_brokers};
+use klamm_plan::{Assignment, BrokerId, Cluster, LogDir, Partition, Topic, View, fill_brokers};
 
 use crate::placement::{cordon, set_disk, without_racks};
 use crate::{cluster, healthy, ids, partitions};
@@ -168,13 +168,22 @@ fn new_broker_stays_below_ninety_percent_in_every_log_directory() {
         let mut empty = LogDir::default();
         (empty.total_bytes, empty.usable_bytes) = (Some(1 << 40), Some(1 << 40));
         empty.is_cordoned = dirs == 1;
+        empty.path = "/large".to_owned();
         let broker = view.brokers.get_mut(&BrokerId(2)).unwrap();
         broker.log_dirs.as_mut().unwrap().push(empty);
 
         let filling = fill_brokers(&view, &ids(&[2]), |_, _| true).unwrap();
         let moved = filling.assignments.iter();
-        let bytes: u64 = moved.map(|it| sizes[it.partition.1 as usize]).sum();
-        assert!(bytes + 100 < free, "seed {seed}");
+        let size = |assignment: &Assignment| sizes[assignment.partition.1 as usize];
+        let bytes: u64 = moved.clone().map(size).sum();
+        let on_small_disk = moved.filter(|it| {
+            !it.adding.is_empty()
+                && filling.log_dirs[&(it.partition.clone(), BrokerId(2))] != "/large"
+        });
+        assert!(
+            on_small_disk.map(size).sum::<u64>() + 100 < free,
+            "seed {seed}"
+        );
 
         // The share follows the disks, and whole partitions can only come close to it.
         let stored = sizes.iter().sum::<u64>() as f64;

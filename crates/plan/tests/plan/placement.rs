@@ -250,7 +250,7 @@ fn running_reassignments_reserve_space() {
 }
 
 #[test]
-fn fullest_open_log_directory_limits_the_space() {
+fn space_is_that_of_the_open_log_directories() {
     let dir = |total: u64, free: u64, is_cordoned| {
         let mut dir = LogDir::default();
         (dir.total_bytes, dir.usable_bytes) = (Some(total), Some(free));
@@ -267,12 +267,8 @@ fn fullest_open_log_directory_limits_the_space() {
         dir(1_000, 200, false),
         dir(1_000, 0, true),
     ]);
-    assert_eq!(uneven.room(), 150);
-    let percents = [99, 100].map(|bytes| uneven.nearly_full_percent(bytes));
+    let percents = [8_199, 8_200].map(|bytes| uneven.nearly_full_percent(bytes, 0));
     assert_eq!(percents, [None, Some(90)]);
-    assert_eq!(space(vec![dir(1_000, 40, false)]).room(), 0);
-    assert_eq!(space(vec![dir(1 << 40, 5_000, false)]).room(), 50);
-    assert_eq!(space(vec![dir(1 << 50, 11 << 30, false)]).room(), 1 << 30);
 }
 
 #[test]

@@ -2,7 +2,10 @@
 
 mod budget;
 mod disks;
+mod emptying;
 mod layouts;
+mod machines;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -179,7 +179,9 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             let what = "the file has no partitions, but reassignments are still running";
             Some(Problem::failure(what).next("wait with 'klamm reassignments --wait 24h'"))
         } else {
-            lowered.or_else(|| goal::require_filled(&goal, reassigner.view(), args).err())
+            lowered
+                .or_else(|| goal::require_filled(&goal, reassigner.view(), args).err())
+                .or_else(|| goal::require_listed(&goal, reassigner.view()).err())
         };
         summary.add_results(
             &report,

@@ -10,6 +10,7 @@ use klamm_plan::{Assignment, BrokerId, Cluster, PartitionId, ReassignmentGoal, R
 use serde::{Deserialize, Serialize};
 
 use self::goal::Goal;
+pub(super) use self::goal::parse_log_dir;
 use super::kafka_tool;
 use crate::ui::errors::Problem;
 use crate::ui::input;

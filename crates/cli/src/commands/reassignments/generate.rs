@@ -1,5 +1,6 @@
 //! `klamm reassignments --generate`: prints a reassignment file.
 
+mod log_dirs;
 mod min_isr;
 mod rebalance;
 
@@ -42,6 +43,7 @@ const MAX_CHANGES: usize = 10_000;
 #[command(group = ArgGroup::new("generating")
     .args(["generate", "replication_factor", "allow_lower"])
     .args(["remove_broker", "add_broker", "rebalance", "max_bytes", "exclude_topic"])
+    .arg("remove_log_dir")
     .multiple(true)
     .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute"]))]
 pub(super) struct GenerateArgs {
@@ -75,10 +77,17 @@ pub(super) struct GenerateArgs {
     #[arg(conflicts_with_all = ["replication_factor", "remove_broker"])]
     add_broker: Vec<BrokerId>,
 
+    /// Move this log directory's replicas to the broker's other disks; may be repeated.
+    #[arg(long, value_name = "ID:PATH", value_parser = file::parse_log_dir)]
+    #[arg(group = "goal", requires = "generate")]
+    #[arg(conflicts_with_all = ["replication_factor", "allow_lower", "rebalance", "max_bytes"])]
+    #[arg(conflicts_with_all = ["remove_broker", "add_broker"])]
+    remove_log_dir: Vec<(BrokerId, String)>,
+
     /// Spread each partition over the racks, and even out the brokers, with few copies.
     ///
-    /// Evens out the disks, the replicas and each topic; a larger disk gets a larger share. The
-    /// file is empty if no rack needs a repair, and the moves would gain less than 10%.
+    /// Evens out the bytes, the replicas and each topic, and then the disks of each broker. A
+    /// larger disk gets a larger share. The file is empty if the moves would gain little.
     #[arg(long, group = "goal", requires = "generate")]
     #[arg(conflicts_with_all = ["replication_factor", "allow_lower"])]
     #[arg(conflicts_with_all = ["remove_broker", "add_broker"])]
@@ -135,6 +144,7 @@ async fn generate(
     min_isr::read_for_lowering(&admin, &mut view, &goal)
         .await
         .map_err(read_problem)?;
+    log_dirs::require_removable(&admin, &mut view, &goal).await?;
     let filling = place(args, &goal, &view, out)?;
     let assignments = &filling.assignments;
     let effect = filling.rebalance.as_ref();
@@ -142,12 +152,15 @@ async fn generate(
     view.unverified
         .extend(effect.into_iter().flat_map(rebalance::unverified));
     args.strict.enforce(&view.unverified, out)?;
-    let file = File::new(&view.cluster, assignments, overrides).with_goal(goal);
-    rebalance::warn(&filling, &view, out);
+    log_dirs::advise_cordons(&view, &goal, out);
+    let file = File::new(&view.cluster, assignments, overrides)
+        .with_log_dirs(&filling.log_dirs)
+        .with_goal(goal);
+    rebalance::warn(&filling, out);
     let volume = Volume::new(&view, assignments);
     let table = match effect {
-        Some(effect) => rebalance::table(effect, &volume, &view, out.talk_look()),
-        None => volume.table(out.talk_look()),
+        Some(effect) => rebalance::table(&filling, effect, &volume, &view, out.talk_look()),
+        None => volume.table(out.talk_look()) + &log_dirs::effects(&filling),
     };
     if assignments.is_empty() {
         let cause = why_empty(args, &filling);
@@ -178,7 +191,15 @@ async fn generate(
         ));
     }
     let throttle = args.throttle_or_default().unsigned_abs();
-    let mut summary = effort::describe(&view, assignments, throttle) + "\n";
+    let dir_moves = filling.dir_moves(&view);
+    let has_copies = assignments.iter().any(|new| !new.adding.is_empty());
+    let mut summary = String::new();
+    if has_copies || dir_moves.is_empty() {
+        summary += &(effort::describe(&view, assignments, throttle) + "\n");
+    }
+    if !dir_moves.is_empty() {
+        summary += &(effort::describe_dir_moves(&dir_moves, throttle) + "\n");
+    }
     if let Some(effect) = effect {
         summary += &rebalance::achievements(&filling, effect);
     }
@@ -195,7 +216,9 @@ fn why_empty(args: &ReassignmentsArgs, filling: &Filling) -> String {
         return rebalance::why_empty(filling, effect);
     }
 
-    let cause = if args.placement.add_broker.is_empty() {
+    let cause = if !args.placement.remove_log_dir.is_empty() {
+        "the log directories have no replica of the selected partitions"
+    } else if args.placement.add_broker.is_empty() {
         "the selected partitions already meet the goal, or are being reassigned to replicas that do"
     } else {
         "the brokers already have their share, as far as their racks and disks allow"
@@ -207,6 +230,8 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
     let (mut goal, flags) = (ReassignmentGoal::default(), &args.placement);
     goal.remove_brokers.extend(&flags.remove_broker);
     goal.add_brokers.extend(&flags.add_broker);
+    goal.remove_log_dirs
+        .extend(flags.remove_log_dir.iter().cloned());
     goal.rebalance = flags.rebalance;
     goal.max_bytes = flags.max_bytes;
     (goal.replication_factor, goal.allow_lower) = (flags.replication_factor, flags.allow_lower);
@@ -280,7 +305,7 @@ fn place(
         .map_err(plan_problem)?;
     validate_selection(args, view)?;
     warn_if_unmatched(view, &args.placement.exclude_topic, out);
-    if goal.add_brokers.is_empty() {
+    if goal.add_brokers.is_empty() && goal.remove_log_dirs.is_empty() {
         warn_of_unused_brokers(view, goal, out);
     }
     note_higher_factors(view, goal, out);
@@ -294,8 +319,8 @@ fn place(
     rebalance::require_sizes(goal, &filling)?;
     for id in &filling.short_of_space {
         out.warn(&format!(
-            "broker {id} may get less than its share, because further replicas could fill one of \
-             its log directories to 90%"
+            "broker {id} may get less than its share, because further replicas would fill its disks \
+             to 90%"
         ));
     }
     Ok(filling)
@@ -471,6 +496,9 @@ pub(super) fn refusal(
                 "make sure that klamm can connect to broker {id}, uncordon it, or repair it as \
                  'klamm check' advises"
             )
+        }
+        PlacementObstacle::NoDiskSpace(id) => {
+            format!("add a disk to broker {id}, or first move replicas to other brokers")
         }
         PlacementObstacle::Hidden => "grant DESCRIBE on the topics".to_owned(),
         PlacementObstacle::OutOfSyncReplica(_) | PlacementObstacle::UnderMinIsr => {

@@ -18,6 +18,7 @@ pub(super) struct Volume(BTreeMap<BrokerId, Incoming>);
 struct Incoming {
     replicas: usize,
     bytes: u64,
+    largest_replica_bytes: u64,
     /// Whether `bytes` omits a partition whose size no broker reported.
     is_partial: bool,
     space: Option<DiskSpace>,
@@ -35,6 +36,9 @@ impl Volume {
                 });
                 incoming.replicas += 1;
                 incoming.bytes = incoming.bytes.saturating_add(bytes.unwrap_or_default());
+                incoming.largest_replica_bytes = incoming
+                    .largest_replica_bytes
+                    .max(bytes.unwrap_or_default());
                 incoming.is_partial |= bytes.is_none();
             }
         }
@@ -61,19 +65,14 @@ impl Volume {
         Ok(())
     }
 
-    /// Warns of the brokers that may run out of space nevertheless. Logs grow, and a broker
-    /// chooses the directory of a new replica without regard to its size.
+    /// Warns of the brokers that may run out of space nevertheless, because logs grow.
     pub(super) fn warnings(&self) -> Vec<String> {
         let (mut full, mut tight) = (Vec::new(), Vec::new());
         for (id, bytes, space) in self.disks() {
-            if let Some(percent) = space.nearly_full_percent(bytes) {
-                let case = if space.may_have_several_volumes() {
-                    " if one directory receives them all"
-                } else {
-                    ""
-                };
-                full.push(format!("broker {id} ({}%{case})", percent.min(100)));
-            } else if bytes.saturating_add(space.pending_bytes) > space.least_free_bytes / 2 {
+            let largest = self.0[&id].largest_replica_bytes;
+            if let Some(percent) = space.nearly_full_percent(bytes, largest) {
+                full.push(format!("broker {id} ({}%)", percent.min(100)));
+            } else if bytes.saturating_add(space.pending_bytes) > space.free_bytes / 2 {
                 tight.push(format!("broker {id}"));
             }
         }
@@ -81,7 +80,7 @@ impl Volume {
             (full, "the new replicas can nearly fill"),
             (
                 tight,
-                "the new replicas can take over half of the free space in a log directory of",
+                "the new replicas can take over half of the free space of",
             ),
         ];
         (risks.into_iter())

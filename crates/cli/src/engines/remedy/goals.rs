@@ -13,6 +13,9 @@ pub(crate) fn generate_args(goal: &ReassignmentGoal) -> String {
     let mut args = vec![GENERATE.to_owned()];
     args.extend(list_flag("--remove-broker", &goal.remove_brokers));
     args.extend(list_flag("--add-broker", &goal.add_brokers));
+    for (id, path) in &goal.remove_log_dirs {
+        args.push(command::flag("remove-log-dir", &format!("{id}:{path}")));
+    }
     args.extend(goal.rebalance.then(|| "--rebalance".to_owned()));
     if let Some(factor) = goal.replication_factor {
         args.push(format!("--replication-factor {factor}"));

@@ -19,7 +19,8 @@ pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<Broker
         Mitigation::PrepareRoll => return prepare_roll(view, nodes),
         Mitigation::FillBrokers => return fill(nodes),
         Mitigation::LevelFactors => return level(view),
-        Mitigation::SpreadRacks => return rebalance(),
+        Mitigation::SpreadRacks => return spread_racks(),
+        Mitigation::EvenOutDisks => return even_out_disks(nodes),
         Mitigation::RestoreDrain if !nodes.is_empty() => return restore(view, nodes),
         Mitigation::KeepDrained => return unfinished::keep_drained(nodes).into(),
         Mitigation::ContinueElsewhere => return unfinished::continue_elsewhere(nodes).into(),
@@ -100,14 +101,29 @@ fn level(view: &View) -> Remedy {
     }
 }
 
-fn rebalance() -> Remedy {
+fn spread_racks() -> Remedy {
+    rebalance(
+        "once no broker is drained or being retired, generate a file that spreads each partition \
+         over the racks, and execute it",
+    )
+}
+
+fn even_out_disks(nodes: &BTreeSet<BrokerId>) -> Remedy {
+    rebalance(&format!(
+        "the other disks of {} have room, so generate a file that moves replicas there, and \
+         execute it before the full disk stops the broker",
+        name_nodes("broker", nodes)
+    ))
+}
+
+fn rebalance(purpose: &str) -> Remedy {
     let generate = command::klamm(&format!("{GENERATE} --rebalance"));
 
     Remedy {
-        advice: "once no broker is drained or being retired, generate a file that spreads each \
-                 partition over the racks, and execute it. It also evens out the brokers' \
-                 replicas, so add --exclude-topic for a topic whose placement is deliberate"
-            .into(),
+        advice: format!(
+            "{purpose}. It also evens out the brokers' replicas, so add --exclude-topic for a \
+             topic whose placement is deliberate"
+        ),
         commands: vec![format!("{generate} > rebalance.json")],
     }
 }

@@ -6,20 +6,11 @@ use std::mem::discriminant;
 use klamm_protocol::BrokerId;
 
 use super::{Action, Condition, Procedure, Shutdown, Situation, Step, UnfinishedWork};
-use crate::health::risks::RackOutages;
+use crate::health::risks::{RackOutages, has_nearly_full_disk};
 use crate::{Correction, Finding, FindingKind, MaintenanceRisk, View, fill_brokers};
 
 /// The number of risks of one kind that a report shows, and has commands for.
 pub const MAX_RISKS_PER_KIND: usize = 10;
-
-/// The risks that lead to an outage without any further failure, most urgent first.
-const OUTAGES: [(FindingKind, Mitigation); 2] = [
-    (FindingKind::DiskNearlyFull, Mitigation::FreeDiskSpace),
-    (
-        FindingKind::CertificateExpiring,
-        Mitigation::RenewCertificate,
-    ),
-];
 
 /// The risks that only a restart of every broker removes.
 const UNCREATABLE_TOPICS: [(FindingKind, Mitigation); 2] = [
@@ -44,6 +35,8 @@ pub enum Mitigation {
     LowerTransactionFactor,
     /// Enlarge a volume, or free space on it.
     FreeDiskSpace,
+    /// Move replicas from the nearly full disks of these brokers to their other disks.
+    EvenOutDisks,
     /// Renew a certificate, and load it.
     RenewCertificate,
     /// Add the replicas without which a roll of the brokers would block.
@@ -89,7 +82,16 @@ pub fn risk_steps(
     };
 
     // The fault of one broker, such as a full disk, may be about to hit the others.
-    procedures.extend(OUTAGES.into_iter().filter_map(if_found));
+    if standing
+        .iter()
+        .any(|risk| risk.kind == FindingKind::DiskNearlyFull)
+    {
+        procedures.extend(full_disks(situation, unfinished));
+    }
+    procedures.extend(if_found((
+        FindingKind::CertificateExpiring,
+        Mitigation::RenewCertificate,
+    )));
 
     // During an incident, these steps would distract from the urgent ones, or make it worse.
     if situation.problems.is_empty() {
@@ -101,6 +103,33 @@ pub fn risk_steps(
         .into_iter()
         .flat_map(|steps| Procedure::new(None, steps).into_steps())
         .collect()
+}
+
+/// Returns a procedure for the brokers that have room on other disks, and one for the rest.
+fn full_disks(situation: Situation<'_>, unfinished: &UnfinishedWork) -> Vec<Vec<Step>> {
+    let view = situation.unfiltered;
+
+    // A rebalance needs a working cluster, and must not cross another reassignment.
+    let can_rebalance = situation.problems.is_empty()
+        && view.reassignments.is_empty()
+        && continuation(unfinished).is_none()
+        && !view.brokers.keys().any(|&id| view.is_cordoned(id));
+    let relieved = if can_rebalance {
+        view.brokers_with_room_elsewhere()
+    } else {
+        BTreeSet::new()
+    };
+
+    let mut procedures = Vec::new();
+    let mut others = view.brokers.iter().filter(|(id, _)| !relieved.contains(id));
+    if others.any(|(&id, broker)| has_nearly_full_disk(id, broker)) {
+        procedures.push(vec![general(Mitigation::FreeDiskSpace)]);
+    }
+    if !relieved.is_empty() {
+        let action = Action::Mitigate(Mitigation::EvenOutDisks);
+        procedures.push(vec![Step::new(action, relieved)]);
+    }
+    procedures
 }
 
 fn corrections(

@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use super::disks::{Disks, FullestDisk};
 use super::leaderships::share_leaderships;
 use super::search::{Model, Search, Terms};
 use super::{
     Assignment, DiskSpace, PlacementObstacle, Rebalance, apply, changes, rackless_brokers,
     require_source,
 };
-use crate::{Partition, PartitionId, View};
+use crate::{DirMove, Partition, PartitionId, ReplicaDirs, View};
 
 /// A new broker should get its whole share, so a fill accepts smaller gains than a rebalance.
 const LOWEST_PRICE: f64 = 0.01;
@@ -25,6 +26,11 @@ const LOWEST_PRICE: f64 = 0.01;
 pub struct Filling {
     /// The replica lists that change.
     pub assignments: Vec<Assignment>,
+    /// The log directories of the new replicas, and of those that move to another one. A partition
+    /// with only such moves is assigned its present replicas.
+    pub log_dirs: ReplicaDirs,
+    /// The effect on each broker's fullest disk. It is empty if each broker has one volume.
+    pub fullest_disks: BTreeMap<BrokerId, FullestDisk>,
     /// The brokers that were denied a replica because of their disks, and may lack their share.
     pub short_of_space: BTreeSet<BrokerId>,
     /// Whether such a broker may have more room once the reassignment has finished.
@@ -38,13 +44,49 @@ pub struct Filling {
     pub rebalance: Option<Rebalance>,
 }
 
+impl Filling {
+    /// Returns the moves of stored replicas to other log directories.
+    pub fn dir_moves(&self, view: &View) -> Vec<DirMove> {
+        self.log_dirs
+            .iter()
+            .map(|((id, broker), path)| {
+                DirMove::new(*broker, view.reported_dirs(*broker), id, path)
+            })
+            .filter(|dir_move| dir_move.source.is_some())
+            .collect()
+    }
+
+    pub(super) fn name_directories(&mut self, broker: BrokerId, disks: &Disks<'_>) {
+        for (id, path) in disks.directories() {
+            self.log_dirs.insert((id.clone(), broker), path.to_owned());
+        }
+    }
+
+    /// Adds an assignment for each partition that only moves between directories.
+    pub(super) fn list_moved_partitions(&mut self, view: &View) {
+        let mut unlisted: BTreeSet<_> = self.log_dirs.keys().map(|(id, _)| id).collect();
+        for assignment in &self.assignments {
+            unlisted.remove(&assignment.partition);
+        }
+
+        for id in unlisted {
+            if let Some(now) = view.cluster.partition(&id.0, id.1) {
+                let unchanged = Assignment::replacing(id.clone(), now, now.replicas.clone());
+                self.assignments.push(unchanged);
+            }
+        }
+        self.assignments
+            .sort_by(|one, other| one.partition.cmp(&other.partition));
+    }
+}
+
 /// Returns the replica lists that give `brokers` their share of the selected partitions, or else
 /// all partitions that cannot be reassigned, by obstacle.
 ///
 /// Only `brokers` get new replicas and preferred leaderships. Their shares of the bytes and of the
 /// replicas follow the sizes of the disks, and that of the leaderships is the mean, rounded down. A
-/// broker gets less if a partition would be spread over its racks less evenly, or if one of its
-/// [volumes](super::DiskSpace) could reach 90%. It gets more if that levels its own rack.
+/// broker gets less if a partition would be spread over its racks less evenly, or if its
+/// [volumes](super::DiskSpace) would reach 90%. It gets more if that levels its own rack.
 pub fn fill_brokers(
     view: &View,
     brokers: &BTreeSet<BrokerId>,
@@ -87,9 +129,10 @@ pub(crate) fn fill_around(
         is_counted: &is_selected,
         is_movable: &|name, partition| !is_pinned(name, partition.index),
     };
-    let mut search = Search::new(Model::new(view, &terms));
+    let mut search = Search::new(Model::new(view, &terms)).without_disk_ceiling();
     search.level(LOWEST_PRICE);
-    let model = search.model;
+    let mut model = search.model;
+    model.repack_disks();
 
     let mut cluster = view.cluster.clone();
     apply(&mut cluster, model.assignments());
@@ -97,17 +140,19 @@ pub(crate) fn fill_around(
 
     let assignments = changes(&view.cluster, &cluster);
     let short_of_space = model.short_of_space();
-    Ok(Filling {
+    let mut filling = Filling {
         may_gain_space: may_gain_space(view, &assignments, &short_of_space),
         assignments,
         short_of_space,
         bloated_brokers: model.bloated_brokers(),
         has_unequal_disks: model.has_unequal_disks(),
-        rebalance: None,
-    })
+        ..Filling::default()
+    };
+    model.describe_disks(&mut filling);
+    Ok(filling)
 }
 
-/// Whether one of `brokers` loses a replica, or gets one that takes space on only some volumes.
+/// Whether one of `brokers` loses a replica, or gets one that may reveal further volumes.
 pub(super) fn may_gain_space(
     view: &View,
     assignments: &[Assignment],
@@ -122,7 +167,7 @@ pub(super) fn may_gain_space(
 
         let added = assignment.adding.iter().filter(|id| brokers.contains(id));
         let mut receivers = added.filter_map(|id| space.get(id));
-        frees_space || receivers.any(DiskSpace::may_have_several_volumes)
+        frees_space || receivers.any(DiskSpace::is_uncertain)
     })
 }
 

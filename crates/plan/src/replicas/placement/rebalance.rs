@@ -2,9 +2,10 @@
 //!
 //! 1. The [search](super::search) repairs the racks, and then levels the brokers.
 //! 2. That levelling is discarded if it stays within the tolerance, because copies are expensive.
-//! 3. If the result exceeds the budget, the search starts again within it. The tolerance has judged
+//! 3. Moves between the [disks](super::disks) of each broker even those out.
+//! 4. If the result exceeds the budget, the search starts again within it. The tolerance has judged
 //!    the whole plan, so a small budget does not make it empty.
-//! 4. `leaders` reorders replicas, so that no broker newly appears to be drained.
+//! 5. `leaders` reorders replicas, so that no broker newly appears to be drained.
 
 mod leaders;
 
@@ -31,8 +32,8 @@ pub struct Rebalance {
     pub after: BTreeMap<BrokerId, BrokerUsage>,
     /// The number of partitions that are spread better over the racks.
     pub repaired_partitions: usize,
-    /// The brokers whose disks become fuller than the fullest one is now, and more than 5% above
-    /// their share. Only a repair of the racks leads to that.
+    /// The brokers with a disk that becomes fuller than the fullest one is now. A broker with one
+    /// disk must also end more than 5% above its share. Only a repair of the racks leads to that.
     pub overfilled_brokers: BTreeSet<BrokerId>,
     /// What [the limit](crate::ReassignmentGoal::max_bytes) leaves for later runs. The fields about
     /// what stays unrepaired or uneven describe the cluster after those.
@@ -53,6 +54,11 @@ pub struct Rebalance {
     pub uneven_topics: BTreeSet<SmallString>,
     /// The brokers whose bytes stay more than 10% above or below their share.
     pub uneven_disks: BTreeSet<BrokerId>,
+    /// The brokers whose fullest disk stays more than 10% above the mean of their own disks.
+    pub uneven_log_dirs: BTreeSet<BrokerId>,
+    /// The brokers whose disks are not evened out, because a log directory is offline, or because
+    /// a move between them is running.
+    pub unsettled_log_dirs: BTreeSet<BrokerId>,
     /// The brokers whose replicas stay more than 10%, and at least two, off their share.
     pub uneven_counts: BTreeSet<BrokerId>,
 }
@@ -119,8 +125,9 @@ pub(crate) fn rebalance_around(
     let before = search.model.usage();
     let byte_limits = search.model.byte_limits();
     let mut repaired_partitions = search.repair_racks();
+    let is_measured = search.model.unmeasured_topics.is_empty();
     let mut is_levelled = false;
-    if search.model.unmeasured_topics.is_empty() {
+    if is_measured {
         let mut levelled = search.clone();
         levelled.level(LOWEST_PRICE);
         is_levelled = levelled.model.improves_on(&search.model);
@@ -130,6 +137,14 @@ pub(crate) fn rebalance_around(
             search.model.keep_refusals_of(&levelled.model);
         }
     }
+    let finish = |search: &mut Search<'_>| {
+        search.model.repack_disks();
+        if is_measured {
+            search.even_out_disks();
+        }
+    };
+    finish(&mut search);
+    let disk_ceiling = search.disk_ceiling;
     let whole = search.model;
 
     let mut limited = None;
@@ -137,28 +152,41 @@ pub(crate) fn rebalance_around(
         let search = limited.insert(Search::new(context.model()).with_budget(budget));
         repaired_partitions = search.repair_racks();
         if is_levelled {
-            search.level(LOWEST_PRICE);
+            search.level_within_budget(LOWEST_PRICE);
         }
+        finish(search);
     }
     let model = limited.as_ref().map_or(&whole, |search| &search.model);
 
     let (unrepaired_topics, needed_brokers) = whole.unrepaired();
     let short_of_space = &whole.short_of_space() | &needed_brokers;
-    let assignments = context.assignments(model);
+    let mut filling = Filling {
+        assignments: context.assignments(model),
+        bloated_brokers: whole.bloated_brokers(),
+        has_unequal_disks: whole.has_unequal_disks(),
+        ..Filling::default()
+    };
+    filling.may_gain_space = may_gain_space(view, &filling.assignments, &short_of_space);
+    filling.short_of_space = short_of_space;
+    model.describe_disks(&mut filling);
+    filling.list_moved_partitions(view);
+
+    let is_empty = filling.assignments.is_empty();
     let remainder = limited.as_ref().map(|search| {
         let whole_bytes = whole.copied_bytes();
         let least_limit = search.least_budget().unwrap_or(whole_bytes);
         Remainder {
             bytes: whole_bytes - model.copied_bytes(),
-            least_limit: assignments.is_empty().then(|| least_limit.min(whole_bytes)),
+            least_limit: is_empty.then(|| least_limit.min(whole_bytes)),
         }
     });
 
+    let with_overfilled_disk = model.with_disks(|disks| disks.fullest_receiver() > disk_ceiling);
     let mut report = Rebalance {
         before,
         after: model.usage(),
         repaired_partitions,
-        overfilled_brokers: model.overfilled(&byte_limits),
+        overfilled_brokers: &model.overfilled(&byte_limits) | &with_overfilled_disk,
         remainder,
         drained_brokers: context.roles.drained.clone(),
         unmeasured_topics: whole.unmeasured_topics.clone(),
@@ -166,22 +194,18 @@ pub(crate) fn rebalance_around(
         unfinished_topics: avoided.topics.clone(),
         retiring_brokers: avoided.brokers.clone(),
         unrepaired_topics,
+        unsettled_log_dirs: whole.with_disks(|disks| !disks.permit_moves()),
         ..Rebalance::default()
     };
-    if report.unmeasured_topics.is_empty() {
+    if is_measured {
         report.uneven_topics = whole.uneven_topics();
         report.uneven_disks = whole.uneven_disks();
+        report.uneven_log_dirs = whole.with_disks(|disks| disks.are_uneven());
         report.uneven_counts = whole.uneven_counts();
     }
 
-    Ok(Filling {
-        may_gain_space: may_gain_space(view, &assignments, &short_of_space),
-        assignments,
-        short_of_space,
-        bloated_brokers: whole.bloated_brokers(),
-        has_unequal_disks: whole.has_unequal_disks(),
-        rebalance: Some(report),
-    })
+    filling.rebalance = Some(report);
+    Ok(filling)
 }
 
 impl<'a> Context<'a> {

@@ -8,11 +8,13 @@
 //! come first. The sweeps end because every step lowers the sum by a minimum amount.
 //!
 //! No step spreads a partition less evenly over the racks, or takes a volume to 90%. Only the repair
-//! of a rack may exceed the *ceiling*, which is the fullest disk or 105% of a share.
+//! of a rack may exceed the *ceiling*, which is the fullest broker or 105% of a share. Where brokers
+//! have several disks, each copy gets one at once, and a rebalance keeps that below the fullest disk.
 //!
 //! Each replica tries only a few takers, so the cost grows with the replicas, and the result is a
 //! local optimum.
 
+mod disks;
 mod findings;
 mod leaders;
 mod measure;
@@ -22,6 +24,7 @@ mod racks;
 use std::cell::Cell;
 use std::cmp::Reverse;
 
+pub(super) use self::findings::TOLERANCE;
 pub(super) use self::model::{Model, Terms};
 use self::model::{Move, Step};
 
@@ -44,6 +47,8 @@ pub(super) struct Search<'a> {
     pub(super) model: Model<'a>,
     /// The highest surplus of bytes to which a step may take a broker.
     ceiling: f64,
+    /// The highest use to which a step may take a disk.
+    pub(super) disk_ceiling: f64,
     /// The most bytes that all steps together may copy.
     budget: u64,
     /// The smallest budget that would have admitted a further step.
@@ -80,6 +85,7 @@ impl<'a> Search<'a> {
     pub(super) fn new(model: Model<'a>) -> Self {
         Self {
             ceiling: model.ceiling(),
+            disk_ceiling: model.disk_ceiling(),
             model,
             budget: u64::MAX,
             least_budget: Cell::new(None),
@@ -90,13 +96,28 @@ impl<'a> Search<'a> {
         Self { budget, ..self }
     }
 
+    pub(super) fn without_disk_ceiling(self) -> Self {
+        Self {
+            disk_ceiling: f64::INFINITY,
+            ..self
+        }
+    }
+
     pub(super) fn least_budget(&self) -> Option<u64> {
         self.least_budget.get()
     }
 
-    /// Whether a step fits into the budget. A refusal is recorded.
+    fn stays_below_ceilings(&self, step: Step) -> bool {
+        self.model.stays_below(step, self.ceiling)
+            && self.model.disks_stay_below(step, self.disk_ceiling)
+    }
+
     fn affords(&self, step: Step) -> bool {
-        let needed = self.model.copied_bytes_after(step);
+        self.admits(self.model.copied_bytes_after(step))
+    }
+
+    /// Whether the budget admits these bytes in all. A refusal is recorded.
+    fn admits(&self, needed: u64) -> bool {
         if needed > self.budget {
             let least = self.least_budget().unwrap_or(u64::MAX).min(needed);
             self.least_budget.set(Some(least));
@@ -208,7 +229,7 @@ impl<'a> Search<'a> {
 
     fn consider(&self, step: Step, offer: &mut Offer) {
         let value = self.model.gain(step) / self.model.cost(step);
-        if value > offer.value && self.model.stays_below(step, self.ceiling) && self.affords(step) {
+        if value > offer.value && self.stays_below_ceilings(step) && self.affords(step) {
             offer.value = value;
             offer.step = Some(step);
         }

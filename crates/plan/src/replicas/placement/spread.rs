@@ -282,7 +282,7 @@ impl Broker {
         let percent = self
             .space
             .as_ref()
-            .and_then(|space| space.likely_full_percent(incoming));
+            .and_then(|space| space.nearly_full_percent(incoming, 0));
         (percent, self.in_topic)
     }
 

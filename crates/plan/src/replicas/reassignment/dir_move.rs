@@ -35,7 +35,7 @@ pub struct DirMove {
 
 impl DirMove {
     /// Describes the move of a replica to `destination`, whether or not it has started.
-    pub(super) fn new(
+    pub(crate) fn new(
         broker: BrokerId,
         dirs: &[LogDir],
         partition: &PartitionId,

@@ -14,7 +14,9 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::relocation::{Relocation, without};
 use crate::advice::ReassignmentTraces;
-use crate::replicas::placement::{Avoided, fill_around, rackless_brokers, rebalance_around};
+use crate::replicas::placement::{
+    Avoided, empty_log_dirs, fill_around, rackless_brokers, rebalance_around,
+};
 use crate::{
     Filling, PartitionId, PlacementObstacle, PlacementOptions, ReassignmentJournal, View,
     matches_glob, place_replicas,
@@ -32,11 +34,15 @@ pub struct ReassignmentGoal {
     /// The brokers that get [their share](crate::fill_brokers). A goal that has any must neither
     /// remove brokers nor state a factor.
     pub add_brokers: BTreeSet<BrokerId>,
+    /// The log directories, by broker and path, whose replicas move to their broker's other disks.
+    /// A goal that has any must only select partitions, and must pass [`Self::require_log_dirs`].
+    pub remove_log_dirs: BTreeSet<(BrokerId, String)>,
     /// Whether to repair the racks and even out the brokers. Such a goal must neither name brokers
     /// nor state a factor.
     ///
     /// Racks come first. The disks, the replicas and each topic are then evened out together, unless
-    /// that gains less than 10%. [`Filling::rebalance`] has the effect.
+    /// that gains less than 10%. Moves between each broker's disks follow. [`Filling::rebalance`]
+    /// has the effect.
     pub rebalance: bool,
     /// The most bytes that a rebalance may copy, apart from the partitions that are already
     /// underway. It then makes only its most useful moves. Other goals must not have a limit.
@@ -118,9 +124,9 @@ impl ReassignmentGoal {
     }
 
     /// Returns the selected partitions that each of the brokers to remove still hosts, including
-    /// hidden ones.
+    /// hidden ones, and those that each broker still has in a directory to empty.
     pub fn remaining_replicas(&self, view: &View) -> BTreeMap<BrokerId, BTreeSet<PartitionId>> {
-        let mut remaining = BTreeMap::new();
+        let mut remaining: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for &id in &self.remove_brokers {
             let mut hosted: BTreeSet<_> = view
                 .cluster
@@ -137,6 +143,13 @@ impl ReassignmentGoal {
                 remaining.insert(id, hosted);
             }
         }
+
+        for (id, _, dir) in self.removed_log_dirs(view) {
+            let logs = dir.into_iter().flat_map(|dir| dir.replicas.keys());
+            for log in logs.filter(|(name, index)| self.selects(name, *index)) {
+                remaining.entry(id).or_default().insert(log.clone());
+            }
+        }
         remaining
     }
 
@@ -147,6 +160,9 @@ impl ReassignmentGoal {
 
     fn place_around(&self, view: &View, underway: &Underway) -> Result<Filling, Obstacles> {
         let is_selected = |name: &str, index| self.selects(name, index);
+        if !self.remove_log_dirs.is_empty() {
+            return empty_log_dirs(view, self);
+        }
         if self.rebalance {
             return rebalance_around(view, &avoided(view, underway), self.max_bytes, is_selected);
         }

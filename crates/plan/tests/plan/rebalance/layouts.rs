@@ -262,7 +262,7 @@ fn handwritten(rng: &mut Rng, brokers: usize, count: usize, factor: usize) -> Ve
 }
 
 /// The sum of twelve uniform values is nearly normal, with a variance of 1.
-fn log_normal(rng: &mut Rng, sigma: f64) -> f64 {
+pub(super) fn log_normal(rng: &mut Rng, sigma: f64) -> f64 {
     let normal = (0..12).map(|_| rng.f64()).sum::<f64>() - 6.0;
     (normal * sigma).exp()
 }

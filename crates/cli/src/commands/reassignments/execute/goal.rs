@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_client::leadership::ReassignReport;
-use klamm_plan::{BrokerId, Controllers, ReassignmentGoal, View};
+use klamm_plan::{BrokerId, Controllers, LogDir, ReassignmentGoal, View};
 
 use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
 use crate::engines::reassignment::command_line;
@@ -11,11 +11,11 @@ use crate::engines::remedy::goals::{generate_args, level_factors};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::{abridged, plural};
+use crate::ui::table::{abridged, named_brokers, plural, printable};
 
 const NEXT_FILE: &str = "remaining.json";
 
-/// Fails if a broker that the goal removes still has a selected replica.
+/// Fails if a broker or a log directory that the goal removes still has a selected replica.
 pub(super) fn require_empty(
     goal: &ReassignmentGoal,
     report: &ReassignReport,
@@ -26,6 +26,12 @@ pub(super) fn require_empty(
     let ids = abridged(remaining.keys(), MAX_NAMED);
     let what = match remaining.len() {
         0 => return Ok(()),
+        _ if !goal.remove_log_dirs.is_empty() => {
+            format!(
+                "a log directory of {} still has replicas",
+                named_brokers(&remaining.keys().copied().collect::<BTreeSet<_>>())
+            )
+        }
         1 => format!("broker {ids} still has replicas"),
         _ => format!("brokers {ids} still have replicas"),
     };
@@ -43,6 +49,18 @@ pub(super) fn require_empty(
         ))
         .next("keep the broker running, and move them too:")
         .commands(vec![generate_again(goal, args), command_line(&execute)]))
+}
+
+/// Fails if a log directory that the goal empties cannot show that it is empty.
+pub(super) fn require_listed(goal: &ReassignmentGoal, view: &View) -> Result<(), Problem> {
+    match goal.removed_log_dirs(view).find(|(.., dir)| dir.is_none()) {
+        Some((id, path, _)) => Err(Problem::failure(format!(
+            "log directory {path} of broker {id} may still have replicas"
+        ))
+        .because("it is offline, or the broker has not listed it")
+        .next("repair the broker as 'klamm check' advises, and repeat this command")),
+        None => Ok(()),
+    }
 }
 
 /// Fails if a broker to fill has received nothing, although other partitions could move to it.
@@ -92,6 +110,12 @@ pub(super) fn show_last_steps(
         out.commands(&[balance_by_bytes(goal)]);
     }
 
+    for (id, path, dir) in goal.removed_log_dirs(view) {
+        if let Some(dir) = dir {
+            show_emptied(id, path, dir, out);
+        }
+    }
+
     let mut everywhere = ReassignmentGoal::default();
     everywhere.remove_brokers.clone_from(&goal.remove_brokers);
     let hosted = everywhere.remaining_replicas(view);
@@ -107,6 +131,28 @@ pub(super) fn show_last_steps(
             }
         }
     }
+}
+
+fn show_emptied(id: BrokerId, path: &str, dir: &LogDir, out: &Output) {
+    let subject = format!("log directory {} of broker {id}", printable(path));
+    if let count @ 1.. = dir.replicas.len() + dir.future_replicas.len() {
+        out.note(&format!(
+            "{subject} is not empty: it has {} that the file does not move",
+            plural(count, "replica")
+        ));
+        return;
+    }
+
+    out.talk(&format!("{subject} has no replicas. To remove it:"));
+    let mut steps = vec![
+        command::klamm(&format!("check --stop {id}")),
+        "# stop the broker, and make sure that no new partition is in the directory".to_owned(),
+    ];
+    if dir.is_cordoned {
+        steps.push("# uncordon the directory with kafka-configs.sh --bootstrap-controller".into());
+    }
+    steps.push("# remove the directory from log.dirs, and start the broker".to_owned());
+    out.commands(&steps);
 }
 
 /// Kafka gives a new partition as many replicas as the topic's first one has at that moment.

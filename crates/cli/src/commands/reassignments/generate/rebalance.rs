@@ -6,7 +6,7 @@ use klamm_plan::{
     BrokerUsage, Filling, ReassignmentGoal, ReassignmentJournal, Rebalance, Unverified, View,
 };
 
-use super::NO_FILE;
+use super::{NO_FILE, log_dirs};
 use crate::commands::reassignments::volume::Volume;
 use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
 use crate::engines::remedy::goals::generate_args;
@@ -107,13 +107,13 @@ pub(super) fn unverified(rebalance: &Rebalance) -> Vec<Unverified> {
 }
 
 /// Names the side effects of a rebalance or a fill, and whatever stays uneven.
-pub(super) fn warn(filling: &Filling, view: &View, out: &Output) {
+pub(super) fn warn(filling: &Filling, out: &Output) {
     let has_moves = !filling.assignments.is_empty();
     if !filling.bloated_brokers.is_empty() {
         out.warn(&format!(
             "the replicas on {} are over 50% larger than those of the same partitions elsewhere, \
-             so only a rack repair moves them; check the log cleaner there, and run 'klamm check' \
-             to find a retention that differs",
+             so only a rack repair moves them to another broker; check the log cleaner there, and \
+             run 'klamm check' to find a retention that differs",
             named_brokers(&filling.bloated_brokers)
         ));
     }
@@ -132,26 +132,10 @@ pub(super) fn warn(filling: &Filling, view: &View, out: &Output) {
     }
 
     if let Some(rebalance) = &filling.rebalance {
-        warn_of_full_directories(view, out);
         warn_of_side_effects(rebalance, has_moves, out);
         for note in uneven_notes(rebalance) {
             out.note(&note);
         }
-    }
-}
-
-/// The table has only each broker's total, which hides a full disk among several.
-fn warn_of_full_directories(view: &View, out: &Output) {
-    let mut disks = view.disk_space();
-    disks.retain(|_, space| {
-        space.may_have_several_volumes() && space.nearly_full_percent(0).is_some()
-    });
-    if !disks.is_empty() {
-        out.warn(&format!(
-            "a log directory of {} is at least 90% full, and a rebalance does not even out the \
-             directories of a broker; kafka-reassign-partitions.sh moves logs between them",
-            named_brokers(&disks.into_keys().collect::<BTreeSet<_>>())
-        ));
     }
 }
 
@@ -163,6 +147,14 @@ fn warn_of_side_effects(rebalance: &Rebalance, has_moves: bool, out: &Output) {
         out.warn(&format!(
             "replicas still share a rack, because the other racks lack disk space: {}",
             abridged(&rebalance.unrepaired_topics, MAX_NAMED)
+        ));
+    }
+
+    if !rebalance.unsettled_log_dirs.is_empty() {
+        out.warn(&format!(
+            "the disks of {} are not evened out, because a log directory is offline or a move is \
+             running; 'klamm check' and 'klamm reassignments' show which",
+            named_brokers(&rebalance.unsettled_log_dirs)
         ));
     }
 
@@ -200,6 +192,12 @@ fn uneven_notes(rebalance: &Rebalance) -> Vec<String> {
         notes.push(format!(
             "the stored bytes stay more than 10% above or below the share of {}",
             named_brokers(&rebalance.uneven_disks)
+        ));
+    }
+    if !rebalance.uneven_log_dirs.is_empty() {
+        notes.push(format!(
+            "the fullest disk stays more than 10% above the mean of the disks of {}",
+            named_brokers(&rebalance.uneven_log_dirs)
         ));
     }
     if !rebalance.uneven_counts.is_empty() {
@@ -265,25 +263,43 @@ pub(super) fn why_empty(filling: &Filling, rebalance: &Rebalance) -> String {
 }
 
 /// Renders each broker's usage before and after.
-pub(super) fn table(rebalance: &Rebalance, volume: &Volume, view: &View, look: Look) -> String {
-    let columns = [
+pub(super) fn table(
+    filling: &Filling,
+    rebalance: &Rebalance,
+    volume: &Volume,
+    view: &View,
+    look: Look,
+) -> String {
+    let has_several_disks = !filling.fullest_disks.is_empty();
+    let mut columns = vec![
         "BROKER", "REPLICAS", "STORED", "OF DISK", "RECEIVES", "FREE",
     ];
-    let mut table = Table::new(&columns.map(|name| (name, Align::Right)));
+    columns.extend(has_several_disks.then_some("FULLEST DISK"));
+    let columns: Vec<_> = columns
+        .into_iter()
+        .map(|name| (name, Align::Right))
+        .collect();
+
+    let mut table = Table::new(&columns);
     let space = view.disk_space();
     for (id, &before) in &rebalance.before {
         let after = rebalance.after[id];
         let percents = disk_percent(before).zip(disk_percent(after));
         let percents = percents.map(|(before, after)| format!("{before}% -> {after}%"));
         let free = space.get(id).map(|space| space.free_bytes);
-        table.row(vec![
+        let mut row = vec![
             id.0.into(),
             format!("{} -> {}", before.replicas, after.replicas).into(),
             format!("{} -> {}", stored(before), stored(after)).into(),
             percents.unwrap_or_else(|| "-".to_owned()).into(),
             volume.received(|receiver| receiver == *id).into(),
             free.map_or("-".to_owned(), size).into(),
-        ]);
+        ];
+        if has_several_disks {
+            let fullest = filling.fullest_disks.get(id);
+            row.push(fullest.map_or("-".to_owned(), log_dirs::change).into());
+        }
+        table.row(row);
     }
     table.render(look)
 }
@@ -301,7 +317,9 @@ pub(super) fn achievements(filling: &Filling, rebalance: &Rebalance) -> String {
         return text;
     }
 
-    let has_even_bytes = rebalance.uneven_disks.is_empty() && filling.bloated_brokers.is_empty();
+    let has_even_bytes = rebalance.uneven_disks.is_empty()
+        && rebalance.uneven_log_dirs.is_empty()
+        && filling.bloated_brokers.is_empty();
     let measures = [
         ("stored bytes", has_even_bytes),
         ("replicas", rebalance.uneven_counts.is_empty()),

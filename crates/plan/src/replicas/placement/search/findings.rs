@@ -10,7 +10,7 @@ use super::model::{Model, Move};
 use crate::replicas::placement::BrokerUsage;
 
 /// The part of a share within which a broker is even.
-pub(super) const TOLERANCE: f64 = 0.1;
+pub(in crate::replicas::placement) const TOLERANCE: f64 = 0.1;
 /// A smaller difference of two counts is only the remainder of a division.
 const MIN_COUNT_GAP: f64 = 2.0;
 /// The drift of one large replica does not average out, so a relief must exceed this part of it.

@@ -13,8 +13,9 @@ use klamm_protocol::{BrokerId, SmallString};
 pub(in crate::replicas::placement) use self::build::Terms;
 use super::leaders::Leaderships;
 use super::measure::{Measure, Shares};
-use crate::Partition;
 use crate::replicas::placement::Assignment;
+use crate::replicas::placement::disks::Disks;
+use crate::{Partition, PartitionId};
 
 /// Moving a preferred leader's replica also changes the leader, so it costs this much more. It
 /// costs this much less if a new broker is due that leadership.
@@ -23,7 +24,7 @@ const LEADER_COST: f64 = 1.5;
 #[derive(Clone)]
 pub(in crate::replicas::placement) struct Model<'a> {
     /// Sorted by id.
-    pub(super) brokers: Vec<Broker>,
+    pub(super) brokers: Vec<Broker<'a>>,
     pub(super) shares: Shares,
     pub(super) topics: Vec<Topic<'a>>,
     /// The partitions that may move, by topic and then by ascending size.
@@ -34,13 +35,13 @@ pub(in crate::replicas::placement) struct Model<'a> {
     fee: f64,
     /// Only a search with a new broker counts them.
     pub(super) leaderships: Option<Leaderships>,
-    /// The bytes that the planned replicas must copy.
-    copied_bytes: u128,
+    /// The bytes that the planned replicas and moves must copy.
+    pub(super) copied_bytes: u128,
     pub(in crate::replicas::placement) unmeasured_topics: BTreeSet<SmallString>,
 }
 
 #[derive(Clone)]
-pub(super) struct Broker {
+pub(super) struct Broker<'a> {
     pub(super) id: BrokerId,
     pub(super) rack: usize,
     /// Whether it may give up a replica that it already stores.
@@ -59,12 +60,11 @@ pub(super) struct Broker {
     burden: f64,
     /// Its stored and its free bytes, if all brokers report them.
     pub(super) capacity: Option<u64>,
-    /// The bytes that it can still receive. Old replicas stay until the copies end, so they free
-    /// none.
-    room: u64,
+    /// Its disks, if it reports their free space.
+    pub(super) disks: Option<Disks<'a>>,
     pub(super) was_short_of_space: Cell<bool>,
     /// The lists in which it has a replica.
-    hosted: BTreeSet<usize>,
+    pub(super) hosted: BTreeSet<usize>,
 }
 
 #[derive(Clone)]
@@ -116,7 +116,7 @@ impl Step {
         }
     }
 
-    fn moves(self) -> impl Iterator<Item = Move> {
+    pub(super) fn moves(self) -> impl Iterator<Item = Move> {
         std::iter::once(self.first).chain(self.back)
     }
 }
@@ -128,7 +128,7 @@ impl List<'_> {
         holders.filter(|broker| !self.replicas.contains(broker))
     }
 
-    fn stored_slot(&self, broker: usize) -> Option<usize> {
+    pub(super) fn stored_slot(&self, broker: usize) -> Option<usize> {
         self.stored.iter().position(|&(holder, _)| holder == broker)
     }
 
@@ -141,7 +141,7 @@ impl List<'_> {
     }
 
     /// Returns the bytes that a broker must copy to have a replica.
-    fn copy_to(&self, broker: usize) -> u64 {
+    pub(super) fn copy_to(&self, broker: usize) -> u64 {
         match self.stored_slot(broker) {
             Some(_) => 0,
             None => self.copy_bytes,
@@ -203,10 +203,14 @@ impl Model<'_> {
         others.any(|&other| other == first || !self.brokers[other].is_drained)
     }
 
-    /// Whether the copy leaves the taker's volumes below 90%. A refusal is recorded.
+    /// Whether one of the taker's volumes stays below 90% with the copy. A refusal is recorded.
     pub(super) fn has_space(&self, change: Move) -> bool {
         let taker = &self.brokers[change.taker];
-        let fits = self.lists[change.list].copy_to(change.taker) <= taker.room;
+        let bytes = self.lists[change.list].copy_to(change.taker);
+        let fits = taker
+            .disks
+            .as_ref()
+            .is_none_or(|disks| disks.has_room(bytes));
         if !fits {
             taker.was_short_of_space.set(true);
         }
@@ -383,6 +387,8 @@ impl Model<'_> {
     }
 
     fn apply(&mut self, change: Move) {
+        self.update_disks(change);
+
         let Move { giver, taker, .. } = change;
         let list = &mut self.lists[change.list];
         let topic = &mut self.topics[list.topic];
@@ -397,9 +403,7 @@ impl Model<'_> {
         }
         self.copied_bytes += u128::from(list.copy_to(taker));
         self.copied_bytes -= u128::from(list.copy_to(giver));
-        self.brokers[giver].room += list.copy_to(giver);
         self.brokers[giver].hosted.remove(&change.list);
-        self.brokers[taker].room -= list.copy_to(taker);
         self.brokers[taker].hosted.insert(change.list);
 
         let old_leader = list.replicas[0];
@@ -414,10 +418,15 @@ impl Model<'_> {
         }
     }
 
+    pub(super) fn partition_id(&self, list: usize) -> PartitionId {
+        let list = &self.lists[list];
+        (self.topics[list.topic].name.clone(), list.partition.index)
+    }
+
     /// Returns the lists whose brokers have changed, sorted by partition.
     pub(in crate::replicas::placement) fn assignments(&self) -> Vec<Assignment> {
         let mut assignments = Vec::new();
-        for list in &self.lists {
+        for (index, list) in self.lists.iter().enumerate() {
             if list.former_holders().next().is_none() {
                 continue;
             }
@@ -427,7 +436,7 @@ impl Model<'_> {
             let kept_leaders = usize::from(list.stored_slot(replicas[0]).is_some());
             replicas[kept_leaders..].sort_by_key(|&broker| self.brokers[broker].is_drained);
 
-            let id = (self.topics[list.topic].name.clone(), list.partition.index);
+            let id = self.partition_id(index);
             let ids = replicas.iter().map(|&broker| self.brokers[broker].id);
             assignments.push(Assignment::replacing(id, list.partition, ids.collect()));
         }

@@ -36,7 +36,7 @@ impl Search<'_> {
             }
 
             let is_below_ceiling =
-                !model.brokers[change.taker].is_bloated && model.stays_below(step, self.ceiling);
+                !model.brokers[change.taker].is_bloated && self.stays_below_ceilings(step);
             let rank = (model.rack_gain(change), is_below_ceiling, model.gain(step));
             if best.is_none_or(|(best_rank, _)| rank > best_rank) {
                 best = Some((rank, step));

@@ -3,7 +3,11 @@
 //! Kafka reports the size and the free space of a directory's whole volume, but no volume id. The
 //! directories of one volume therefore report the same figures, and so do equal, empty disks.
 
-use crate::LogDir;
+use std::collections::BTreeMap;
+
+use klamm_protocol::BrokerId;
+
+use crate::{LogDir, View};
 
 /// Kafka measures the directories in turn, so their free space can differ by a part of the size.
 const TOLERANCE_DIVISOR: u64 = 1_000;
@@ -11,42 +15,79 @@ const TOLERANCE_DIVISOR: u64 = 1_000;
 /// the blocks that a file system reserves.
 const CERTAIN_DIVISOR: u64 = 4;
 
-/// The log directories that appear to share a volume.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Volume {
-    pub(super) total_bytes: Option<u64>,
-    pub(super) free_bytes: u64,
-    pub(super) directories: u64,
-    log_bytes: u64,
+/// The online log directories that appear to share a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Volume {
+    pub(crate) total_bytes: Option<u64>,
+    pub(crate) free_bytes: u64,
+    /// Indexes of the broker's directories.
+    pub(crate) dirs: Vec<usize>,
+    /// Those that are not cordoned.
+    pub(crate) open_dirs: Vec<usize>,
+    pub(crate) log_bytes: u64,
 }
 
 impl Volume {
-    /// Returns the number of directories if they could also be on equal disks of their own, or else 1.
+    /// Returns the most disks that may accept replicas here. That is more than one if the
+    /// directories could also be on equal disks of their own.
     pub(super) fn most_disks(&self) -> u64 {
-        let total = self.total_bytes.unwrap_or_default();
-        if self.log_bytes < total / CERTAIN_DIVISOR {
-            self.directories
+        let open_dirs = self.open_dirs.len() as u64;
+        if self.may_be_several() {
+            open_dirs
         } else {
-            1
+            open_dirs.min(1)
         }
     }
 
+    fn may_be_several(&self) -> bool {
+        let total = self.total_bytes.unwrap_or_default();
+        self.dirs.len() > 1 && self.log_bytes < total / CERTAIN_DIVISOR
+    }
+
+    fn tolerance(&self) -> u64 {
+        self.total_bytes.unwrap_or_default() / TOLERANCE_DIVISOR
+    }
+
     fn has_figures_of(&self, other: &Self) -> bool {
-        let tolerance = self.total_bytes.unwrap_or_default() / TOLERANCE_DIVISOR;
         self.total_bytes.is_some()
             && self.total_bytes == other.total_bytes
-            && self.free_bytes.abs_diff(other.free_bytes) <= tolerance
+            && self.free_bytes.abs_diff(other.free_bytes) <= self.tolerance()
     }
 }
 
-/// Returns the volumes of those `dirs` that accept replicas. Each comes with the size of its logs.
-pub(super) fn open_volumes(dirs: &[(&LogDir, u64)]) -> Vec<Volume> {
-    let open = dirs
-        .iter()
-        .filter(|(dir, _)| dir.error.is_none() && !dir.is_cordoned);
+impl View {
+    /// Returns the volumes of each broker that has listed its directories. A directory that reports
+    /// no free space, as before Kafka 3.3, has none.
+    pub(crate) fn volumes(&self) -> BTreeMap<BrokerId, Vec<Volume>> {
+        let mut brokers = BTreeMap::new();
+        for (&id, broker) in &self.brokers {
+            if let Some(dirs) = &broker.log_dirs {
+                brokers.insert(id, (dirs, by_figures(dirs)));
+            }
+        }
 
+        // The empty disks of a new broker look like one volume, but those of its peers do not.
+        let separate_disks: Vec<_> = brokers
+            .values()
+            .filter(|(_, volumes)| volumes.iter().all(|volume| volume.dirs.len() == 1))
+            .map(|(_, volumes)| directory_sizes(volumes))
+            .collect();
+
+        let resolved = brokers.into_iter().map(|(id, (dirs, volumes))| {
+            let is_like_peer = separate_disks.contains(&directory_sizes(&volumes));
+            (id, separate(dirs, &volumes, is_like_peer))
+        });
+        resolved.collect()
+    }
+}
+
+pub(crate) fn log_bytes(dir: &LogDir) -> u64 {
+    dir.replicas.values().copied().fold(0, u64::saturating_add)
+}
+
+fn by_figures(dirs: &[LogDir]) -> Vec<Volume> {
     let mut groups: Vec<Vec<Volume>> = Vec::new();
-    for volume in open.filter_map(|&(dir, bytes)| own_volume(dir, bytes)) {
+    for volume in (0..dirs.len()).filter_map(|index| own_volume(dirs, index)) {
         match groups
             .iter_mut()
             .find(|group| group[0].has_figures_of(&volume))
@@ -58,32 +99,60 @@ pub(super) fn open_volumes(dirs: &[(&LogDir, u64)]) -> Vec<Volume> {
     groups.into_iter().flat_map(merge).collect()
 }
 
-pub(super) fn log_bytes(dir: &LogDir) -> u64 {
-    dir.replicas.values().copied().fold(0, u64::saturating_add)
-}
-
-fn own_volume(dir: &LogDir, log_bytes: u64) -> Option<Volume> {
+fn own_volume(dirs: &[LogDir], index: usize) -> Option<Volume> {
+    let dir = Some(&dirs[index]).filter(|dir| dir.error.is_none())?;
     Some(Volume {
         total_bytes: dir.total_bytes,
         free_bytes: dir.usable_bytes?,
-        directories: 1,
-        log_bytes,
+        dirs: vec![index],
+        open_dirs: if dir.is_cordoned { vec![] } else { vec![index] },
+        log_bytes: log_bytes(dir),
     })
 }
 
 /// Merges directories with the same figures, unless their logs exceed the used space of one.
 fn merge(group: Vec<Volume>) -> Vec<Volume> {
-    let mut merged = group[0];
+    let mut merged = group[0].clone();
     for other in &group[1..] {
         merged.free_bytes = merged.free_bytes.min(other.free_bytes);
         merged.log_bytes = merged.log_bytes.saturating_add(other.log_bytes);
-        merged.directories += 1;
+        merged.dirs.extend(&other.dirs);
+        merged.open_dirs.extend(&other.open_dirs);
     }
 
     let total = merged.total_bytes.unwrap_or_default();
     let used = total.saturating_sub(merged.free_bytes);
-    if merged.log_bytes > used.saturating_add(total / TOLERANCE_DIVISOR) {
+    if merged.log_bytes > used.saturating_add(merged.tolerance()) {
         return group;
     }
     vec![merged]
+}
+
+/// Splits the doubtful volumes that other evidence shows to be several disks.
+fn separate(dirs: &[LogDir], volumes: &[Volume], is_like_peer: bool) -> Vec<Volume> {
+    let mut separated = Vec::new();
+    for volume in volumes {
+        // The empty disks that were added to a broker resemble its older ones.
+        let is_model =
+            |other: &Volume| other.dirs.len() == 1 && other.total_bytes == volume.total_bytes;
+        let is_added = volume.log_bytes <= volume.tolerance() && volumes.iter().any(is_model);
+
+        if volume.may_be_several() && (is_like_peer || is_added) {
+            let indexes = volume.dirs.iter();
+            separated.extend(indexes.filter_map(|&index| own_volume(dirs, index)));
+        } else {
+            separated.push(volume.clone());
+        }
+    }
+    separated
+}
+
+/// Returns the size that each directory reports, in ascending order.
+fn directory_sizes(volumes: &[Volume]) -> Vec<Option<u64>> {
+    let mut sizes = Vec::new();
+    for volume in volumes {
+        sizes.extend(volume.dirs.iter().map(|_| volume.total_bytes));
+    }
+    sizes.sort_unstable();
+    sizes
 }

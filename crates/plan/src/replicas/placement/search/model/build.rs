@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::{Broker, List, Model, Topic};
-use crate::replicas::placement::DiskSpace;
+use crate::replicas::placement::disks::Disks;
 use crate::replicas::placement::search::findings::TOLERANCE;
 use crate::replicas::placement::search::leaders::Leaderships;
 use crate::replicas::placement::search::measure::{Measure, Shares};
@@ -58,7 +58,7 @@ struct Usage {
 struct Builder<'a, 't> {
     view: &'a View,
     terms: &'t Terms<'t>,
-    brokers: Vec<Broker>,
+    brokers: Vec<Broker<'a>>,
     usage: Vec<Usage>,
     unmeasured_topics: BTreeSet<SmallString>,
 }
@@ -264,13 +264,14 @@ impl Usage {
     }
 }
 
-fn brokers(view: &View, terms: &Terms<'_>) -> Vec<Broker> {
+fn brokers<'a>(view: &'a View, terms: &Terms<'_>) -> Vec<Broker<'a>> {
     // The brokers without a rack share one.
     let racks: BTreeMap<_, _> = view.cluster.brokers.values().zip(0..).collect();
     let space = view.disk_space();
     let capacity = |id| space.get(id)?.capacity_bytes();
     let has_capacities = terms.brokers.iter().all(|id| capacity(id).is_some());
 
+    let mut disks = Disks::of_brokers(view);
     let mut brokers = Vec::new();
     for id in &terms.brokers {
         let may_take = terms.takers.contains(id);
@@ -285,7 +286,7 @@ fn brokers(view: &View, terms: &Terms<'_>) -> Vec<Broker> {
             is_unmeasured: false,
             burden: 0.0,
             capacity: capacity(id).filter(|_| has_capacities),
-            room: space.get(id).map_or(u64::MAX, DiskSpace::placement_limit),
+            disks: disks.remove(id),
             was_short_of_space: Cell::new(false),
             hosted: BTreeSet::new(),
         });
@@ -294,8 +295,8 @@ fn brokers(view: &View, terms: &Terms<'_>) -> Vec<Broker> {
 }
 
 /// Unknown capacities count as equal.
-fn shares(brokers: &[Broker]) -> Shares {
-    let capacity = |broker: &Broker| broker.capacity.unwrap_or(1) as f64;
+fn shares(brokers: &[Broker<'_>]) -> Shares {
+    let capacity = |broker: &Broker<'_>| broker.capacity.unwrap_or(1) as f64;
     let total: f64 = brokers.iter().map(capacity).sum();
     let share = |broker| capacity(broker) * brokers.len() as f64 / total;
 
