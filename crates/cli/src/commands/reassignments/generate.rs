@@ -319,8 +319,8 @@ fn place(
     rebalance::require_sizes(goal, &filling)?;
     for id in &filling.short_of_space {
         out.warn(&format!(
-            "broker {id} may get less than its share, because further replicas would fill its disks \
-             to 90%"
+            "broker {id} may get less than its share, because further replicas would fill its \
+             disks to 90%"
         ));
     }
     Ok(filling)

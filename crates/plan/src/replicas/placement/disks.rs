@@ -39,6 +39,8 @@ pub(super) struct Disks<'a> {
     disks: Vec<Disk>,
     /// The use of the fullest disk before any planned change.
     fullest_before: f64,
+    /// The mean use, as of the last [`Self::update_mean`].
+    mean: f64,
     /// The new replicas of the broker, and those that change their disk.
     arrivals: BTreeMap<PartitionId, Arrival>,
 }
@@ -131,9 +133,11 @@ impl<'a> Disks<'a> {
                 dirs,
                 disks: disks.collect(),
                 fullest_before: 0.0,
+                mean: 0.0,
                 arrivals: BTreeMap::new(),
             };
             disks.fullest_before = disks.fullest();
+            disks.update_mean();
             if disks.disks.iter().any(Disk::is_open) {
                 brokers.insert(id, disks);
             }
@@ -179,6 +183,14 @@ impl<'a> Disks<'a> {
             before: percent(self.fullest_before),
             after: percent(self.fullest()),
         }
+    }
+
+    pub(super) fn update_mean(&mut self) {
+        self.mean = mean_usage(self.disks.iter());
+    }
+
+    pub(super) fn is_below_mean(&self, disk: usize) -> bool {
+        self.disks[disk].usage() < self.mean
     }
 
     pub(super) fn has_room(&self, bytes: u64) -> bool {
@@ -288,10 +300,16 @@ impl<'a> Disks<'a> {
     }
 
     /// Returns the disk and the size of a stored replica.
-    fn locate(&self, id: &PartitionId) -> Option<(usize, u64)> {
+    pub(super) fn locate(&self, id: &PartitionId) -> Option<(usize, u64)> {
         self.disks.iter().enumerate().find_map(|(index, disk)| {
             let mut dirs = disk.dirs.iter().map(|&dir| &self.dirs[dir]);
             dirs.find_map(|dir| Some((index, *dir.replicas.get(id)?)))
         })
     }
+}
+
+fn mean_usage<'d>(disks: impl Iterator<Item = &'d Disk> + Clone) -> f64 {
+    let used: f64 = disks.clone().map(|disk| disk.used_bytes).sum();
+    let total: f64 = disks.map(|disk| disk.total_bytes).sum();
+    used / total
 }

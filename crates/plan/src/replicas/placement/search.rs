@@ -7,9 +7,10 @@
 //! byte that it copies than a *price*. The price falls from sweep to sweep, so the most useful steps
 //! come first. The sweeps end because every step lowers the sum by a minimum amount.
 //!
-//! No step spreads a partition less evenly over the racks, or takes a volume to 90%. Only the repair
-//! of a rack may exceed the *ceiling*, which is the fullest broker or 105% of a share. Where brokers
-//! have several disks, each copy gets one at once, and a rebalance keeps that below the fullest disk.
+//! No step spreads a partition less evenly over the racks, or takes a volume to 90%. Only the
+//! repair of a rack may exceed the *ceiling*, which is the fullest broker or 105% of a share. Where
+//! brokers have several disks, each copy gets one at once, and a rebalance also keeps that below
+//! the fullest disk.
 //!
 //! Each replica tries only a few takers, so the cost grows with the replicas, and the result is a
 //! local optimum.

@@ -67,8 +67,8 @@ fn assert_medians(seeds: u64, limits: [f64; 2], input: impl Fn(&mut Rng, usize, 
     }
 
     let [peak, copied] = [peaks, copies].map(median);
-    println!("medians: fullest {peak:.3}, copied {copied:.3}; {unsettled} of {seeds} unsettled");
-    assert!(peak <= limits[0] && copied <= limits[1] && unsettled * 10 <= seeds);
+    assert!(peak <= limits[0] && copied <= limits[1], "{peak}, {copied}");
+    assert!(unsettled * 10 <= seeds, "{unsettled} of {seeds}");
 }
 
 #[test]
@@ -137,8 +137,7 @@ fn one_run_evens_out_the_brokers_and_their_disks() {
     }
 
     let peak = median(peaks);
-    println!("median: fullest {peak:.3}");
-    assert!(peak <= 1.05);
+    assert!(peak <= 1.05, "{peak}");
 }
 
 #[test]
@@ -184,7 +183,10 @@ fn new_broker_with_twelve_disks_gets_its_share_from_one_run() {
     let before = as_kafka_places(&layout, &[1; 12], 0, 0.7);
 
     for goal in [goal(), adding(7)] {
-        let (after, _) = execute(&before, &place(&before, &goal));
+        let (after, copied) = execute(&before, &place(&before, &goal));
+        // The old brokers give evenly from their disks, which then need few moves.
+        let received: u64 = dirs(&after, 7).iter().map(log_bytes).sum();
+        assert!(copied * 10 <= received * 11, "{copied} for {received}");
         for dir in dirs(&after, 7) {
             assert!(log_bytes(dir) * 100 >= total(&layout) / 7 / 12 * 90);
         }

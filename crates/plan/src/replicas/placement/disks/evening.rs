@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
-use super::{Arrival, Disk, Disks};
+use super::{Arrival, Disk, Disks, mean_usage};
 use crate::health::risks::NEARLY_FULL_PERCENT;
 use crate::replicas::placement::search::TOLERANCE;
 use crate::{PartitionId, View};
@@ -89,8 +89,8 @@ impl<'a> Disks<'a> {
         moves
     }
 
-    /// Whether a move leaves its taker emptier than its giver is now. That can depend on the earlier
-    /// moves.
+    /// Whether a move leaves its taker emptier than its giver is now. That can depend on the
+    /// earlier moves.
     pub(in crate::replicas::placement) fn is_relief(&self, change: DiskMove<'_>) -> bool {
         self.disks[change.taker].usage_with(change.bytes) < self.disks[change.giver].usage()
     }
@@ -240,10 +240,4 @@ fn is_uneven<'d>(fullest: f64, disks: impl Iterator<Item = &'d Disk> + Clone) ->
 fn fullest(members: &[Member<'_>]) -> f64 {
     let usages = members.iter().map(|member| member.disk.usage());
     usages.fold(0.0, f64::max)
-}
-
-fn mean_usage<'d>(disks: impl Iterator<Item = &'d Disk> + Clone) -> f64 {
-    let used: f64 = disks.clone().map(|disk| disk.used_bytes).sum();
-    let total: f64 = disks.map(|disk| disk.total_bytes).sum();
-    used / total
 }

@@ -66,6 +66,14 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Whether a replica is stored on a disk below the mean of its broker's disks.
+    pub(super) fn is_on_emptier_disk(&self, list: usize, broker: usize) -> bool {
+        let mut homes = self.lists[list].homes.iter();
+        let home = homes.find(|&&(holder, _)| holder == broker);
+        home.zip(self.brokers[broker].disks.as_ref())
+            .is_some_and(|(&(_, disk), disks)| disks.is_below_mean(disk))
+    }
+
     pub(super) fn update_disks(&mut self, change: Move) {
         let id = self.partition_id(change.list);
         let list = &self.lists[change.list];
@@ -75,12 +83,14 @@ impl<'a> Model<'a> {
                 Some(_) => disks.remove_stored(&id),
                 None => disks.remove_new(&id),
             }
+            disks.update_mean();
         }
         if let Some(disks) = &mut self.brokers[change.taker].disks {
             match list.stored_slot(change.taker) {
                 Some(_) => disks.keep_stored(&id),
                 None => _ = disks.add_new(id, list.copy_to(change.taker)),
             }
+            disks.update_mean();
         }
     }
 

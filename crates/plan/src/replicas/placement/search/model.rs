@@ -85,6 +85,8 @@ pub(super) struct List<'a> {
     pub(super) settled_bytes: u64,
     /// The present replicas, each with its own size.
     stored: Vec<(usize, u64)>,
+    /// The broker and the disk of each present replica, if that broker has several disks.
+    pub(super) homes: Vec<(usize, usize)>,
     /// The planned replicas. A stored one always has its present position.
     pub(super) replicas: Vec<usize>,
 }
@@ -350,9 +352,16 @@ impl Model<'_> {
     }
 
     fn cost_of_giving(&self, list: usize, giver: usize, is_leadership_due: bool) -> f64 {
+        // A replica that leaves one of the emptier disks causes a later move to that disk.
+        let copies = if self.is_on_emptier_disk(list, giver) {
+            2.0
+        } else {
+            1.0
+        };
+
         // Redirecting a planned copy adds no bytes.
         let list = &self.lists[list];
-        let cost = (list.copy_bytes - list.copy_to(giver)) as f64 + self.fee;
+        let cost = copies * (list.copy_bytes - list.copy_to(giver)) as f64 + self.fee;
         if list.replicas[0] != giver {
             cost
         } else if is_leadership_due {

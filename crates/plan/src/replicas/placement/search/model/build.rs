@@ -189,7 +189,13 @@ impl<'a> Builder<'a, '_> {
             self.unmeasured_topics.insert(name.clone());
         }
 
+        let home = |&(broker, _): &(usize, u64)| {
+            let disks = self.brokers[broker].disks.as_ref();
+            let (disk, _) = disks.filter(|disks| disks.are_several())?.locate(&id)?;
+            Some((broker, disk))
+        };
         List {
+            homes: stored.iter().filter_map(home).collect(),
             partition,
             topic,
             copy_bytes,
