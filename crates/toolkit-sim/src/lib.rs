@@ -50,9 +50,7 @@ use crate::world::World;
 pub const DEFAULT_SEEDS: Range<u64> = 0..400;
 
 fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
-    // The toolkit fsyncs its plans, which costs nothing in a memory file system.
-    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-    let directory = directory.expect("a temporary directory can be created");
+    let directory = scratch_directory();
     let mut rng = Rng::with_seed(seed);
     let scenario = scenario(&mut rng);
     // The client draws its jitter and its choice of servers from the thread's generator.
@@ -63,19 +61,13 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     let is_listing = scenario.fatal_step == Some(usize::MAX);
     let world = World::new(cluster);
     let operator = Operator::new(world.clone(), scenario, directory.path().join("plan.json"));
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build();
-    runtime
-        .expect("a runtime without I/O can be built")
-        .block_on(async {
-            tokio::select! {
-                biased;
-                () = world.run() => {}
-                () = Box::pin(operator.run()) => {}
-            }
-        });
+    paused_runtime().block_on(async {
+        tokio::select! {
+            biased;
+            () = world.run() => {}
+            () = Box::pin(operator.run()) => {}
+        }
+    });
     world.check(|checker, cluster| {
         let mut report = std::mem::take(&mut cluster.report);
         (report.runs, report.elapsed) = (1, cluster.now);
@@ -94,4 +86,18 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
         }
         report
     })
+}
+
+/// The toolkit fsyncs its plans, which costs nothing in a memory file system.
+fn scratch_directory() -> tempfile::TempDir {
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    directory.expect("a temporary directory can be created")
+}
+
+fn paused_runtime() -> tokio::runtime::Runtime {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
+    runtime.expect("a runtime without I/O can be built")
 }

@@ -3,8 +3,10 @@
 use std::future::{pending, ready};
 use std::net::{IpAddr, Ipv6Addr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_client::{Admin, Bootstrap, ClientConfig, ClientError};
 use klamm_net::{
     Cause, Connector, DEFAULT_MAX_FRAME_BYTES, FrameReader, ServerAddress, TcpConnector, Transport,
 };
@@ -76,6 +78,18 @@ impl Connector for World {
 }
 
 impl World {
+    /// Connects with the binary's default timeouts. The toolkit then reads the cluster as if it were
+    /// `scale` times larger.
+    pub(crate) async fn connect_admin(&self, scale: usize) -> Result<Admin, ClientError> {
+        let servers = bootstrap_servers(&self.cluster());
+        let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
+        config.default_api_timeout = Duration::from_secs(30);
+        config.request_timeout = Duration::from_secs(15);
+
+        klamm_client::leadership::simulate(crate::world::wall_clock, scale);
+        Admin::connect_with(config, Arc::new(self.clone())).await
+    }
+
     async fn open(&self, server: &ServerAddress) -> Result<DuplexStream, Cause> {
         let handshake = self.cluster().spec.round_trip;
         sleep(handshake).await;

@@ -18,18 +18,16 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt::Display;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{Expectation, Expectations, Unverified};
 use klamm_client::leadership::{Admission, AdmissionStep};
-use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig};
+use klamm_client::{Admin, BrokerId};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
-use crate::network::bootstrap_servers;
 use crate::report::Milestone;
 use crate::scenario::{Announcements, Command, NEW_SETTING, Reaction, Restart, Scenario};
 use crate::steps::StepKind;
@@ -266,15 +264,8 @@ impl Operator {
         self.world.steps().spawn(&cluster, count)
     }
 
-    /// Connects with the binary's default timeouts.
     async fn connect(&self) -> Result<Admin, klamm_client::ClientError> {
-        let servers = bootstrap_servers(&self.world.cluster());
-        let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
-        config.default_api_timeout = Duration::from_secs(30);
-        config.request_timeout = Duration::from_secs(15);
-
-        klamm_client::leadership::simulate(crate::world::wall_clock, self.scenario.scale);
-        Admin::connect_with(config, Arc::new(self.world.clone())).await
+        self.world.connect_admin(self.scenario.scale).await
     }
 
     /// Judges the last command, and waits for the last effects of the faults and of the rival.

@@ -9,6 +9,7 @@ mod pairs;
 mod pauses;
 mod postcondition;
 mod records;
+mod refusal_table;
 mod removals;
 mod roll_admission;
 mod roll_failures;

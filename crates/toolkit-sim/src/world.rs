@@ -57,6 +57,16 @@ impl World {
         }
     }
 
+    /// Like [`Self::run`], but no violation ends the run.
+    #[cfg(test)]
+    pub(crate) async fn run_unchecked(&self) -> std::convert::Infallible {
+        ORIGIN.set(Some(Instant::now()));
+        loop {
+            sleep(TICK).await;
+            self.cluster().tick();
+        }
+    }
+
     pub(crate) fn cluster(&self) -> MutexGuard<'_, Cluster> {
         lock(&self.cluster)
     }

@@ -21,9 +21,9 @@ pub(crate) struct OverrideArgs {
 
     /// Let this broker lead without a trial or a wait, even if that loses records; may be repeated.
     ///
-    /// Accepts a gap in its logs, a lag, a stalled link, a broken address, a
-    /// failed trial and a failed read. The other replicas delete the records that the broker lacks.
-    /// This accepts neither a harmful setting nor a broken listener.
+    /// Accepts a gap in its logs, a lag, a stalled link, a broken address, a failed trial and a
+    /// failed read. The other replicas delete the records that the broker lacks. This accepts
+    /// neither a harmful setting nor a broken listener.
     #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = broker_id)]
     #[arg(help_heading = "Overrides")]
     pub(crate) force_broker: Vec<BrokerId>,

@@ -154,9 +154,9 @@ pub(crate) struct RollArgs {
 
     /// Let this broker take over without a trial or a wait, even at a loss; may be repeated.
     ///
-    /// Accepts a gap in its logs, a lag, a stalled link, a broken address, a
-    /// failed trial and a failed read. The other replicas delete the records that the broker lacks.
-    /// After its own restart, the broker must still pass every check.
+    /// Accepts a gap in its logs, a lag, a stalled link, a broken address, a failed trial and a
+    /// failed read. The other replicas delete the records that the broker lacks. After its own
+    /// restart, the broker must still pass every check.
     #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
     pub(super) force_broker: Vec<BrokerId>,
 
