@@ -458,25 +458,24 @@ async fn rerun_completes_an_interrupted_leadership_transfer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drains_of_brokers_that_share_partitions_must_be_undone_in_reverse_order() {
-    let f = Fixture::new(&[EVEN, &EVEN[..1]].concat()).await;
-    // The second drain returns this partition to its original order.
-    f.reassign(6, &[1, 2]).await;
-    let before = f.partitions().await;
-    for wrong_order_first in [false, true] {
+async fn drains_of_brokers_that_share_partitions_are_restored_in_any_order() {
+    let f = Fixture::new(EVEN).await;
+    let preferred = async || -> Vec<_> {
+        let partitions = f.partitions().await;
+        partitions.iter().map(|found| found.replicas[0]).collect()
+    };
+    let before = preferred().await;
+
+    for [first, second] in [["@two", "@one"], ["@one", "@two"]] {
         f.run("drain 1 --plan @one").await;
         f.run("drain 2 --plan @two").await;
-        if wrong_order_first {
-            let drained = f.partitions().await;
-            f.expect("drain 1 --plan @one", 1, "restore the later plan first")
-                .await;
-            assert_eq!(f.partitions().await, drained);
-            f.expect("restore @one", 1, "in reverse order").await;
-        }
-        assert_eq!(f.counts().await, [1, 0, 6]);
-        f.run("restore @two").await;
-        f.run("restore @one").await;
-        assert_eq!(f.partitions().await, before);
+        f.run("drain 1 --plan @one").await;
+        assert_eq!(f.counts().await, [0, 0, 6]);
+
+        f.run(&format!("restore {first}")).await;
+        f.run(&format!("restore {second}")).await;
+        assert_eq!(preferred().await, before);
+        assert_eq!(f.counts().await, [2, 2, 2]);
     }
 }
 

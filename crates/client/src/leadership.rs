@@ -2,24 +2,24 @@
 //! `leadership` feature.
 //!
 //! ```no_run
-//! use klamm_client::leadership::{self, ExecuteOptions, Executor, PlanFile, plan};
+//! use klamm_client::leadership::{self, Drain, ExecuteOptions, Executor, PlanFile};
 //! use klamm_client::{Admin, BrokerId};
 //!
 //! # async fn drain(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
 //! let mut file = PlanFile::open("drain-1.json")?;
 //! let view = leadership::read_view(admin, Default::default()).await?.for_moves();
 //! let read_at = std::time::Instant::now();
-//! let brokers = [BrokerId(1)].into();
-//! let mut drain = plan::drain(&view.cluster, &brokers, &[].into(), file.plan())?;
-//! if let Some(previous) = file.plan() {
-//!     drain.supersede(previous, &view.cluster)?;
-//! }
-//! drain.begin_apply(&view.cluster)?;
-//! file.save(&drain)?;
-//!
-//! let mut executor = Executor::with_view(admin, drain, view, read_at);
 //! let options = ExecuteOptions::default();
-//! let result = executor.run(options, |event| println!("{event:?}")).await;
+//! let mut drain = Drain::new([BrokerId(1)].into());
+//! let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
+//! if let Some(previous) = file.plan() {
+//!     plan.supersede(previous, &view.cluster)?;
+//! }
+//! plan.begin_apply(&view.cluster)?;
+//!
+//! let mut executor = Executor::with_view(admin, plan, view, read_at).with_drain(drain);
+//! let notify = |event| println!("{event:?}");
+//! let result = executor.run_saving(options, Some(&mut file), notify).await;
 //! let execution = executor.finish();
 //! file.save(&execution.plan)?;
 //! result?;
@@ -73,11 +73,13 @@ use thiserror::Error;
 pub use admission::{Admission, AdmissionResult, AdmissionStep, Deferral};
 pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
+pub use file::drains::{DrainFile, DrainFiles};
 pub use file::reassignment::ReassignmentJournalFile;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
-pub use gaps::{GapList, find_deleting_brokers, find_gaps, list_gaps};
+pub use gaps::{GapList, find_gaps, find_unfit, list_gaps};
 pub use klamm_plan as plan;
 pub use moves::batched::WaveOptions;
+pub use moves::drain::{Drain, DrainDeadline};
 pub use moves::election::{Election, ReplicaComparison, Selected, Selection, WholeCluster};
 pub use moves::execution::Execution;
 pub use moves::plan::{ExecuteOptions, Executor};
@@ -94,8 +96,8 @@ pub use read::view::{
 pub use read::voters::{unreachable_voters, voter_faults};
 pub use readiness::{Readiness, ReadinessCheck};
 pub use reassign::{
-    CancelResult, Cancellation, Incompatibility, ReassignError, ReassignEvent, ReassignOptions,
-    ReassignReport, Reassigner,
+    CancelResult, Cancellation, ReassignError, ReassignEvent, ReassignOptions, ReassignReport,
+    Reassigner,
 };
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
@@ -145,6 +147,9 @@ pub enum LeadershipError {
     /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
     Unconfirmed(Duration),
+    /// A drain did not finish by its [deadline](Drain::deadline).
+    #[error("the deadline has passed")]
+    DeadlinePassed,
     /// A run stopped, because a broker that it was electing did not serve requests.
     #[error("broker {broker} does not serve its new partitions: {cause}")]
     #[non_exhaustive]
@@ -154,7 +159,7 @@ pub enum LeadershipError {
         /// The request that failed, and its error.
         cause: String,
     },
-    /// The journal of a recovery, or the plan of a roll or an election, could not be written.
+    /// The journal of a recovery, or a plan, could not be written.
     #[error("failed to save the journal: {0}")]
     Journal(#[source] PlanFileError),
     /// A roll stopped at this node.

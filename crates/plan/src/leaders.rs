@@ -11,3 +11,5 @@ pub(crate) mod plan;
 pub(crate) mod planners;
 pub mod policy;
 pub(crate) mod refusals;
+mod restore;
+mod supersede;

@@ -40,7 +40,8 @@ pub use health::verdict::{Assessment, Cause, Verdict};
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use leaders::balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, plan_balance};
-pub use leaders::drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_by_order};
+pub use leaders::drain::{DrainReason, KnownSuccessors, RestoreCondition, drained_by_order};
+pub use leaders::drain::{drain, drain_at_deadline, drain_selected};
 pub use leaders::effect::Effect;
 pub use leaders::forecast::{forecast_preferred, forecast_unclean};
 pub use leaders::format::FormatError;
@@ -76,6 +77,7 @@ pub use view::gap::{FirstCovered, Gap, LogLimits, RecordSearch, TimedOffset};
 pub use view::merge::{Difference, Snapshots};
 pub use view::replication::StalledLink;
 pub use view::replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};
+pub use view::unfit::Unfit;
 pub use view::voters::{VoterFault, VoterFaultKind, VoterProbes};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,

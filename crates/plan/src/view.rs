@@ -7,6 +7,7 @@ pub(crate) mod hang;
 pub(crate) mod merge;
 pub(crate) mod replication;
 pub(crate) mod standing;
+pub(crate) mod unfit;
 pub(crate) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};

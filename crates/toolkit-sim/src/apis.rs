@@ -75,6 +75,7 @@ impl Context<'_> {
             || route.is_forwarded && !self.steps.survives_save(self.cluster)
             || api.key == ApiKey::ALTER_REPLICA_LOG_DIRS && !self.steps.survives_save(self.cluster)
             || api.key == ApiKey::METADATA && self.is_listing(request)
+            || api.key == ApiKey::LIST_OFFSETS && self.is_looking_up(request)
             || api.key == ApiKey::DESCRIBE_LOG_DIRS
                 && self.cluster.blocks_on_disk(self.node, self.sent_at);
         if matches!(
@@ -90,6 +91,22 @@ impl Context<'_> {
         self.cluster.now < self.sent_at + self.cluster.spec.listing_time
             && frame::decode_request::<MetadataRequest>(request)
                 .is_ok_and(|(_, body)| body.value.topics.is_none())
+    }
+
+    fn is_looking_up(&self, request: &Bytes) -> bool {
+        let lookup_time = self.cluster.spec.lookup_time;
+        if lookup_time.is_zero() {
+            return false;
+        }
+        let Ok((_, body)) = frame::decode_request::<ListOffsetsRequest>(request) else {
+            return false;
+        };
+
+        let partitions = body.value.topics.iter().flat_map(|topic| &topic.partitions);
+        let lookups = partitions
+            .filter(|partition| partition.timestamp >= 0)
+            .count();
+        self.cluster.now < self.sent_at + lookup_time * lookups as u32
     }
 
     /// Whether the node fails `read` for the whole broker.

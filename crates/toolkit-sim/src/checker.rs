@@ -26,6 +26,7 @@ mod evidence;
 mod idleness;
 mod kills;
 mod load;
+mod orders;
 mod proven;
 mod recovery;
 mod refusals;
@@ -40,6 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
+use klamm_client::leadership::Admission;
 use klamm_client::leadership::plan::Unverified;
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
@@ -93,6 +95,9 @@ pub(crate) enum Check {
     Outage,
     /// A new replica list only reorders the current one, and replaces no reassignment.
     Reorder,
+    /// After any command, neither the rebalancer nor one failover elects an unfit replica of a list
+    /// that the command has set or refused, while a fit one is in sync.
+    Order,
     /// A plan or a roll compares its new leaders before it changes a replica order.
     Comparison,
     /// A drain or a weighted balance gives leadership to a drained broker only if no other
@@ -148,7 +153,11 @@ pub(crate) struct Checker {
     rescuers: BTreeSet<BrokerId>,
     /// When a paced command last elected each partition, since the last success.
     elected: BTreeMap<Place, Duration>,
-    /// When each reorder of the toolkit took effect.
+    /// The admissions with which the running process has refused a broker or its replicas.
+    refusals: Vec<Admission>,
+    /// The brokers that have failed a trial in any run.
+    failed_leaders: BTreeSet<BrokerId>,
+    /// When each reorder of the toolkit took effect, except the demotions.
     reordered_at: Vec<Duration>,
     /// The violations that stand unless the command names some of this evidence as unverified.
     suspected: Vec<(Vec<(Evidence, BrokerId)>, Violation)>,

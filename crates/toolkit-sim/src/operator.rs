@@ -3,6 +3,7 @@
 
 mod check;
 mod elect;
+mod hooks;
 mod incident;
 mod moves;
 mod pair;
@@ -21,7 +22,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{Expectation, Expectations, Unverified};
-use klamm_client::leadership::{Admission, AdmissionStep};
+use klamm_client::leadership::{Admission, AdmissionStep, DrainFiles};
 use klamm_client::{Admin, BrokerId};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -110,6 +111,7 @@ impl Operator {
         match self.scenario.command {
             Command::Roll(spec) => self.roll(spec).await,
             Command::DrainAndRestore => self.drain_and_restore().await,
+            Command::DrainOnce => self.require("drain", self.drain_once().await),
             Command::Elect(spec) => self.elect(spec).await,
             Command::BalanceAndRestore => self.balance_and_restore().await,
             Command::Check { waits } => self.check_all(waits).await,
@@ -117,6 +119,7 @@ impl Operator {
             Command::Respond => self.respond().await,
             Command::Reassign(placement) => self.reassign(placement).await,
             Command::Pair(tasks) => Box::pin(self.run_pair(tasks)).await,
+            Command::Hooks => Box::pin(self.run_hooks()).await,
             Command::Recover { to } => self.recover(to).await,
         }
         self.world.check(Checker::end_command);
@@ -188,7 +191,17 @@ impl Operator {
 
     async fn repair_faults(&self) {
         self.heal().await;
+        Box::pin(self.restore_refused()).await;
         self.reach(Milestone::Continuation);
+    }
+
+    /// Returns the default files on this operator's host.
+    fn drain_files(&self) -> DrainFiles {
+        DrainFiles::new(self.state_directory())
+    }
+
+    fn state_directory(&self) -> PathBuf {
+        self.plan_file.with_extension("state")
     }
 
     /// Lets the operator read the plan that the command has shown.
@@ -224,6 +237,9 @@ impl Operator {
             if let Some(Ok(())) = exit {
                 self.world.check(Checker::check_no_rejecting_leader);
                 self.world.check(Checker::check_commits);
+            }
+            if exit.is_some() {
+                self.world.check(Checker::check_orders);
             }
             self.world.checker().running_since = None;
             self.world.steps().exit();
@@ -333,6 +349,7 @@ impl Operator {
                 ));
             }
             self.world.checker().note_admission(admission);
+            self.world.checker().note_refusal(admission);
             self.world
                 .check(|checker, cluster| checker.check_admission(cluster, admission));
             self.world

@@ -47,6 +47,8 @@ pub(crate) struct Scenario {
     pub(crate) batch_size: NonZeroUsize,
     /// `--sample`, which makes a balance one with `--weight bytes`.
     pub(crate) sample: Option<Duration>,
+    /// `drain --deadline`.
+    pub(crate) deadline: Option<Duration>,
     /// The command is killed and repeated after each of these numbers of requests.
     pub(crate) interruptions: Vec<u64>,
     pub(crate) faults: Vec<ScheduledFault>,
@@ -109,6 +111,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) topics: Vec<TopicSpec>,
     /// A broker that at first leads no replicated partition, as after its restart.
     pub(crate) returned: Option<BrokerId>,
+    /// A broker that at first leads all its partitions, as after the restart of all others.
+    pub(crate) sole_leader: Option<BrokerId>,
     /// `replica.fetch.backoff.ms`.
     pub(crate) fetch_backoff: Duration,
     /// `replica.lag.time.max.ms`.
@@ -129,6 +133,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) round_trip: Duration,
     /// How long a broker takes to list all topics. It stands for the size of a large cluster.
     pub(crate) listing_time: Duration,
+    /// How long a broker takes to look up one partition's timestamp.
+    pub(crate) lookup_time: Duration,
     pub(crate) access: Access,
     pub(crate) denied: Option<DeniedApi>,
     pub(crate) record_bytes: u64,
@@ -213,6 +219,9 @@ pub(crate) enum DeniedApi {
 pub(crate) enum Command {
     Roll(RollSpec),
     DrainAndRestore,
+    /// A drain that must succeed at once, and is not restored.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests run it"))]
+    DrainOnce,
     BalanceAndRestore,
     Elect(ElectSpec),
     Check {
@@ -227,6 +236,10 @@ pub(crate) enum Command {
     /// Two operators, who share no file, each run one command. The first one is about the
     /// scenario's first node, and the second about its last.
     Pair([Task; 2]),
+    /// The shutdown hooks of the scenario's nodes drain them at the same time, each with its own
+    /// file. Their start-up hooks then restore them, in a random order or together.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests run it"))]
+    Hooks,
     /// The scenario's node is lost.
     Recover {
         /// `--to`.
@@ -344,6 +357,7 @@ impl Scenario {
             scale: 1,
             batch_size: NonZeroUsize::MAX,
             sample: None,
+            deadline: None,
             interruptions: Vec::new(),
             faults: Vec::new(),
             triggered: Vec::new(),
@@ -398,6 +412,7 @@ impl Default for ClusterSpec {
             is_combined: false,
             topics: Vec::new(),
             returned: None,
+            sole_leader: None,
             fetch_backoff: Duration::from_secs(1),
             max_lag: Duration::from_secs(30),
             is_old: false,
@@ -407,6 +422,7 @@ impl Default for ClusterSpec {
             discovery_time: Duration::ZERO,
             producer_pause: Range::default(),
             round_trip: Duration::from_millis(30),
+            lookup_time: Duration::ZERO,
             listing_time: Duration::ZERO,
             access: Access::Direct,
             denied: None,

@@ -1,10 +1,13 @@
 mod admissions;
+mod deadlines;
 mod dir_moves;
 mod drains;
+mod hooks;
 mod incidents;
 mod light_traffic;
 mod lookups;
 mod lost_reorders;
+mod orders;
 mod pairs;
 mod pauses;
 mod postcondition;
@@ -78,6 +81,7 @@ impl Report {
 /// not reach.
 #[test]
 fn regression_seeds_pass() {
+    let mut failures = Vec::new();
     for seed in [
         1831, 2943, 3161, 3472, 3805, 4789, 9_100_097, 9_100_391, 9_101_002, 9_101_038, 9_101_463,
         9_101_839, 9_102_189, 9_104_691, 9_200_217, 9_201_229, 9_200_482, 9_200_560, 9_201_297,
@@ -95,8 +99,11 @@ fn regression_seeds_pass() {
         9_202_220,
     ] {
         let report = crate::run(seed);
-        assert!(report.has_passed(), "seed {seed}: {report}");
+        if !report.has_passed() {
+            failures.push(format!("seed {seed}: {report}"));
+        }
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]

@@ -123,7 +123,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
     options.preferred_racks.clone_from(&args.prefer_rack);
 
     let session = Session::new(Source::New, args.plan.as_deref().into(), &args.common, out)?;
-    session.run(async |admin, view, stored| {
+    session.run(async |admin, view, stored, _| {
         // A mistyped id or an unusable plan file must not cost a sample.
         view.require_nodes(&options.excluded)
             .map_err(plan_problem)?;
@@ -187,7 +187,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             notes::explain(&balance, args, out);
             balance.plan
         };
-        warn_about_kept_drains(&balance.kept_drains, &plan, out);
+        warn_about_kept_drains(&balance.kept_drains, out);
 
         Ok(Planned {
             weights,

@@ -37,6 +37,7 @@ use crate::ui::output::{Output, show};
 use crate::ui::overrides::OverrideArgs;
 use crate::ui::patterns::{TopicArg, any_matches, none_matches};
 use crate::ui::progress::Progress;
+use crate::ui::saved_drains;
 use crate::ui::unverified::{self, StrictArgs};
 
 /// Check that the cluster is healthy, or that nodes can be stopped.
@@ -234,6 +235,7 @@ impl CheckArgs {
     fn options(&self) -> CheckOptions {
         let mut options = CheckOptions::default();
         options.stop.extend(&self.stop);
+        options.drain_files = saved_drains::files();
         options.strict = self.evidence.strict;
         options.overrides = self.overrides.overrides();
         options.wait = self.wait;

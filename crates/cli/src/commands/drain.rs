@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use klamm_client::BrokerId;
-use klamm_client::leadership::{Execution, find_deleting_brokers, find_gaps};
-use klamm_plan::{Cluster, Partition, Plan, drain_selected, drained_by_order};
+use klamm_client::leadership::{Drain, DrainDeadline, Execution};
+use klamm_plan::{Cluster, Plan, drained_by_order};
 
 use crate::connect::Target;
 use crate::engines::leadership::{
     BrokerSelection, CommonArgs, EPILOGUE, Location, Planned, Scope, Session, Source,
-    warn_about_gaps,
 };
 use crate::ui::command::flag;
-use crate::ui::duration::Shown;
+use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
@@ -22,6 +22,8 @@ use crate::ui::output::Output;
 use crate::ui::patterns::TopicArg;
 use crate::ui::progress::reading;
 use crate::ui::table::{named_brokers, plural};
+
+const MIN_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Move leadership off brokers, for example before a restart.
 ///
@@ -55,6 +57,13 @@ pub(crate) struct DrainArgs {
     #[arg(long, value_name = "BROKER", value_delimiter = ',', value_parser = node_id)]
     exclude_broker: Vec<BrokerId>,
 
+    /// End within this time, for a broker that will stop anyway: 30s, 2m.
+    ///
+    /// After half of it, the drain ends its waits, comparisons and trials, and moves the remaining
+    /// leaders at once. Evidence that it already has still refuses a successor.
+    #[arg(long, value_name = "DURATION", value_parser = deadline)]
+    deadline: Option<Duration>,
+
     /// Save the plan here, for 'klamm restore'; required with --topic or --log-dir.
     ///
     /// The default is one file for each cluster and set of brokers, in $XDG_STATE_HOME/klamm or
@@ -67,6 +76,7 @@ pub(crate) struct DrainArgs {
 }
 
 pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
+    let deadline = args.deadline.map(DrainDeadline::after);
     if !args.log_dir.is_empty() && args.brokers.len() > 1 {
         return Err(Problem::misuse("--log-dir requires exactly one broker")
             .next("drain each broker's directories with a separate command"));
@@ -83,47 +93,38 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
     };
 
     let alternative = |execution: &Execution| without_refused(args, execution).unwrap_or_default();
-    let session =
-        Session::new(Source::New, location, &args.common, out)?.with_alternative(&alternative);
-    session.run(async |admin, view, stored| {
+    let session = Session::new(Source::New, location, &args.common, out)?
+        .with_alternative(&alternative)
+        .with_deadline(deadline);
+    session.run(async |admin, view, stored, options| {
         let brokers = selection.resolve(admin).await?;
-        let mut avoided: BTreeSet<_> = args.exclude_broker.iter().copied().collect();
         let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
         if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
             scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
         }
-        let is_selected = |topic: &str, index| scope.contains(topic, index);
 
-        let is_drained = |topic: &str, partition: &Partition| {
-            let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
-            is_hosted && is_selected(topic, partition.index)
-        };
-        let gaps = reading(admin, out, find_gaps(admin, view, is_drained)).await;
-        warn_about_gaps(&gaps, out);
-        let mut cluster = view.cluster.clone();
-        cluster.mark_incomplete(&gaps);
+        let selected = scope.clone();
+        let is_selected = move |topic: &str, index| selected.contains(topic, index);
+        let mut drain = Drain::of_selected(brokers.clone(), is_selected);
+        drain.avoided.extend(&args.exclude_broker);
+        drain.deadline = deadline;
 
-        // The refusal of a successor would prolong the outage of a leader that does not work.
-        let is_urgent = |topic: &str, partition: &Partition| {
-            is_drained(topic, partition) && view.needs_new_leader(partition)
-        };
-        for broker in find_deleting_brokers(admin, view, is_urgent).await {
-            out.warn(&format!(
-                "the settings of broker {broker} would delete records, so it is only a last resort; \
-                 'klamm check' has the repair"
-            ));
-            avoided.insert(broker);
-        }
-
-        let plan = drain_selected(&cluster, brokers, &avoided, stored, is_selected)
-            .map_err(plan_problem)?;
+        let plan = reading(admin, out, drain.plan(admin, view, stored, options)).await;
+        let plan = plan.map_err(plan_problem)?;
         warn_about_refills(&view.cluster, &plan, stored, out);
-        let scope = Some(scope);
         Ok(Planned {
-            scope,
+            scope: Some(scope),
+            drain: Some(drain),
             ..plan.into()
         })
     })
+}
+
+fn deadline(text: &str) -> Result<Duration, String> {
+    match duration::parse(text).map_err(|error| error.to_string())? {
+        short if short < MIN_DEADLINE => Err(format!("must be at least {}", Shown(MIN_DEADLINE))),
+        deadline => Ok(deadline),
+    }
 }
 
 /// Shows the command with a file, and with the same selection.
@@ -194,6 +195,7 @@ fn planned_command(args: &DrainArgs, avoided: &BTreeSet<BrokerId>, file: Option<
         args.log_dir.iter().map(|dir| dir.display()),
     ));
     words.extend(flags("exclude-broker", excluded));
+    words.extend(flags("deadline", args.deadline.map(Shown)));
     words.extend(flags("timeout", args.common.connection.timeout.map(Shown)));
     words.extend(flags("plan", file.map(Path::display)));
 

@@ -42,7 +42,7 @@ pub(crate) struct TransferArgs {
 
 pub(crate) fn run(args: &TransferArgs, out: &Output) -> Result<Exit, Problem> {
     let session = Session::new(Source::New, args.plan.as_deref().into(), &args.common, out)?;
-    session.run(async |_, view, _| plan(args, &view.cluster))
+    session.run(async |_, view, _, _| plan(args, &view.cluster))
 }
 
 /// Unlike a list, a single index may have a sign.

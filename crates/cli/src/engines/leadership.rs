@@ -21,8 +21,8 @@ use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
 pub(crate) use admission::{
-    AdmissionRow, Trials, caveats, harm, note_untested, proven_leaders, refusal_problem, repair,
-    untested, warn_about_gaps, warn_about_preview,
+    AdmissionRow, Trials, caveats, harm, note_untested, proven_leaders, refusal_problem, untested,
+    warn_about_demotion, warn_about_gaps, warn_about_preview, warn_about_unfit,
 };
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs};
 pub(crate) use journal::{Journal, open_problem, overwrite_problem, save_problem};
@@ -32,7 +32,7 @@ pub(crate) use obstacle::obstacle_advice;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
-pub(crate) use records::{Drain, Fault, Procedure, deletion};
+pub(crate) use records::{Fault, Procedure, deletion};
 pub(crate) use scope::{
     BrokerSelection, Scope, brokers_in_rack, require_matches, warn_if_unmatched,
 };

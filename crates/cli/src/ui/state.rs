@@ -18,15 +18,19 @@ pub(crate) fn default_journal(command: &str, cluster_id: &str) -> Result<PathBuf
     })
 }
 
-/// The file must outlive the process and its working directory, so that a second run finds it.
-pub(super) fn default_file(command: &str, cluster_id: &str) -> Option<PathBuf> {
+/// Returns the directory of the default files. They must outlive the process and its working
+/// directory, so that a second run finds them.
+pub(super) fn directory() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let state = state
         .filter(|path| path.is_absolute())
         .or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
+    Some(state.join("klamm"))
+}
 
+fn default_file(command: &str, cluster_id: &str) -> Option<PathBuf> {
     let name = cluster_id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
-    Some(state.join("klamm").join(format!("{command}-{name}.json")))
+    Some(directory()?.join(format!("{command}-{name}.json")))
 }
 
 /// Explains why the journal of `command` could not be opened.

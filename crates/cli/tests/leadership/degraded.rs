@@ -143,15 +143,19 @@ async fn drain_uses_the_current_assignment_if_the_bootstrap_broker_has_stale_met
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_fails_if_the_broker_becomes_leader_of_a_topic_created_during_the_drain() {
-    let mut f = Fixture::new(SKEWED).await;
+async fn drain_includes_a_topic_that_is_created_during_the_drain() {
+    let f = Fixture::new(SKEWED).await;
     f.create("single", &[&[1]]).await;
     let drain = "drain 1 --plan @p --exclude-topic sing*";
-    f.disturb(drain, "broker 1 still leads 1 partition", async |f| {
-        f.create("new", &[&[1, 2, 3]]).await;
-    })
-    .await;
-    f.expect(drain, 0, "new-0").await;
+    let line = format!("{drain} --batch-size 4 --pause 3s");
+    let child = f.start_until(&line, "wave 1 of").await;
+    signal(&child, Signal::STOP);
+    f.create("new", &[&[1, 2, 3]]).await;
+    signal(&child, Signal::CONT);
+
+    let finished = finish(child).await;
+    let is_drained = finished.code == Some(0) && finished.to_string().contains("new-0");
+    assert!(is_drained, "{finished}");
     f.run("restore @p").await;
 
     let view = read_view(&f.admin, Default::default()).await.unwrap();

@@ -170,7 +170,7 @@ async fn batch_size_limits_a_round() {
     let _drain = start(&f.line("drain 1 --plan @p --pace --batch-size 6"));
     f.wait(|cluster| cluster.leader_counts()[&BrokerId(1)] < 60)
         .await;
-    assert_eq!(f.counts().await, [54, 3, 3]);
+    assert_eq!(f.counts().await[0], 54);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -97,3 +97,71 @@ async fn only_a_confirmed_copy_ends_a_recorded_compaction() {
     f.run("restore 2 --recopied 2").await;
     assert_eq!(f.partitions().await, before);
 }
+
+/// Broker 2 is the preferred leader of `t-1`, does not lead it, and has a short retention.
+async fn with_refused_preferred_leader() -> Fixture {
+    let f = Fixture::with(&[&[1, 3, 2], &[2, 1, 3], &[3, 1, 2]], SHORT_BACKOFF).await;
+    f.demote(2).await;
+    f.reassign(1, &[2, 1, 3]).await;
+    f.set_on_broker_2("log.retention.ms", "3600000").await;
+    f
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn election_demotes_a_refused_broker_and_fails_until_its_restore() {
+    let f = with_refused_preferred_leader().await;
+    let leader = f.partitions().await[1].leader;
+
+    f.expect("elect --all", 1, "klamm restore 2 ").await;
+    let demoted = &f.partitions().await[1];
+    assert_eq!(demoted.replicas.last(), Some(&BrokerId(2)));
+    assert_eq!(
+        (demoted.leader, demoted.preferred_leader()),
+        (leader, leader)
+    );
+
+    f.expect_refusal("elect --all").await;
+    f.expect_refusal("restore 2").await;
+
+    // The broker appears drained, so its correction alone returns nothing.
+    f.set_on_broker_2("log.retention.ms", "604800000").await;
+    f.expect_refusal("elect --all").await;
+
+    f.run("restore 2").await;
+    assert_eq!(f.partitions().await[1].replicas, ids(&[2, 1, 3]));
+    assert_eq!(f.counts().await, [1, 1, 1]);
+    f.run("elect --all").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn override_of_a_repeated_election_ends_the_demotion() {
+    for file in ["", "--plan @elect.json"] {
+        let f = with_refused_preferred_leader().await;
+        let refusal = klamm(&f.line(&format!("elect --all {file}"))).await;
+        assert_eq!(refusal.code, Some(1), "{refusal}");
+
+        f.run(&format!(
+            "elect --all {file} {}",
+            printed_override(&refusal)
+        ))
+        .await;
+        assert_eq!(f.partitions().await[1].replicas, ids(&[2, 1, 3]));
+        assert_eq!(f.counts().await, [1, 1, 1]);
+        f.run(&format!("elect --all {file}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_chooses_the_fit_successor_and_puts_the_unfit_one_last() {
+    for deadline in ["", "--deadline 1m"] {
+        let f = Fixture::with(&[&[1, 2, 3], &[3, 1, 2]], SHORT_BACKOFF).await;
+        f.set_on_broker_2("log.retention.ms", "3600000").await;
+
+        f.expect(&format!("drain 1 {deadline}"), 0, "log.retention.ms")
+            .await;
+        assert_eq!(f.partitions().await[0].replicas, ids(&[3, 1, 2]));
+
+        f.run("restore 1").await;
+        assert_eq!(f.partitions().await[0].replicas, ids(&[1, 3, 2]));
+    }
+}

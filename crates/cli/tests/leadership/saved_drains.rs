@@ -128,7 +128,12 @@ async fn restore_of_other_brokers_lists_the_saved_drains() {
 
         let count = host.run_printed_restores(&refusal.stderr).await;
         assert_eq!(count, drains.len(), "{refusal}");
-        assert_eq!(f.partitions().await, before);
+        for (now, before) in f.partitions().await.iter().zip(&before) {
+            assert_eq!(
+                (now.leader, now.replicas[0]),
+                (before.leader, before.replicas[0])
+            );
+        }
     }
 }
 

@@ -36,6 +36,7 @@ mod activity;
 mod compare;
 mod drains;
 mod examine;
+pub(super) mod followers;
 mod judge;
 mod past;
 mod result;
@@ -56,9 +57,7 @@ use std::time::Duration;
 use klamm_plan::{Cluster, Partition, View};
 
 use self::compare::compare_listeners;
-pub(super) use self::compare::{
-    Comparison, Finding, Part, Role, compare, is_retention, logs, relaxes_limit,
-};
+pub(super) use self::compare::{Comparison, Finding, Part, Role, compare, logs, relaxes_limit};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, Deferral};

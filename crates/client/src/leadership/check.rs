@@ -23,6 +23,7 @@ use super::{
     Admission, Event, LeadershipError, Poller, ViewOptions, ViewPoller, boxed, observe_with_elr,
     report_download,
 };
+use crate::leadership::DrainFiles;
 use crate::{Admin, BrokerId, ClientBuilder, ClientError, TopicSelection};
 
 /// The pause between the checks of a cluster that is settling.
@@ -53,6 +54,9 @@ pub struct CheckOptions {
     /// read blocks a request handler while ZooKeeper is down. Other checks never do. The default is
     /// true, and a scheduled check turns it off.
     pub zookeeper_topic_configs: bool,
+    /// The default files of drains, in which earlier commands have recorded compactions and failed
+    /// trials.
+    pub drain_files: DrainFiles,
 }
 
 impl Default for CheckOptions {
@@ -65,6 +69,7 @@ impl Default for CheckOptions {
             settle: Duration::from_secs(10),
             topic_configs: true,
             zookeeper_topic_configs: true,
+            drain_files: DrainFiles::default(),
         }
     }
 }

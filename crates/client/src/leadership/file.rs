@@ -1,5 +1,6 @@
 //! Durable storage of a plan, of the journal of a recovery, and of the plan of a roll.
 
+pub(super) mod drains;
 pub(super) mod reassignment;
 
 use std::fs::{self, File, TryLockError};
@@ -113,6 +114,11 @@ impl PlanFile {
     /// Returns the stored plan, or `None` if the file is missing or empty.
     pub fn plan(&self) -> Option<&Plan> {
         self.plan.as_ref()
+    }
+
+    /// Returns the absolute path.
+    pub fn path(&self) -> &Path {
+        &self.file.path
     }
 
     /// Writes `plan` to the file atomically and fsyncs it.

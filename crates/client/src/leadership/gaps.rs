@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::policy::Rules;
-use klamm_plan::{BrokerStatus, Gap, Partition, Unverified, View};
+use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, Unverified, View};
 
+use super::admission::followers::{self, compare_followers};
 use super::admission::logs::{followed, read_gaps, reference, unverified};
 use super::admission::{Finding, Incoming, Part, Policy, Role, compare};
-use super::boxed;
 use super::read::retention::{LogError, TopicConfigs};
+use super::{Admission, DrainFiles, boxed};
 use crate::{Admin, BrokerId};
 
 /// The result of [`list_gaps`].
@@ -35,18 +36,22 @@ pub async fn find_gaps(
     reports.into_values().flat_map(|found| found.gaps).collect()
 }
 
-/// Returns the followers whose settings would delete records of the selected partitions. Like
+/// Compares all followers of the selected partitions. Returns a result for each broker that has
+/// [unfit](Admission::unfit) replicas, for [`Cluster::unfit`](klamm_plan::Cluster::unfit). Like
 /// [`find_gaps`], this ignores a failed read.
-pub async fn find_deleting_brokers(
+pub async fn find_unfit(
     admin: &Admin,
     view: &View,
+    files: &DrainFiles,
     is_selected: impl Fn(&str, &Partition) -> bool,
-) -> BTreeSet<BrokerId> {
-    let mut followers = followers(view, view.brokers.keys(), is_selected);
-    followers.retain(|_, names| !names.is_empty());
+) -> Vec<Admission> {
+    let followers = followers::followers(view, |topic, partition| is_selected(topic, partition));
+    let policy = policy().with_files(files);
+    let refusals = &mut Refusals::default();
 
-    let settings = boxed(compare(admin, view, &followers, &policy(), Role::Leader)).await;
-    settings.deleting().into_keys().collect()
+    let mut results = compare_followers(admin, view, &followers, &policy, refusals).await;
+    results.retain(|result| !result.unfit.is_empty());
+    results
 }
 
 /// Lists the incomplete replicas of `brokers` in the selected topics, and everything that may hide

@@ -2,6 +2,8 @@
 //! `batched` or `paced`. This module uses `admission`, which must not use it in turn.
 
 pub(super) mod batched;
+pub(super) mod demotion;
+pub(super) mod drain;
 pub(super) mod election;
 pub(super) mod epochs;
 pub(super) mod evacuation;

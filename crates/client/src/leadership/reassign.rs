@@ -29,9 +29,9 @@ use std::num::NonZeroUsize;
 
 use klamm_plan::policy::Overrides;
 use klamm_plan::{
-    Assignment, Change, ConfigUpdates, ConfigValues, DirObstacles, Gap, PartitionId,
-    PlacementObstacle, ReassignmentGoal, ReassignmentPlan, ReassignmentSchedule, ReplicaDirs,
-    TemporaryConfig, UnrecordedMinIsr, Unverified, View,
+    Assignment, Change, ConfigUpdates, ConfigValues, DirObstacles, PartitionId, PlacementObstacle,
+    ReassignmentGoal, ReassignmentPlan, ReassignmentSchedule, ReplicaDirs, TemporaryConfig,
+    UnrecordedMinIsr, Unverified, View,
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ pub use cancel::{CancelResult, Cancellation};
 pub use report::ReassignReport;
 
 use super::admission::Replicas;
-use super::{Admission, AdmissionStep, Event, LeadershipError, ReassignmentJournalFile, read_view};
+use super::{Admission, DrainFiles, Event, LeadershipError, ReassignmentJournalFile, read_view};
 use crate::leadership::read::view::Refresher;
 use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartition};
 
@@ -130,6 +130,9 @@ pub struct ReassignOptions {
     pub topic_ids: BTreeMap<String, String>,
     /// The arguments of a command that continues this run. The journal stores them for its readers.
     pub command: Vec<String>,
+    /// The default files of drains, in which earlier commands have recorded compactions and failed
+    /// trials.
+    pub drain_files: DrainFiles,
 }
 
 impl Default for ReassignOptions {
@@ -145,6 +148,7 @@ impl Default for ReassignOptions {
             skip_deleted: false,
             topic_ids: BTreeMap::new(),
             command: Vec::new(),
+            drain_files: DrainFiles::default(),
         }
     }
 }
@@ -186,18 +190,21 @@ pub enum ReassignError {
     /// A request failed, the journal cannot be used, or a broker was not admitted as a leader.
     #[error(transparent)]
     Leadership(#[from] LeadershipError),
-    /// These brokers would not serve their new partitions as the present leaders do, for these
-    /// reasons.
+    /// These brokers would not serve their new partitions as the present leaders do.
     #[error("some brokers would not serve their new partitions as the present leaders do")]
-    Incompatible(Vec<Incompatibility>),
+    Incompatible(Vec<Admission>),
+    /// Some partitions would lose a fit replica, and keep an [unfit](Admission::unfit) one on these
+    /// brokers. Nothing was changed.
+    #[error("some partitions would lose a fit replica, and keep an unfit one")]
+    KeepsUnfit(Vec<Admission>),
     /// These partitions would be in fewer racks, although they keep enough replicas for more.
     /// Nothing was changed.
     #[error("some partitions would be in fewer racks")]
     FewerRacks(Vec<PartitionId>),
-    /// The settings or the logs of these brokers could not be compared, for this reason. A run
-    /// retries the comparison.
-    #[error("failed to compare a broker with the present leaders: {1}")]
-    Uncompared(BTreeSet<BrokerId>, Unverified),
+    /// The settings or the logs of these brokers could not be compared. A run retries the
+    /// comparison.
+    #[error("failed to compare a broker with the present leaders: {}", .0[0].detail)]
+    Uncompared(Vec<Admission>),
     /// Another tool has twice reset a config that a copy needs.
     #[error("another tool keeps resetting {0}")]
     ConfigReset(TemporaryConfig),
@@ -205,27 +212,6 @@ pub enum ReassignError {
     /// it.
     #[error("failed to move the leadership of {0}: {1}")]
     HandOver(TopicPartition, String),
-}
-
-/// A way in which a new replica's broker would not serve a partition as its present leader does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Incompatibility {
-    /// The broker.
-    pub broker: BrokerId,
-    /// Whether a setting, a log or a listener differs.
-    pub step: AdmissionStep,
-    /// The key or the listener by which the [`Overrides`] accept the difference. It is empty for
-    /// the logs, which only a forced broker may lack.
-    pub name: String,
-    /// The evidence.
-    pub detail: String,
-    /// The gaps of the replicas that are to lead.
-    pub gaps: Vec<Gap>,
-    /// The replicas that the broker may have compacted.
-    pub compacted: Vec<TopicPartition>,
-    /// Whether the user may not read the brokers' settings.
-    pub needs_broker_configs: bool,
 }
 
 impl From<ClientError> for ReassignError {

@@ -242,7 +242,9 @@ fn moves(cluster: &Cluster, solution: &Solution, rules: &Rules<'_>) -> Vec<Move>
         if let Some(leader) = leader
             && (partition.leader != Some(leader) || needs_pinning(name, partition, leader))
         {
-            moves.push(Move::new(name, topic, partition).led_by(leader));
+            let mut change = Move::new(name, topic, partition).led_by(leader);
+            change.sort_followers(&cluster.unfit);
+            moves.push(change);
         }
     }
     moves

@@ -1,5 +1,10 @@
 //! Plans a drain. `inference` recognizes the brokers that earlier drains have demoted.
+//!
+//! Every list has three parts: the ordinary replicas, then the drained ones, and then the
+//! [unfit](crate::Unfit) ones. A failover should rather return to a drained broker than delete
+//! records.
 
+mod demotion;
 mod ended;
 pub(super) mod inference;
 mod record;
@@ -8,19 +13,33 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+pub(crate) use self::demotion::Demotion;
 pub use self::inference::drained_by_order;
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::leaders::assign::Problem;
 use crate::leaders::planners::{prefer, prefer_eligible, require_other_broker};
+use crate::policy::Evidence;
 use crate::{Cluster, Move, Operation, Partition, Plan, PlanError};
 
+/// What a drain has found out about the successors by its deadline.
+#[derive(Clone, Debug, Default)]
+pub struct KnownSuccessors {
+    /// The brokers whose settings and logs have been compared.
+    pub compared: BTreeSet<BrokerId>,
+    /// The brokers that are known to work as leaders.
+    pub proven: BTreeSet<BrokerId>,
+    /// The brokers that the run has refused.
+    pub refused: BTreeSet<BrokerId>,
+}
+
 /// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
-/// every replica list, and spreads their leaderships evenly over the other brokers.
+/// every replica list, and spreads their leaderships evenly over the other brokers. It compares
+/// nothing; `Drain::plan` in `klamm-client` does, and then calls this planner.
 ///
 /// All other partitions keep their leader. Brokers in `avoided`, brokers that lag or have a
 /// [bad address](crate::View::may_lead), and brokers that [appear to be drained](drained_by_order)
 /// already, take over only as a last resort. If all followers lag, the most advanced one does.
-/// [Incomplete](Cluster::mark_incomplete) replicas come after all of these, and last in each list.
+/// [Unfit](Cluster::unfit) replicas come after all of these, and last in each list.
 ///
 /// The plan also lists partitions that cannot move, and [`Plan::step`] gives the reason. `previous` is
 /// the plan that this one will [supersede](Plan::supersede), if any.
@@ -42,36 +61,166 @@ pub fn drain_selected(
     previous: Option<&Plan>,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Plan, PlanError> {
-    cluster.require_brokers(avoided)?;
-    require_other_broker(cluster, brokers)?;
+    let planner = Planner::new(cluster, brokers, avoided, previous, is_selected)?;
+    Ok(planner.plan(|name, partition, candidates| {
+        planner.prefer_best(name, partition, candidates);
+    }))
+}
 
-    let already_drained = drained_by_order(cluster, previous);
-    let cluster = selected_topics(cluster, brokers, &is_selected);
+/// Like [`drain_selected`], for a drain that has no time left for comparisons and trials.
+///
+/// A partition goes to a compared and proven successor if it has one. Otherwise, it goes to the
+/// first in-sync replica of its list, as in Kafka's controlled shutdown. A choice by counts could
+/// elect a replica that an earlier command has put last.
+pub fn drain_at_deadline(
+    cluster: &Cluster,
+    brokers: &BTreeSet<BrokerId>,
+    avoided: &BTreeSet<BrokerId>,
+    previous: Option<&Plan>,
+    known: &KnownSuccessors,
+    is_selected: impl Fn(&str, i32) -> bool,
+) -> Result<Plan, PlanError> {
+    let planner = Planner::new(cluster, brokers, avoided, previous, is_selected)?;
+    Ok(planner.plan(|name, partition, candidates| {
+        prefer(candidates, |id| !known.refused.contains(id));
 
-    let problem = Problem::new(&cluster, |name, partition, candidates| {
-        let is_led = partition.leader.is_some_and(|id| brokers.contains(&id));
-        if is_led && is_selected(name, partition.index) {
-            candidates.extend(partition.in_sync().filter(|id| !brokers.contains(id)));
-
-            // The strongest preference comes first.
-            prefer(candidates, |&id| cluster.is_complete(name, partition, id));
-            prefer(candidates, |id| !avoided.contains(id));
-            prefer_eligible(candidates, &cluster, name, partition);
-            prefer(candidates, |id| !already_drained.contains(id));
+        let may_lead = |id| cluster.evidence().may_lead(name, partition, id).is_ok();
+        let is_compared = |&id: &BrokerId| known.compared.contains(&id) && may_lead(id);
+        let is_trusted =
+            |id: &BrokerId| is_compared(id) && known.proven.contains(id) && !avoided.contains(id);
+        if candidates.iter().any(is_trusted) {
+            candidates.retain(is_trusted);
+            return planner.prefer_best(name, partition, candidates);
         }
-    });
-    let leaders = problem.even_out_counts(true, usize::MAX).leaders;
 
-    let mut moves = Vec::new();
-    for ((name, _, partition), leader) in cluster.partitions().zip(leaders) {
-        let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
-        if is_hosted && is_selected(name, partition.index) {
-            moves.extend(demote(&cluster, name, partition, brokers, leader));
+        prefer(candidates, |id| !avoided.contains(id));
+        if candidates.first().is_some_and(|&first| !may_lead(first)) {
+            prefer(candidates, is_compared);
         }
+        candidates.truncate(1);
+    }))
+}
+
+struct Planner<'a, S> {
+    /// Only the topics that have a selected partition.
+    cluster: Cluster,
+    brokers: &'a BTreeSet<BrokerId>,
+    avoided: &'a BTreeSet<BrokerId>,
+    already_drained: BTreeSet<BrokerId>,
+    /// Whether an earlier run has begun to drain the same brokers.
+    is_repeated: bool,
+    is_selected: S,
+}
+
+impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
+    fn new(
+        cluster: &Cluster,
+        brokers: &'a BTreeSet<BrokerId>,
+        avoided: &'a BTreeSet<BrokerId>,
+        previous: Option<&Plan>,
+        is_selected: S,
+    ) -> Result<Self, PlanError> {
+        cluster.require_brokers(avoided)?;
+        require_other_broker(cluster, brokers)?;
+
+        Ok(Self {
+            cluster: selected_topics(cluster, brokers, &is_selected),
+            brokers,
+            avoided,
+            already_drained: drained_by_order(cluster, previous),
+            is_repeated: previous.is_some_and(|plan| plan.drained_in_full().is_superset(brokers)),
+            is_selected,
+        })
     }
 
-    let operation = Operation::Drain(brokers.clone());
-    Ok(Plan::new(&cluster, operation, moves))
+    /// Evens out the leaders among the successors that `choose` keeps. It receives the fit ones, if
+    /// a partition has any.
+    fn plan(&self, choose: impl Fn(&SmallString, &Partition, &mut Vec<BrokerId>)) -> Plan {
+        let Self {
+            cluster, brokers, ..
+        } = self;
+
+        let problem = Problem::new(cluster, |name, partition, candidates| {
+            let is_led = partition.leader.is_some_and(|id| brokers.contains(&id));
+            if !is_led || !(self.is_selected)(name, partition.index) {
+                return;
+            }
+            candidates.extend(partition.in_sync().filter(|id| !brokers.contains(id)));
+
+            // During an outage, any unfit replica may lead, except one with a harmful setting.
+            let evidence = |&id: &BrokerId| cluster.unfit.evidence(name, partition.index, id);
+            prefer(candidates, |id| evidence(id).is_none());
+            prefer(candidates, |id| {
+                evidence(id) != Some(Evidence::HarmfulSetting)
+            });
+            choose(name, partition, candidates);
+        });
+        let leaders = problem.even_out_counts(true, usize::MAX).leaders;
+
+        let mut moves = Vec::new();
+        for ((name, _, partition), leader) in cluster.partitions().zip(leaders) {
+            let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
+            if is_hosted && (self.is_selected)(name, partition.index) {
+                moves.extend(self.demote(name, partition, leader));
+            }
+        }
+        Plan::new(cluster, Operation::Drain((*brokers).clone()), moves)
+    }
+
+    /// The strongest preference comes first.
+    fn prefer_best(
+        &self,
+        name: &SmallString,
+        partition: &Partition,
+        candidates: &mut Vec<BrokerId>,
+    ) {
+        prefer(candidates, |id| !self.avoided.contains(id));
+        prefer_eligible(candidates, &self.cluster, name, partition);
+        prefer(candidates, |id| !self.already_drained.contains(id));
+    }
+
+    /// Returns the move that puts the drained brokers last, and makes `successor` the leader if one
+    /// of them leads, or if the preferred replica is drained or unfit. Returns `None` if the
+    /// partition needs no change.
+    fn demote(
+        &self,
+        name: &SmallString,
+        partition: &Partition,
+        successor: Option<BrokerId>,
+    ) -> Option<Move> {
+        let mut change = Move::new(name, &self.cluster.topics[name], partition);
+
+        // A new order would replace the running reassignment. The plan only lists the partition.
+        if partition.reassigning {
+            return Some(change);
+        }
+
+        let is_drained = |id: &BrokerId| self.brokers.contains(id);
+        let is_unfit = |&id: &BrokerId| self.cluster.unfit.contains(name, partition.index, id);
+        let is_leader = partition.leader.iter().any(is_drained);
+        let preferred = partition.replicas[0];
+        let needs_successor = is_leader || is_drained(&preferred) || is_unfit(&preferred);
+
+        // A later drain stays behind this one, because its restore expects that list.
+        let is_demoted = |id: &BrokerId| {
+            let is_avoided = self.avoided.contains(id) || self.already_drained.contains(id);
+            is_drained(id) || is_avoided || is_unfit(id)
+        };
+        let mut tail = partition.replicas.iter().skip_while(|id| !is_drained(id));
+        if self.is_repeated && !needs_successor && tail.all(is_demoted) {
+            return None;
+        }
+
+        change.target.sort_by_key(is_drained);
+        if let Some(successor) = successor.filter(|id| needs_successor && !is_drained(id)) {
+            change = change.led_by(successor);
+            change.was_down = !is_drained(&preferred) && self.cluster.is_down(partition, preferred);
+        }
+        change.sort_followers(&self.cluster.unfit);
+
+        let is_needed = is_leader || change.reorders();
+        is_needed.then_some(change)
+    }
 }
 
 /// Returns `cluster` with only the topics that have a selected partition.
@@ -100,41 +249,6 @@ fn selected_topics(
     }
 
     selected
-}
-
-/// Returns the move that puts the `drained` brokers last, and makes `successor` the leader if one
-/// of them leads, or if the preferred replica is drained or incomplete. Returns `None` if the
-/// partition needs no change.
-fn demote(
-    cluster: &Cluster,
-    name: &SmallString,
-    partition: &Partition,
-    drained: &BTreeSet<BrokerId>,
-    successor: Option<BrokerId>,
-) -> Option<Move> {
-    let mut change = Move::new(name, &cluster.topics[name], partition);
-
-    // A new order would replace the running reassignment. The plan only lists the partition.
-    if partition.reassigning {
-        return Some(change);
-    }
-
-    let is_leader = partition.leader.is_some_and(|id| drained.contains(&id));
-    let preferred = partition.replicas[0];
-    let is_unfit = drained.contains(&preferred) || !cluster.is_complete(name, partition, preferred);
-
-    change.target.sort_by_key(|id| drained.contains(id));
-    if let Some(successor) = successor.filter(|id| !drained.contains(id))
-        && (is_leader || is_unfit)
-    {
-        change = change.led_by(successor);
-    }
-
-    // A failover should rather return to a drained broker than delete records.
-    change.target[1..].sort_by_key(|&id| !cluster.is_complete(name, partition, id));
-
-    let is_needed = is_leader || change.reorders();
-    is_needed.then_some(change)
 }
 
 impl Cluster {

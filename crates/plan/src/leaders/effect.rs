@@ -13,7 +13,7 @@ pub enum Effect {
     LacksSuccessor(Obstacle),
     /// It makes the present leader the preferred one.
     PrefersLeader,
-    /// It keeps both the leader and the first replica.
+    /// It keeps the leader, and makes no replica preferred that could be elected.
     ReordersFollowers,
 }
 
@@ -28,8 +28,8 @@ impl Plan {
             return Some(Effect::Promotes);
         }
 
-        let partition = change.locate(cluster).ok()?;
-        let preferred = self.goal(change)[0];
+        let partition = self.locate(change, cluster).ok()?;
+        let preferred = self.preferred(change, cluster);
         let needs_successor = !self.is_restore()
             && cluster
                 .possible_leaders(partition)
@@ -39,6 +39,12 @@ impl Plan {
         }
         if partition.leader == Some(preferred) {
             return Some(Effect::PrefersLeader);
+        }
+
+        // This broker was preferred although it was down, so its return to that place adds no risk.
+        let is_still_down = change.was_down && cluster.is_down(partition, preferred);
+        if self.is_restore() && is_still_down && preferred == change.original[0] {
+            return Some(Effect::ReordersFollowers);
         }
 
         let eligibility = self.require_electable(change, partition, cluster, preferred);

@@ -9,7 +9,8 @@ use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{DrainReason, Move, Operation, Plan, Refusals, State};
+use crate::leaders::drain::Demotion;
+use crate::{DrainReason, Move, Operation, Plan, Refusals, State, Unfit};
 
 const VERSION: u32 = 1;
 
@@ -50,6 +51,10 @@ struct Document {
     drain_reasons: BTreeMap<i32, DrainReason>,
     #[serde(default, skip_serializing_if = "Refusals::is_empty")]
     refused_brokers: Refusals,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    demoted_brokers: BTreeMap<i32, Demotion>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    unselected_leaders: usize,
     state: State,
     partitions: Vec<Entry>,
 }
@@ -68,6 +73,10 @@ struct Entry {
     applied: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     restored: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_down: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    yields: bool,
 }
 
 impl Plan {
@@ -89,8 +98,18 @@ impl Plan {
                 .map(|(id, &reason)| (id.0, reason))
                 .collect(),
             refused_brokers: self.refusals.clone(),
+            demoted_brokers: self
+                .demotions
+                .iter()
+                .map(|(id, demotion)| (id.0, demotion.clone()))
+                .collect(),
+            unselected_leaders: self.unselected_leaders,
             state: self.state,
-            partitions: self.moves.iter().map(Entry::new).collect(),
+            partitions: self
+                .moves
+                .iter()
+                .map(|change| Entry::new(change, self))
+                .collect(),
         };
         document.checksum = Some(document.compute_checksum());
         // Quotes inside strings are escaped, so the pattern matches only the start of an entry.
@@ -132,14 +151,15 @@ impl Document {
             let brokers = self.drained_brokers.iter();
             self.drain_reasons = brokers.map(|&id| (id, DrainReason::FailedTrial)).collect();
         }
-        if let Some(id) = self
-            .drain_reasons
+        let reasons = self.drain_reasons.keys().map(|id| ("drain_reasons", id));
+        let demotions = self
+            .demoted_brokers
             .keys()
-            .find(|id| !self.drained_brokers.contains(id))
-        {
-            return Err(format!(
-                "drain_reasons names broker {id}, which is not drained"
-            ));
+            .map(|id| ("demoted_brokers", id));
+        for (key, id) in reasons.chain(demotions) {
+            if !self.drained_brokers.contains(id) {
+                return Err(format!("{key} names broker {id}, which is not drained"));
+            }
         }
 
         let operation = match self.operation.as_str() {
@@ -155,18 +175,30 @@ impl Document {
 
         let mut seen = BTreeSet::new();
         let mut moves = Vec::new();
+        let mut yielded = BTreeSet::new();
         for entry in &self.partitions {
             let invalid = |cause| format!("partition {}-{}: {cause}", entry.topic, entry.partition);
             if !seen.insert((&entry.topic, entry.partition)) {
                 return Err(invalid("listed twice"));
             }
-            moves.push(entry.to_move().map_err(invalid)?);
+            let change = entry.to_move().map_err(invalid)?;
+            yielded.extend(entry.yields.then(|| change.id()));
+            moves.push(change);
         }
         let mut plan = Plan {
             cluster_id: self.cluster_id,
             operation,
             reasons: BTreeMap::new(),
             refusals: self.refused_brokers,
+            demotions: self
+                .demoted_brokers
+                .into_iter()
+                .map(|(id, demotion)| (BrokerId(id), demotion))
+                .collect(),
+            unselected_leaders: self.unselected_leaders,
+            yielded,
+            unfit: Unfit::default(),
+            slow_followers: BTreeSet::new(),
             state: self.state,
             moves,
         };
@@ -178,7 +210,7 @@ impl Document {
 }
 
 impl Entry {
-    fn new(change: &Move) -> Self {
+    fn new(change: &Move, plan: &Plan) -> Self {
         Self {
             topic: change.topic.to_string(),
             topic_id: change.topic_id.map(|id| id.to_string()),
@@ -189,6 +221,8 @@ impl Entry {
             elect: change.elect,
             applied: change.applied,
             restored: change.restored,
+            was_down: change.was_down,
+            yields: plan.yielded.contains(&change.id()),
         }
     }
 
@@ -222,8 +256,14 @@ impl Entry {
             earlier_targets: self.earlier_targets.iter().map(ids).collect(),
             applied: self.applied,
             restored: self.restored,
+            was_down: self.was_down,
+            found: None,
         })
     }
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 fn numbers<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> Vec<i32> {

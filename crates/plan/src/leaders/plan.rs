@@ -7,15 +7,17 @@
 //! Finished moves are also recorded in the plan after each execution. Otherwise, a move would look
 //! unfinished if another plan later put the replicas back in their earlier order.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use klamm_protocol::{BrokerId, SmallString, Uuid};
 use serde::{Deserialize, Serialize};
 
+use crate::leaders::drain::Demotion;
 use crate::view::cluster::id_list;
 use crate::{
-    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Refusals, Topic,
+    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Refusals, Topic, Unfit,
 };
 
 /// A set of replica reorderings and preferred leader elections for one cluster.
@@ -28,6 +30,17 @@ pub struct Plan {
     /// The reason of each drain that is not for maintenance.
     pub(crate) reasons: BTreeMap<BrokerId, DrainReason>,
     pub(crate) refusals: Refusals,
+    /// The drained brokers that a command has refused and demoted.
+    pub(crate) demotions: BTreeMap<BrokerId, Demotion>,
+    /// The number of partitions of a drain's topics that still prefer its brokers, because it has
+    /// not selected them.
+    pub(crate) unselected_leaders: usize,
+    /// The partitions in which a restore leaves the first place to someone else's choice.
+    pub(crate) yielded: BTreeSet<PartitionId>,
+    /// The replicas that a restore puts last. The file does not store them.
+    pub(crate) unfit: Unfit,
+    /// The successors that lag although their leader works. The file does not store them.
+    pub(crate) slow_followers: BTreeSet<BrokerId>,
 }
 
 /// The purpose of a [`Plan`].
@@ -91,6 +104,12 @@ pub struct Move {
     /// Whether this move has been reverted to the original replica order. Restoring the plan again
     /// skips the partition, even if something else has since set its order to `target`.
     pub(crate) restored: bool,
+    /// Whether the first replica of `original` was down when a drain chose another one. The
+    /// restore may then return that order without comparing the replica.
+    pub(crate) was_down: bool,
+    /// The order of another plan or tool from which a repeated drain has planned this move. The
+    /// file does not store it, because a restore must not mistake it for this plan's order.
+    pub(crate) found: Option<Vec<BrokerId>>,
 }
 
 /// The next action needed to complete a partition's planned change ([`Move`]).
@@ -182,6 +201,11 @@ impl Plan {
             moves,
             reasons: BTreeMap::new(),
             refusals: Refusals::default(),
+            demotions: BTreeMap::new(),
+            unselected_leaders: 0,
+            yielded: BTreeSet::new(),
+            unfit: Unfit::default(),
+            slow_followers: BTreeSet::new(),
         }
     }
 
@@ -205,13 +229,44 @@ impl Plan {
         matches!(self.state, State::Restoring | State::Restored)
     }
 
-    /// Returns the replica order to set for `change`: its original order if the plan is being
-    /// restored, and its target order otherwise.
-    pub fn goal<'a>(&self, change: &'a Move) -> &'a [BrokerId] {
+    /// Returns the replica order to set for `change`: its target order, unless the plan is being
+    /// restored. The result of a restore depends on the partition's present order in `cluster`.
+    pub fn goal<'a>(&self, change: &'a Move, cluster: &Cluster) -> Cow<'a, [BrokerId]> {
         if self.is_restore() {
-            &change.original
+            self.restore_goal(change, cluster)
         } else {
-            &change.target
+            Cow::Borrowed(&change.target)
+        }
+    }
+
+    /// Returns the first replica of the [goal](Self::goal).
+    pub fn preferred(&self, change: &Move, cluster: &Cluster) -> BrokerId {
+        self.goal(change, cluster)[0]
+    }
+
+    /// Whether this plan has topics, of which none exists in `cluster`. It then belongs to another
+    /// cluster, even if both have the same id, as the clusters from one container image do.
+    pub fn has_only_foreign_topics(&self, cluster: &Cluster) -> bool {
+        let is_foreign = |change: &Move| change.locate(cluster) == Err(Obstacle::TopicDeleted);
+        !self.moves.is_empty() && self.moves.iter().all(is_foreign)
+    }
+
+    /// Removes the moves that do not satisfy `is_kept`. They must not have been made.
+    pub fn retain_moves(&mut self, is_kept: impl FnMut(&Move) -> bool) {
+        self.moves.retain(is_kept);
+    }
+
+    /// Puts the `unfit` followers last in the lists that this plan has yet to set. The caller
+    /// should save the plan before changing the cluster, so that it can recognize these lists.
+    pub fn sort_unfit(&mut self, unfit: &Unfit, cluster: &Cluster) {
+        if self.is_restore() {
+            return self.sort_restore(unfit, cluster);
+        }
+
+        for change in self.moves.iter_mut().filter(|change| !change.applied) {
+            let mut sorted = change.clone();
+            sorted.sort_followers(unfit);
+            *change = change.retarget(sorted.target, change.elect);
         }
     }
 
@@ -226,85 +281,6 @@ impl Plan {
         })
     }
 
-    /// Whether this plan has topics, of which none exists in `cluster`. It then belongs to another
-    /// cluster, even if both have the same id, as the clusters from one container image do.
-    pub fn has_only_foreign_topics(&self, cluster: &Cluster) -> bool {
-        let is_foreign = |change: &Move| change.locate(cluster) == Err(Obstacle::TopicDeleted);
-        !self.moves.is_empty() && self.moves.iter().all(is_foreign)
-    }
-
-    /// Merges the stored plan `previous` into this new plan, so that this plan can replace it and
-    /// still restore the original replica orders.
-    ///
-    /// If both plans are for the same operation, this plan inherits the original orders of
-    /// `previous`. It keeps its own target orders, because a broker may have failed in the
-    /// meantime. It also inherits the completed elections of an unfinished `previous`, and the
-    /// [refusals](Self::refusals) of any plan for the same cluster.
-    ///
-    /// Fails if `previous` is for a different operation and has not been restored. Also fails if a
-    /// third plan or tool has since reordered a partition of `previous`. Plans must be restored in
-    /// reverse order. A merged plan would have changes from both before and after the third plan,
-    /// so no valid order would exist.
-    pub fn supersede(&mut self, previous: &Self, cluster: &Cluster) -> Result<(), PlanError> {
-        if previous.cluster_id == self.cluster_id {
-            self.refusals.clone_from(&previous.refusals);
-        }
-
-        if previous.state == State::Restored || previous.operation == Operation::Elect {
-            return Ok(());
-        }
-        previous.verify_cluster(cluster)?;
-        if previous.state == State::Planned {
-            return Ok(());
-        }
-        if previous.operation != self.operation {
-            return Err(PlanError::Unrestored(previous.operation.clone()));
-        }
-
-        let key = |change: &Move| (change.topic.clone(), change.partition);
-        let mut moves: BTreeMap<_, _> = self
-            .moves
-            .iter()
-            .map(|new| (key(new), new.clone()))
-            .collect();
-        for old in previous.moves.iter().filter(|old| old.needs_restore()) {
-            let merged = match (old.locate(cluster), moves.remove(&key(old))) {
-                (Ok(_), Some(new)) => old.retarget(new.target, new.elect),
-                (Ok(partition), None) => {
-                    // A completed election stays in the plan, in case the plan is applied again.
-                    let was_elected = old.elect
-                        && partition.replicas != old.original
-                        && partition.leader.as_ref() == partition.replicas.first();
-                    old.retarget(partition.replicas.clone(), was_elected)
-                }
-                (Err(Obstacle::Reordered), _) => {
-                    let partition = format!("{}-{}", old.topic, old.partition);
-                    return Err(PlanError::Reordered(partition));
-                }
-                (Err(obstacle), Some(new)) if obstacle.is_obsolete() => new,
-                // This move is neither needed nor restorable, and would fail every repetition.
-                (Err(Obstacle::Reassigned), None) if !self.is_unrelated(old, cluster) => continue,
-                (Err(_), _) => old.clone(),
-            };
-            moves.insert(key(old), merged);
-        }
-
-        // An interrupted run has not verified its elections, even those that reordered nothing.
-        if previous.state == State::Applying {
-            let is_done = |old: &&Move| previous.step(old, cluster) == Step::Done;
-            for old in previous.moves.iter().filter(is_done) {
-                moves.entry(key(old)).or_insert_with(|| old.clone());
-            }
-        }
-        self.moves = moves.into_values().collect();
-
-        for (&id, &reason) in &previous.reasons {
-            self.raise_reason(id, reason);
-        }
-        self.state = State::Applying;
-        Ok(())
-    }
-
     /// Sets the plan's state to `Applying` and clears every move's `restored` flag. The caller must
     /// save the plan before changing the cluster.
     pub fn begin_apply(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
@@ -313,6 +289,8 @@ impl Plan {
         for change in &mut self.moves {
             change.restored = false;
         }
+        self.yielded.clear();
+        self.unselected_leaders = self.count_unselected_leaders(cluster);
         Ok(())
     }
 
@@ -335,6 +313,7 @@ impl Plan {
                 change.applied = false;
             }
         }
+        self.yield_first_place(self.overtaken(cluster));
         Ok(())
     }
 
@@ -361,6 +340,7 @@ impl Plan {
                 .is_ok_and(|partition| partition.replicas == change.target);
             self.moves[index].applied |= is_settled && is_at_target;
             self.moves[index].restored = self.is_restore() && step == Step::Done;
+            self.moves[index].found = None;
         }
 
         if is_complete {
@@ -378,11 +358,11 @@ impl Plan {
             .iter()
             .filter(|change| {
                 let moves_leader = change.elect || change.original[0] != change.target[0];
-                let leader = change
-                    .locate(cluster)
+                let leader = self
+                    .locate(change, cluster)
                     .ok()
                     .and_then(|partition| partition.leader);
-                moves_leader && leader == Some(self.goal(change)[0])
+                moves_leader && leader == Some(self.preferred(change, cluster))
             })
             .map(|change| (change.topic.clone(), change.partition))
             .collect()
@@ -403,7 +383,7 @@ impl Plan {
             Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned) => {}
             _ => return false,
         }
-        if !matches!(self.operation, Operation::Drain(_)) {
+        if !self.is_drain() {
             return false;
         }
         let Some(partition) = cluster.partition(&change.topic, change.partition) else {
@@ -415,10 +395,33 @@ impl Plan {
             return change.orders().all(|order| order[0] == change.original[0]);
         }
 
+        self.drains_only_followers(partition, cluster)
+    }
+
+    /// Whether no drained broker is the leader or the preferred leader of `partition`.
+    pub fn drains_only_followers(&self, partition: &Partition, cluster: &Cluster) -> bool {
         let mut leaders = cluster
             .possible_leaders(partition)
             .chain(partition.preferred_leader());
         !leaders.any(|id| self.drains(id))
+    }
+
+    /// Returns the partition of `change`, if this plan may change its present replica list.
+    pub(crate) fn locate<'a>(
+        &self,
+        change: &Move,
+        cluster: &'a Cluster,
+    ) -> Result<&'a Partition, Obstacle> {
+        let Some(partition) = change.reordered(cluster) else {
+            return change.locate(cluster);
+        };
+
+        let is_accepted = if self.is_restore() {
+            self.is_drain()
+        } else {
+            change.found.as_ref() == Some(&partition.replicas)
+        };
+        is_accepted.then_some(partition).ok_or(Obstacle::Reordered)
     }
 
     /// Returns the partitions whose changes become possible once a broker has recovered or caught
@@ -430,8 +433,8 @@ impl Plan {
             .moves
             .iter()
             .filter(|change| match self.step(change, &expected) {
-                Step::Blocked(Obstacle::NotInSync(id)) => change
-                    .locate(cluster)
+                Step::Blocked(Obstacle::NotInSync(id)) => self
+                    .locate(change, cluster)
                     .is_ok_and(|partition| !cluster.lacks_leader_to_follow(partition, id)),
                 Step::Blocked(Obstacle::Faulty(..)) => true,
                 Step::Blocked(Obstacle::Offline) => {
@@ -455,9 +458,9 @@ impl Plan {
             return None;
         }
 
-        let partition = change.locate(cluster).ok()?;
+        let partition = self.locate(change, cluster).ok()?;
         let is_drained = |id| !self.is_restore() && self.drains(id);
-        let successor = self.goal(change)[0];
+        let successor = self.preferred(change, cluster);
         let evidence = cluster.evidence();
         evidence
             .may_succeed(&change.topic, partition, successor, is_drained)
@@ -475,7 +478,35 @@ impl Plan {
         }
 
         cluster.evidence().needs_new_leader(partition)
-            || cluster.is_lag_of_leader(&change.topic, partition)
+            || cluster.is_lag_of_leader(&change.topic, partition, &self.slow_followers)
+    }
+
+    /// Returns the successors of a drain that lag although their leader works, unless the plan has
+    /// [noted](Self::note_slow_followers) them already.
+    pub fn find_slow_followers(&self, cluster: &Cluster) -> BTreeSet<BrokerId> {
+        let mut found = BTreeSet::new();
+        for change in self.moves.iter().filter(|_| !self.is_restore()) {
+            let successor = change.target[0];
+            if let Some(partition) = cluster.partition(&change.topic, change.partition)
+                && partition.leader.is_some_and(|id| self.drains(id))
+                && !self.slow_followers.contains(&successor)
+                && !found.contains(&successor)
+                && cluster
+                    .evidence()
+                    .lag(&change.topic, partition, successor)
+                    .is_some()
+                && !self.drains_failed_leader(change, cluster)
+            {
+                found.insert(successor);
+            }
+        }
+        found
+    }
+
+    /// Keeps the leader from being blamed for the lag of `brokers`, once the drain has moved the
+    /// partitions of its other followers.
+    pub fn note_slow_followers(&mut self, brokers: BTreeSet<BrokerId>) {
+        self.slow_followers.extend(brokers);
     }
 
     fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
@@ -483,10 +514,15 @@ impl Plan {
             return Ok(Step::Done);
         }
 
-        let partition = change.locate(cluster)?;
-        let goal = self.goal(change);
+        let partition = match self.locate(change, cluster) {
+            Err(Obstacle::Reordered) if self.keeps_foreign_order(change, cluster) => {
+                return Ok(Step::Done);
+            }
+            located => located?,
+        };
+        let goal = self.goal(change, cluster);
         let preferred = goal[0];
-        let reorder = partition.replicas != goal;
+        let reorder = partition.replicas != *goal;
         let is_leader = partition.leader == Some(preferred);
         let elect = self.must_lead(change, partition, cluster)? && !is_leader;
 
@@ -512,6 +548,12 @@ impl Plan {
         Ok(Step::Change { reorder, elect })
     }
 
+    /// Whether a drain has reached its goal in a list that another plan or tool has set.
+    fn keeps_foreign_order(&self, change: &Move, cluster: &Cluster) -> bool {
+        let is_drained = |partition| self.drains_only_followers(partition, cluster);
+        self.is_drain() && change.reordered(cluster).is_some_and(is_drained)
+    }
+
     /// Whether the first replica of the [goal](Self::goal) must be the leader after this step.
     /// Fails if the partition must not even be reordered.
     fn must_lead(
@@ -520,16 +562,22 @@ impl Plan {
         partition: &Partition,
         cluster: &Cluster,
     ) -> Result<bool, Obstacle> {
-        let goal = self.goal(change);
+        let goal = self.goal(change, cluster);
         let preferred = goal[0];
         let require_electable = |id| self.require_electable(change, partition, cluster, id);
 
         if self.is_restore() {
             // A drained broker gets its position back only once it is in sync, if it can catch up.
-            for &id in goal {
+            for &id in goal.iter() {
                 if self.drains(id) && !cluster.lacks_leader_to_follow(partition, id) {
                     require_electable(id)?;
                 }
+            }
+
+            // Someone else has chosen this preferred leader, and may be about to elect it.
+            let is_foreign = change.reordered(cluster).is_some() && !self.drains(preferred);
+            if is_foreign && partition.preferred_leader() == Some(preferred) {
+                return Ok(false);
             }
 
             // The outage of a broker that this plan never demoted must not block the restore. A
@@ -555,7 +603,7 @@ impl Plan {
 
         // Demote the broker even while no other replica can take over. Only the automatic
         // drain of a failed broker makes that change, and any other run skips it.
-        let is_reordered = partition.replicas == goal;
+        let is_reordered = partition.replicas == *goal;
         Ok(is_reordered || require_electable(preferred).is_ok())
     }
 
@@ -596,13 +644,17 @@ impl Plan {
             if let Step::Change { elect, .. } = self.step(change, cluster)
                 && let Some(partition) = after.partition_mut(&change.topic, change.partition)
             {
-                partition.replicas = self.goal(change).to_vec();
+                partition.replicas = self.goal(change, cluster).into_owned();
                 if elect {
                     partition.leader = partition.replicas.first().copied();
                 }
             }
         }
         after
+    }
+
+    pub(crate) fn is_drain(&self) -> bool {
+        matches!(self.operation, Operation::Drain(_))
     }
 
     pub(crate) fn drains(&self, broker: BrokerId) -> bool {
@@ -630,6 +682,35 @@ impl Move {
             earlier_targets: Vec::new(),
             applied: false,
             restored: false,
+            was_down: false,
+            found: None,
+        }
+    }
+
+    /// Returns the partition's topic name and index.
+    pub fn id(&self) -> PartitionId {
+        (self.topic.clone(), self.partition)
+    }
+
+    /// Returns the partition if another plan or tool has reordered its replicas.
+    pub fn reordered<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
+        match self.locate(cluster) {
+            Err(Obstacle::Reordered) => cluster.partition(&self.topic, self.partition),
+            _ => None,
+        }
+    }
+
+    /// Puts the `unfit` replicas last in the target, except for its first one.
+    pub(crate) fn sort_followers(&mut self, unfit: &Unfit) {
+        unfit.sort(&self.topic, self.partition, &mut self.target[1..]);
+    }
+
+    /// Whether the partition can have the order `replicas` without outside changes.
+    pub(crate) fn has_set(&self, replicas: &[BrokerId]) -> bool {
+        if self.applied {
+            replicas == self.target
+        } else {
+            self.orders().any(|order| order == replicas)
         }
     }
 
@@ -662,7 +743,7 @@ impl Move {
             && self.original.iter().all(|id| replicas.contains(id))
     }
 
-    fn retarget(&self, target: Vec<BrokerId>, elect: bool) -> Self {
+    pub(crate) fn retarget(&self, target: Vec<BrokerId>, elect: bool) -> Self {
         let mut new = Self {
             target,
             elect,
@@ -692,14 +773,9 @@ impl Move {
         let partition = topic
             .partition(self.partition)
             .ok_or(Obstacle::UnknownPartition)?;
-        let is_expected = if self.applied {
-            partition.replicas == self.target
-        } else {
-            self.orders().any(|order| *order == partition.replicas)
-        };
         if partition.reassigning {
             Err(Obstacle::Reassigning)
-        } else if is_expected {
+        } else if self.has_set(&partition.replicas) {
             Ok(partition)
         } else if self.has_replica_set(&partition.replicas) {
             Err(Obstacle::Reordered)
@@ -764,7 +840,7 @@ impl Obstacle {
     }
 
     /// Whether the partition or its original replica set is gone, leaving nothing to restore.
-    fn is_obsolete(self) -> bool {
+    pub(crate) fn is_obsolete(self) -> bool {
         matches!(
             self,
             Self::TopicDeleted | Self::UnknownPartition | Self::Reassigned

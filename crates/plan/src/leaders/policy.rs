@@ -46,12 +46,25 @@ pub enum Evidence {
     Gap,
     /// It has a [recorded compaction](crate::Refusals), and no copy has been confirmed.
     RecordedCompaction,
+    /// It has failed its trial as a leader, in this run or in a recorded one.
+    FailedTrial,
     /// A request for settings or logs keeps failing on a broker that responds.
     Unreadable,
     /// The user may not read the brokers' settings.
     DeniedSettings,
     /// Another permission, the brokers' version or this client's network rules out a read.
     RuledOut,
+}
+
+impl Evidence {
+    /// Whether this evidence lasts until a repair, so that a refused replica is
+    /// [unfit](crate::Unfit).
+    pub fn is_lasting(self) -> bool {
+        matches!(
+            self,
+            Self::HarmfulSetting | Self::Gap | Self::RecordedCompaction | Self::FailedTrial
+        )
+    }
 }
 
 impl Rules {
@@ -62,9 +75,10 @@ impl Rules {
             Evidence::HarmfulSetting => true,
             _ if self.is_urgent => false,
             Evidence::BrokenListener => true,
-            Evidence::Gap | Evidence::RecordedCompaction | Evidence::Unreadable => {
-                !self.overrides.brokers.contains(&broker)
-            }
+            Evidence::Gap
+            | Evidence::RecordedCompaction
+            | Evidence::FailedTrial
+            | Evidence::Unreadable => !self.overrides.brokers.contains(&broker),
             Evidence::DeniedSettings | Evidence::RuledOut => self.strict,
         }
     }

@@ -30,7 +30,7 @@ impl Refusals {
         self.0.is_empty()
     }
 
-    /// Whether `broker` is recorded, so that all its replicas must be compared.
+    /// Whether `broker` is recorded.
     pub fn contains(&self, broker: BrokerId) -> bool {
         self.0.contains_key(&broker.0)
     }
@@ -50,6 +50,13 @@ impl Refusals {
     /// Records that `broker` has compacted topics by default.
     pub fn record_compaction(&mut self, broker: BrokerId) {
         self.insert(broker, true);
+    }
+
+    /// Adds the records of `other`.
+    pub fn add(&mut self, other: &Self) {
+        for (&id, refusal) in &other.0 {
+            self.insert(BrokerId(id), refusal.may_be_compacted);
+        }
     }
 
     /// Ends the record of `broker`.

@@ -343,7 +343,7 @@ impl PlacementOptions {
         if let Some(trimmer) = trimmer
             && slots.len() > self.replication_factor
         {
-            trimmer.trim(partition, &mut slots, self.replication_factor);
+            trimmer.trim(name, partition, &mut slots, self.replication_factor);
             let kept: Vec<_> = slots.iter().flatten().copied().collect();
             require_successors(view, partition, &kept)?;
             let leaders = if kept.is_empty() {

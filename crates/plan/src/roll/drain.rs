@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 
 use super::{RollNode, RollPlan, RollState};
-use crate::{Cluster, DrainReason, Gap, Move, Operation, Plan, PlanError, Refusals, State};
+use crate::{DrainReason, Gap, Move, Operation, Plan, Refusals, State, Unfit};
 
 impl RollPlan {
     /// Returns the brokers that the roll has begun to drain, and has not restored.
@@ -74,26 +74,16 @@ impl RollPlan {
         plan.state = State::Applying;
         for change in &mut plan.moves {
             change.applied = false;
+            change.found = None;
         }
+        plan.unfit = Unfit::default();
+
+        // A roll restores each of its brokers itself, whatever the reason for the drain.
+        plan.demotions.clear();
 
         // The roll keeps these itself, because they outlast its drains.
         plan.refusals = Refusals::default();
         self.drain = Some(plan);
-    }
-
-    /// Records and returns a drain of the selected partitions, for maintenance. The caller must
-    /// store the roll's plan before it executes the drain.
-    pub fn begin_drain(
-        &mut self,
-        cluster: &Cluster,
-        brokers: &BTreeSet<BrokerId>,
-        is_selected: impl Fn(&str, i32) -> bool,
-    ) -> Result<Plan, PlanError> {
-        let reason = DrainReason::Maintenance;
-        let (plan, record) =
-            Plan::record_drain(self.drain(), cluster, brokers, reason, is_selected)?;
-        self.set_drain(record);
-        Ok(plan)
     }
 
     /// Plans the restore of `brokers` on the selected partitions, if one of them is drained.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, SmallString, Uuid};
 
-use crate::{BrokerState, PartitionId, PlanError, StalledLink};
+use crate::{BrokerState, PlanError, StalledLink, Unfit};
 
 /// A snapshot of a cluster's metadata.
 ///
@@ -25,14 +25,15 @@ pub struct Cluster {
     pub topic_errors: BTreeMap<SmallString, ErrorCode>,
     /// The brokers that do not cap the min ISR at the replication factor, as before Kafka 3.7.
     pub uncapped_min_isr: BTreeSet<BrokerId>,
+    /// The replicas that a planner chooses only as a last resort, and puts last in its lists. A
+    /// view has none until its caller adds them.
+    pub unfit: Unfit,
     /// The part of a view's evidence that decides which brokers may lead. Only a
     /// [view for moves](crate::View::for_moves) has any.
     pub(crate) evidence: BTreeMap<BrokerId, BrokerState>,
     pub(crate) stalled_links: Vec<StalledLink>,
     /// The lagging brokers, which planners avoid as new leaders.
     pub(crate) lagging: BTreeSet<BrokerId>,
-    /// The replicas that are [marked as incomplete](Self::mark_incomplete).
-    pub(crate) incomplete: BTreeSet<(PartitionId, BrokerId)>,
 }
 
 /// A topic in a [`Cluster`].
@@ -93,7 +94,7 @@ impl Cluster {
             evidence: BTreeMap::new(),
             stalled_links: Vec::new(),
             lagging: BTreeSet::new(),
-            incomplete: BTreeSet::new(),
+            unfit: Unfit::default(),
         }
     }
 
@@ -154,6 +155,12 @@ impl Cluster {
     /// Whether a replica's broker is live and its log directory is online.
     pub fn is_online(&self, partition: &Partition, replica: BrokerId) -> bool {
         self.brokers.contains_key(&replica) && !partition.offline.contains(&replica)
+    }
+
+    /// Whether a replica's broker has stopped, or its log directory has failed.
+    pub(crate) fn is_down(&self, partition: &Partition, replica: BrokerId) -> bool {
+        // A broker that lacks the client's listener is not listed, but stays in the ISR.
+        !self.is_online(partition, replica) && !partition.reported_isr.contains(&replica)
     }
 
     /// Whether a replica is online, but cannot join the ISR because the partition is offline.

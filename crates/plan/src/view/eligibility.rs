@@ -8,7 +8,7 @@
 mod leadership;
 mod regression;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
@@ -121,8 +121,14 @@ impl Cluster {
     }
 
     /// Whether all in-sync followers of a partition lag, and its leader may be the cause. A single
-    /// follower is the likelier cause itself, if the leader has others and none of them lags.
-    pub(crate) fn is_lag_of_leader(&self, topic: &SmallString, partition: &Partition) -> bool {
+    /// follower is the likelier cause itself, if the leader has others and none of them lags. The
+    /// `slow_followers` were found to be so before the leader lost its other partitions.
+    pub(crate) fn is_lag_of_leader(
+        &self,
+        topic: &SmallString,
+        partition: &Partition,
+        slow_followers: &BTreeSet<BrokerId>,
+    ) -> bool {
         let leader = partition.leader;
         let lags = |&id: &BrokerId| self.evidence().lag(topic, partition, id).is_some();
         let followers: Vec<_> = partition
@@ -146,9 +152,10 @@ impl Cluster {
             return true;
         }
 
-        !self
+        let has_other_follower = self
             .partitions()
-            .any(|(.., other)| other.leader == leader && other.in_sync().any(is_other))
+            .any(|(.., other)| other.leader == leader && other.in_sync().any(is_other));
+        !has_other_follower && !slow_followers.contains(&only)
     }
 }
 

@@ -11,10 +11,10 @@ mod search;
 use std::ops::Range;
 use std::time::Duration;
 
-use klamm_protocol::{BrokerId, SmallString};
+use klamm_protocol::BrokerId;
 
 pub use self::search::{FirstCovered, RecordSearch};
-use crate::{Cluster, Partition, PartitionId};
+use crate::PartitionId;
 
 /// Twice the default interval of Kafka's retention checks. This also absorbs clock skew.
 const GRACE_MS: i64 = 10 * 60 * 1_000;
@@ -186,24 +186,4 @@ impl Gap {
 
 fn elapsed(from_ms: i64, to_ms: i64) -> Duration {
     Duration::from_millis(to_ms.saturating_sub(from_ms).max(0).unsigned_abs())
-}
-
-impl Cluster {
-    /// Marks the replicas that have these `gaps`. A drain or a balance then chooses another leader
-    /// wherever a complete replica is in sync, and a drain puts the marked replicas last.
-    pub fn mark_incomplete(&mut self, gaps: &[Gap]) {
-        let replicas = gaps.iter().map(|gap| (gap.partition.clone(), gap.broker));
-        self.incomplete.extend(replicas);
-    }
-
-    /// [Marks](Self::mark_incomplete) one replica, such as one whose retention deletes records.
-    pub fn mark_replica(&mut self, replica: (PartitionId, BrokerId)) {
-        self.incomplete.insert(replica);
-    }
-
-    /// Whether a replica is not [marked](Self::mark_incomplete).
-    pub fn is_complete(&self, topic: &SmallString, partition: &Partition, id: BrokerId) -> bool {
-        let replica = ((topic.clone(), partition.index), id);
-        !self.incomplete.contains(&replica)
-    }
 }

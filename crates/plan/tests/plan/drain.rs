@@ -1,6 +1,5 @@
-use std::collections::{BTreeMap, BTreeSet};
-
 use fastrand::Rng;
+use klamm_plan::policy::Evidence;
 use klamm_plan::{
     BrokerId, Cluster, Goal, Obstacle, Partition, Plan, PlanError, State, Step, Topic,
     drain_selected, drained_by_order,
@@ -144,19 +143,11 @@ fn two_drains_that_share_partitions_can_be_fully_undone() {
         );
 
         let early = restore(&mut first, &both);
-        let is_refused = steps(&first, &early).contains(&Step::Blocked(Obstacle::Reordered));
+        restore(&mut second, &early);
         assert_eq!(
-            is_refused,
-            first.state() != State::Restored,
-            "seed {seed}: restore must be unfinished exactly when blocked by a replica reorder"
-        );
-        let mut end = restore(&mut second, &early);
-        if is_refused {
-            end = restore(&mut first, &end);
-        }
-        assert_eq!(
-            end, before,
-            "seed {seed}: restoring both plans must undo both drains"
+            [first.state(), second.state()],
+            [State::Restored; 2],
+            "seed {seed}: neither restore may wait for the other"
         );
     }
 }
@@ -179,13 +170,13 @@ fn restore_skips_partitions_that_changed_after_the_drain() {
     let mut plan = drain(&before, &[1]);
     let mut now = apply(&mut plan, &before);
     now.partition_mut("t", 0).unwrap().replicas = ids(&[2, 3, 4]);
-    now.partition_mut("t", 1).unwrap().replicas = ids(&[3, 1, 2]);
+    now.partition_mut("t", 1).unwrap().replicas = ids(&[3, 2, 4, 1]);
     now.partition_mut("t", 2).unwrap().reassigning = true;
     now.partition_mut("t", 3).unwrap().isr = ids(&[2, 3]);
     assert_eq!(restore(&mut plan, &now), now);
     let expected = [
         Obstacle::Reassigned,
-        Obstacle::Reordered,
+        Obstacle::Reassigned,
         Obstacle::Reassigning,
         Obstacle::NotInSync(BrokerId(1)),
     ];
@@ -234,31 +225,6 @@ fn resumed_drain_spreads_leaders_as_evenly_as_an_uninterrupted_drain() {
 }
 
 #[test]
-fn retried_restore_skips_a_partition_whose_replicas_a_later_drain_has_reordered() {
-    let before = cluster(2, &[&[1, 2]]);
-    let mut first = drain(&before, &[1]);
-    let one = apply(&mut first, &before);
-    let mut lagging = one.clone();
-    lagging.partition_mut("t", 0).unwrap().isr = ids(&[2]);
-    restore(&mut first, &lagging);
-    let both = apply(&mut drain(&one, &[2]), &one);
-    restore(&mut first, &both);
-    assert_eq!(steps(&first, &both), [Step::Blocked(Obstacle::Reordered)]);
-}
-
-#[test]
-fn drain_cannot_resume_after_a_later_drain_reorders_its_replicas() {
-    let before = cluster(4, &[&[3, 2, 1], &[4, 1, 2], &[2, 1, 4]]);
-    let mut first = drain(&before, &[1]);
-    let one = apply(&mut first, &before);
-    let both = apply(&mut drain(&one, &[2]), &one);
-    assert_eq!(
-        drain(&both, &[1]).supersede(&first, &both),
-        Err(PlanError::Reordered("t-1".into()))
-    );
-}
-
-#[test]
 fn repeated_restore_skips_already_restored_partitions() {
     let before = cluster(2, &[&[1, 2], &[1, 2]]);
     let mut plan = drain(&before, &[1]);
@@ -267,67 +233,6 @@ fn repeated_restore_skips_already_restored_partitions() {
     now = restore(&mut plan, &now);
     now = apply(&mut transfer(&now, "t", 0, BrokerId(2)).unwrap(), &now);
     assert_eq!(restore(&mut plan, &now), now);
-}
-
-#[test]
-fn restoring_all_plans_undoes_any_sequence_of_leadership_drains() {
-    for seed in 0..300 {
-        let rng = &mut Rng::with_seed(seed);
-        let before = healthy(rng, 8);
-        let mut now = before.clone();
-        // For each broker, its plan and the positions of the partitions that it has to restore.
-        let mut files = BTreeMap::<i32, (Plan, BTreeSet<usize>)>::new();
-        let random = (0..12).map(|_| (rng.i32(1..=3), rng.u8(..3) > 0));
-        // Each round of restores completes at least the latest plan.
-        let restores = [(1, false), (2, false), (3, false)].repeat(3);
-        for (broker, is_drain) in random.chain(restores) {
-            let (stored, changed) = files
-                .entry(broker)
-                .or_insert_with(|| (drain(&now, &[broker]), BTreeSet::new()));
-            let after = if is_drain {
-                let mut plan =
-                    klamm_plan::drain(&now, &ids(&[broker]), &ids(&[]), Some(stored)).unwrap();
-                if let Err(error) = plan.supersede(stored, &now) {
-                    assert!(
-                        matches!(error, PlanError::Reordered(_)),
-                        "seed {seed}: replanning may fail only because of reordered replicas"
-                    );
-                    continue;
-                }
-                *stored = plan;
-                apply(stored, &now)
-            } else if stored.state() == State::Planned {
-                files.remove(&broker);
-                continue;
-            } else {
-                restore(stored, &now)
-            };
-            let pairs = partitions(&now).zip(partitions(&after)).enumerate();
-            for (position, _) in pairs.filter(|(_, (old, new))| old != new) {
-                let is_first_execution = if is_drain {
-                    changed.insert(position)
-                } else {
-                    changed.remove(&position)
-                };
-                assert!(
-                    is_first_execution,
-                    "seed {seed}: a plan must not drain or restore a partition twice"
-                );
-            }
-            now = after;
-        }
-        assert_eq!(
-            now, before,
-            "seed {seed}: restoring every plan must undo all drains"
-        );
-        for (plan, _) in files.values() {
-            assert_eq!(
-                plan.state(),
-                State::Restored,
-                "seed {seed}: every plan must end in the Restored state"
-            );
-        }
-    }
 }
 
 /// Every order of three of the brokers 1 to `brokers`, five times.
@@ -406,16 +311,35 @@ fn drain_of_selected_partitions_still_avoids_previously_drained_brokers() {
 }
 
 #[test]
-fn automatic_drain_avoids_a_refused_broker() {
-    let before = cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
-    let mut election = klamm_plan::elect(&before, []).unwrap();
-    let mut refusals = klamm_plan::Refusals::default();
-    refusals.record_compaction(BrokerId(2));
-    election.set_refusals(refusals.clone());
-    let stored = Plan::from_json(&election.to_json()).unwrap();
-    let reason = klamm_plan::DrainReason::FailedTrial;
-    let (drain, record) =
-        Plan::record_drain(Some(&stored), &before, &ids(&[1]), reason, |_, _| true).unwrap();
-    assert_eq!(drain.forecast(&before).leader_counts()[&BrokerId(3)], 3);
-    assert_eq!(*record.refusals(), refusals);
+fn drain_chooses_a_fit_successor_and_puts_the_unfit_replica_last() {
+    let mut before = cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[3, 1, 2], &[1, 2]]);
+    for index in 0..4 {
+        let partition = ("t".into(), index);
+        before
+            .unfit
+            .insert(partition, BrokerId(2), Evidence::HarmfulSetting);
+    }
+
+    let plan = drain(&before, &[1]);
+    let targets: Vec<_> = plan
+        .moves()
+        .iter()
+        .map(|change| (change.partition, change.target.clone()))
+        .collect();
+    // The run refuses the only successor of the last partition.
+    let expected = [
+        (0, ids(&[3, 1, 2])),
+        (1, ids(&[3, 1, 2])),
+        (3, ids(&[2, 1])),
+    ];
+    assert_eq!(targets, expected);
+}
+
+#[test]
+fn drain_prefers_a_gap_to_a_harmful_setting() {
+    let mut before = cluster(3, &[&[1, 2, 3]]);
+    for (id, evidence) in [(2, Evidence::HarmfulSetting), (3, Evidence::Gap)] {
+        before.unfit.insert(("t".into(), 0), BrokerId(id), evidence);
+    }
+    assert_eq!(drain(&before, &[1]).moves()[0].target[0], BrokerId(3));
 }

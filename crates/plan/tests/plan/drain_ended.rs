@@ -42,28 +42,27 @@ fn after_transfer(cluster: &Cluster) -> Cluster {
 }
 
 #[test]
-fn balance_ends_a_drain_until_it_is_restored() {
+fn late_restore_after_a_balance_does_not_overload_the_broker() {
+    let mut ended = 0;
     for seed in 0..200 {
         let (plan, after) = drained(&scattered(seed), 1);
         assert!(!plan.has_ended_elsewhere(&after), "seed {seed}");
 
         let mut balance = balance(&after, &BalanceOptions::default()).unwrap();
         let balanced = apply(&mut balance, &after);
-        let is_reordered = plan.has_reordered_partition(&balanced);
-        assert_eq!(
-            plan.has_ended_elsewhere(&balanced),
-            is_reordered,
-            "seed {seed}"
-        );
-        assert_eq!(
-            plan.is_outdated_drain(&balanced),
-            is_reordered,
-            "seed {seed}"
-        );
+        let is_ended = plan.has_ended_elsewhere(&balanced);
+        ended += usize::from(is_ended);
+        if !is_ended {
+            let led = |cluster: &Cluster| cluster.leader_counts()[&DRAINED];
+            let most = led(&scattered(seed)).max(led(&balanced));
+            let restored = restore(&mut plan.clone(), &balanced);
+            assert!(led(&restored) <= most + 1, "seed {seed}");
+        }
 
         let undone = restore(&mut balance, &balanced);
         assert!(!plan.has_ended_elsewhere(&undone), "seed {seed}");
     }
+    assert!(ended > 100, "{ended}");
 }
 
 #[test]
@@ -71,7 +70,7 @@ fn later_drain_of_another_broker_does_not_end_a_drain() {
     for seed in 0..200 {
         let (plan, after) = drained(&scattered(seed), 1);
         let (_, both) = drained(&after, 2);
-        assert!(!plan.is_outdated_drain(&both), "seed {seed}");
+        assert!(!plan.has_ended_elsewhere(&both), "seed {seed}");
     }
 }
 
@@ -80,12 +79,11 @@ fn later_drain_does_not_end_a_drain_whose_broker_it_needs() {
     let before = cluster(3, &[&[1, 2][..], &[2, 3], &[3, 1]].repeat(4));
     let (mut plan, after) = drained(&before, 2);
     let (_, both) = drained(&after, 3);
-    assert!(both.prefers(BrokerId(2)) && plan.has_reordered_partition(&both));
-    assert!(!plan.is_outdated_drain(&both));
+    assert!(both.prefers(BrokerId(2)));
     assert!(!plan.has_ended_elsewhere(&both));
 
     let partly_restored = restore(&mut plan, &both);
-    assert!(!plan.is_outdated_drain(&partly_restored));
+    assert!(!plan.has_ended_elsewhere(&partly_restored));
 }
 
 #[test]
@@ -95,23 +93,23 @@ fn drain_of_one_topic_is_judged_by_that_topic() {
     let mut plan = drain_selected(&before, &ids(&[1]), &[].into(), None, is_selected).unwrap();
     let after = after_transfer(&apply(&mut plan, &before));
 
-    assert!(plan.has_reordered_partition(&after));
     assert!(!plan.has_ended_elsewhere(&after));
 }
 
 #[test]
-fn unfinished_restore_can_continue_but_does_not_block_the_next_drain() {
-    let (mut plan, after) = drained(&two_rings(), 1);
-    let restored = restore(&mut plan, &after_transfer(&after));
-    assert!(restored.prefers(DRAINED));
+fn leaders_that_a_drain_has_not_selected_do_not_end_it() {
+    let before = two_rings();
+    let is_selected = |_: &str, index| index < 6;
+    let mut plan = drain_selected(&before, &ids(&[1]), &[].into(), None, is_selected).unwrap();
+    let after = after_transfer(&apply(&mut plan, &before));
 
-    assert!(!plan.has_ended_elsewhere(&restored));
-    assert!(plan.is_outdated_drain(&restored));
+    let stored = Plan::from_json(&plan.to_json()).unwrap();
+    assert!(!stored.has_ended_elsewhere(&after));
 }
 
 #[test]
 fn restored_drain_has_not_ended_elsewhere() {
     let (mut plan, after) = drained(&two_rings(), 1);
     let later = after_transfer(&restore(&mut plan, &after));
-    assert!(!plan.is_outdated_drain(&later));
+    assert!(!plan.has_ended_elsewhere(&later));
 }

@@ -166,14 +166,28 @@ fn removed_broker_leaves_the_plan() {
     assert_eq!(plan(&view, &[], false, Some(&stored)).nodes.len(), 8);
 }
 
+pub(crate) fn begin_drain(
+    roll: &mut RollPlan,
+    cluster: &klamm_plan::Cluster,
+    brokers: &[i32],
+    reason: DrainReason,
+) -> Plan {
+    let brokers = ids(brokers);
+    let avoided = &roll.drained() - &brokers;
+    let mut drain = klamm_plan::drain(cluster, &brokers, &avoided, roll.drain()).unwrap();
+    drain.begin_apply(cluster).unwrap();
+    roll.set_drain(drain.added_to(roll.drain(), reason, cluster).unwrap());
+    drain
+}
+
 #[test]
 fn overlapping_drains_restore_in_any_order() {
     let view = view();
     for order in [[1, 2], [2, 1]] {
         let (mut roll, mut cluster) = (plan(&view, &[], false, None), view.cluster.clone());
         for brokers in [&[1][..], &[1, 2], &[2]] {
-            let drain = roll.begin_drain(&cluster, &ids(brokers), |_, _| true);
-            cluster = drain.unwrap().forecast(&cluster);
+            let drain = begin_drain(&mut roll, &cluster, brokers, DrainReason::Maintenance);
+            cluster = drain.forecast(&cluster);
         }
         for id in order {
             roll = RollPlan::from_json(&roll.to_json()).unwrap();
@@ -196,14 +210,11 @@ fn only_a_failed_broker_needs_a_trial() {
         let stored = RollPlan::from_json(&roll.to_json()).unwrap();
         stored.export_drain().unwrap().failed_leaders()
     };
-    roll.begin_drain(cluster, &ids(&[1, 4]), |_, _| true)
-        .unwrap();
+    begin_drain(&mut roll, cluster, &[1, 4], DrainReason::Maintenance);
     assert_eq!(failed(&roll), ids(&[]));
 
-    let reason = DrainReason::FailedTrial;
-    let recorded = Plan::record_drain(roll.drain(), cluster, &ids(&[1]), reason, |_, _| true);
-    roll.set_drain(recorded.unwrap().1);
-    roll.begin_drain(cluster, &ids(&[1]), |_, _| true).unwrap();
+    begin_drain(&mut roll, cluster, &[1], DrainReason::FailedTrial);
+    begin_drain(&mut roll, cluster, &[1], DrainReason::Maintenance);
     assert_eq!(failed(&roll), ids(&[1]));
 
     roll.nodes[3].fail("crash".to_owned());

@@ -3,10 +3,12 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{BrokerId, Controllers, Partition, RollNode, RollPhase, RollPlan, View};
+use klamm_plan::{
+    BrokerId, Controllers, DrainReason, Partition, RollNode, RollPhase, RollPlan, View,
+};
 use klamm_protocol::ErrorCode;
 
-use crate::roll::{plan, steps, view};
+use crate::roll::{begin_drain, plan, steps, view};
 use crate::{cluster, ids};
 
 const THREE: NonZeroUsize = NonZeroUsize::new(3).unwrap();
@@ -53,8 +55,13 @@ fn in_second_rack(view: &mut View) -> RollPlan {
     let mut roll = plan(view, &[], false, None);
     restart(&mut roll, &[1, 4, 7], RollPhase::Verified);
 
-    let drain = roll.begin_drain(&view.cluster, &ids(&[2, 5, 8]), |_, _| true);
-    view.cluster = drain.unwrap().forecast(&view.cluster);
+    let drain = begin_drain(
+        &mut roll,
+        &view.cluster,
+        &[2, 5, 8],
+        DrainReason::Maintenance,
+    );
+    view.cluster = drain.forecast(&view.cluster);
     restart(&mut roll, &[2, 5, 8], RollPhase::Starting);
     roll
 }
@@ -86,8 +93,8 @@ fn canary_is_a_broker_that_can_have_a_trial() {
     assert_eq!(roll.next_step(&view, None, NonZeroUsize::MIN), ids(&[1]));
     assert_eq!(roll.next_step(&view, None, THREE), ids(&[4]));
 
-    let drain = roll.begin_drain(&view.cluster, &ids(&[4]), |_, _| true);
-    view.cluster = drain.unwrap().forecast(&view.cluster);
+    let drain = begin_drain(&mut roll, &view.cluster, &[4], DrainReason::Maintenance);
+    view.cluster = drain.forecast(&view.cluster);
     assert_eq!(roll.next_step(&view, None, THREE), ids(&[4]));
 }
 

@@ -292,7 +292,7 @@ fn has_failed_over_to_defect(cluster: &Cluster, partition: &Partition) -> bool {
         && leader.is_some_and(|id| cluster.nodes[id].memory.defect.is_some())
 }
 
-fn interferes(fault: &ScheduledFault) -> bool {
+pub(super) fn interferes(fault: &ScheduledFault) -> bool {
     !fault.fault.is_harmless() || fault.fault == Fault::Rebalance
 }
 

@@ -9,6 +9,7 @@ use klamm_controller::Reason;
 use klamm_protocol::BrokerId;
 
 use super::changes::has_other_fault;
+use super::orders::has_order;
 use super::{Check, Checker, Evidence, Finding, Kills};
 use crate::cluster::{Cluster, MIN_ISR, Partition, Reorder, TICK};
 use crate::fault::BadChange;
@@ -146,6 +147,7 @@ impl Checker {
     }
 
     fn check_lists(&mut self, cluster: &mut Cluster, is_final: impl Fn(&Partition) -> bool) {
+        self.note_unfit(cluster);
         let partitions = cluster.partitions.values();
         let unfinished = partitions.filter(|it| it.state.is_reassigning() || !is_final(it));
         let lists = unfinished.map(|it| Finding::new(format!("{it} has the wrong replicas")));
@@ -316,7 +318,7 @@ fn target_of<'a>(targets: &'a Targets, partition: &Partition) -> Option<&'a [Bro
 fn has(partition: &Partition, replicas: &[BrokerId]) -> bool {
     match partition.reorders.iter().any(|it| it.is_rivals) {
         true => has_in_any_order(partition, replicas),
-        false => partition.state.replicas()[..] == *replicas,
+        false => has_order(partition, replicas),
     }
 }
 

@@ -20,6 +20,8 @@ impl Checker {
         response: &AlterPartitionReassignmentsResponse,
         sent_at: Duration,
     ) {
+        self.note_unfit(cluster);
+
         let (mut findings, mut reorders) = (Vec::new(), Vec::new());
         for (&place, partition) in &cluster.partitions {
             let topics = request
@@ -67,6 +69,14 @@ impl Checker {
             }
             reorders.push((place, reorder));
         }
+        let is_demotion = |(place, reorder): &(_, Reorder)| {
+            let leader = cluster.partitions[place].state.leader();
+            reorder.from[0] != leader && reorder.to.first() == Some(&leader)
+        };
+        if !reorders.iter().all(is_demotion) {
+            self.reordered_at.push(cluster.now);
+        }
+
         for (place, reorder) in reorders {
             self.check_promotion(cluster, place, &reorder);
             let partition = cluster
@@ -80,11 +90,10 @@ impl Checker {
                 partition.reassigned_at.get_or_insert(cluster.now);
             }
         }
-        self.reordered_at.push(cluster.now);
         self.judge(cluster, Check::Reorder, findings);
     }
 
-    /// Returns when the running process first requested a replica list.
+    /// Returns when the running process first requested a replica list, other than a demotion.
     pub(super) fn first_reorder(&self) -> Option<Duration> {
         let mut times = self.reordered_at.iter().copied();
         times.find(|&at| Some(at) >= self.running_since)

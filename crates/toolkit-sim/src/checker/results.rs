@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::TopicPartition;
 use klamm_protocol::BrokerId;
 
+use super::orders::has_order;
 use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::Fault;
@@ -197,8 +198,9 @@ impl Checker {
     }
 
     pub(crate) fn check_replica_order(&mut self, cluster: &mut Cluster) {
+        self.note_unfit(cluster);
         let is_reordered =
-            |it: &&Partition| it.reassigned_at.is_none() && *it.state.replicas() != it.assignment;
+            |it: &&Partition| it.reassigned_at.is_none() && !has_order(it, &it.assignment);
         let reordered = cluster.partitions.values().filter(is_reordered);
         let findings = reordered
             .map(|it| Finding::new(format!("{it} is still reordered")))

@@ -325,7 +325,8 @@ impl Cluster {
             } else {
                 settled.first()
             };
-            let Some(leader) = leader.or(isr.first()) else {
+            let sole_leader = self.spec.sole_leader.as_ref().filter(|id| isr.contains(id));
+            let Some(leader) = sole_leader.or(leader).or(isr.first()) else {
                 break;
             };
             let record = PartitionRecord {

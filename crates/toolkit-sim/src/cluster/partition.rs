@@ -37,6 +37,8 @@ pub(crate) struct Partition {
     pub(crate) reassigned_at: Option<Duration>,
     /// The replica lists that the operators have requested.
     pub(crate) reorders: Vec<Reorder>,
+    /// The brokers that the toolkit has had a reason to put last.
+    pub(crate) once_unfit: Vec<BrokerId>,
     pub(crate) replicas: Vec<Replica>,
     pub(crate) created_at: Duration,
     pub(crate) leader_since: Duration,
@@ -113,6 +115,7 @@ impl Partition {
             leader_since: now,
             elected_by: None,
             reorders: Vec::new(),
+            once_unfit: Vec::new(),
             has_lost_records: false,
             append_times: Vec::new(),
             committed: Log::default(),

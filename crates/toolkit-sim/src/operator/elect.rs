@@ -27,12 +27,14 @@ impl Operator {
             exit = self.elect_once(spec).await;
         }
         // A drain outlasts the fault that an earlier run has found.
-        if exit.is_err() && (self.has_faults() || !self.drained.borrow().is_empty()) {
+        let has_saved_drain = !self.drained.borrow().is_empty() || self.state_directory().exists();
+        if exit.is_err() && (self.has_faults() || has_saved_drain) {
             if spec.runs == 1 {
                 let _ = self.repeat(self.elect_once(spec)).await;
             }
             self.repair_faults().await;
-            return self.elect_after_restore(spec).await;
+            self.elect_after_restore(spec).await;
+            return self.world.check(Checker::check_no_demotion);
         }
         self.require("elect", exit);
         self.world.check(Checker::check_replica_order);
@@ -40,7 +42,11 @@ impl Operator {
 
     /// Restores the brokers that the elections have drained. The next one must then succeed.
     pub(super) async fn elect_after_restore(&self, spec: ElectSpec) {
+        self.restore_refused().await;
         let drained = self.drained.take();
+        if self.plan_file.exists() {
+            self.confirm_copies();
+        }
         if !drained.is_empty() {
             self.restore(&drained).await;
         }
@@ -50,6 +56,15 @@ impl Operator {
         }
         self.require("elect", exit);
         self.world.check(Checker::check_replica_order);
+    }
+
+    /// The repair has copied any compacted replicas again, as `--recopied` says.
+    fn confirm_copies(&self) {
+        let mut file = PlanFile::open(&self.plan_file).expect("no command is running");
+        if let Some(mut plan) = file.plan().filter(|it| !it.refusals().is_empty()).cloned() {
+            plan.set_refusals(Default::default());
+            file.save(&plan).expect("the plan was saved before");
+        }
     }
 
     /// No offset shows that a compacted log has been copied again, so the operator forces the broker.
@@ -92,6 +107,7 @@ impl Operator {
         options.pace = self.scenario.pace;
         options.strict = self.scenario.strict;
         options.batch_size = self.scenario.batch_size;
+        options.drain_files = self.drain_files();
         options.overrides.keys = self.expected.borrow().clone();
         options
     }

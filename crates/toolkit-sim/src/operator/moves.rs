@@ -4,14 +4,14 @@ mod load;
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{
-    Cluster, Move, PartitionId, Plan, State, View, drain_selected, plan_balance,
-    transfer_partitions,
+    Cluster, Move, PartitionId, Plan, State, View, plan_balance, transfer_partitions,
 };
 use klamm_client::leadership::{
-    ExecuteOptions, Execution, Executor, PlanFile, find_gaps, read_view,
+    Drain, DrainDeadline, ExecuteOptions, Execution, Executor, PlanFile, find_gaps, read_view,
 };
 use klamm_client::{Admin, BrokerId};
 use tokio::time::{Instant, sleep};
@@ -82,6 +82,39 @@ impl Operator {
         .await
     }
 
+    /// Runs the restores that the refusals have printed, once their brokers are repaired.
+    pub(super) async fn restore_refused(&self) {
+        let entries = std::fs::read_dir(self.state_directory())
+            .into_iter()
+            .flatten();
+        let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.sort();
+
+        let rules = self.world.checker().election_rules.clone();
+        for path in paths {
+            self.set_election_rules(BTreeSet::new());
+            let restore = async |admin: &Admin| self.restore_default_file(admin, &path).await;
+            let exit = self.execute("restore (refused)", restore).await;
+            self.require("restore (refused)", exit);
+            self.world.check(Checker::end_command);
+        }
+        self.world.checker().election_rules = rules;
+    }
+
+    /// The repair has copied any compacted replicas again.
+    async fn restore_default_file(&self, admin: &Admin, path: &Path) -> Exit {
+        let file = PlanFile::open(path)?;
+        let mut plan = file.plan().ok_or("the default file is empty")?.clone();
+        let view = self.read_for_moves(admin).await?;
+        plan.set_refusals(Default::default());
+        if plan.state() != State::Restored {
+            plan.begin_restore(&view.cluster)?;
+            self.apply(admin, file, plan, None, view, RESTORE_WAIT)
+                .await?;
+        }
+        Ok(std::fs::remove_file(path)?)
+    }
+
     pub(super) fn set_election_rules(&self, drained: BTreeSet<BrokerId>) {
         self.world.checker().election_rules = ElectionRules {
             admits_leaders: true,
@@ -102,16 +135,19 @@ impl Operator {
     }
 
     pub(super) async fn drain_brokers(&self, admin: &Admin, brokers: &BTreeSet<BrokerId>) -> Exit {
+        let deadline = self.scenario.deadline.map(DrainDeadline::after);
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
-        let plan = drain_selected(
-            &with_gaps(admin, &view).await,
-            brokers,
-            &[].into(),
-            file.plan(),
-            |name, _| self.is_replicated(name),
-        )?;
-        self.apply_new(admin, file, plan, view).await?;
+        let unreplicated = self.unreplicated_topics();
+        let mut drain =
+            Drain::of_selected(brokers.clone(), move |name, _| !unreplicated.contains(name));
+        drain.deadline = deadline;
+        let options = self.execute_options(&file, Duration::ZERO);
+        let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
+
+        begin(&mut plan, &file, &view)?;
+        self.apply(admin, file, plan, Some(drain), view, Duration::ZERO)
+            .await?;
         self.world
             .check(|checker, cluster| checker.check_drained(cluster, brokers));
         self.world.cluster().drained.extend(brokers);
@@ -149,7 +185,8 @@ impl Operator {
         let view = self.read_for_moves(admin).await?;
         if plan.state() != State::Restored {
             plan.begin_restore(&view.cluster)?;
-            self.apply(admin, file, plan, view, RESTORE_WAIT).await?;
+            self.apply(admin, file, plan, None, view, RESTORE_WAIT)
+                .await?;
         }
         self.world.check(|checker, cluster| {
             checker.check_replica_order(cluster);
@@ -169,16 +206,28 @@ impl Operator {
 
     /// A drain or a recovery needs to leave the other topics out.
     pub(super) fn is_replicated(&self, topic: &str) -> bool {
-        let mut topics = self.scenario.cluster.topics.iter();
-        !topics.any(|it| it.name == topic && it.replication_factor == 1)
+        !self.unreplicated_topics().contains(topic)
+    }
+
+    fn unreplicated_topics(&self) -> BTreeSet<String> {
+        let topics = self.scenario.cluster.topics.iter();
+        let unreplicated = topics.filter(|topic| topic.replication_factor == 1);
+        unreplicated.map(|topic| topic.name.clone()).collect()
+    }
+
+    fn execute_options(&self, file: &PlanFile, wait: Duration) -> ExecuteOptions {
+        let mut options = ExecuteOptions::default();
+        (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
+        (options.wait, options.batch_size) = (wait, self.scenario.batch_size);
+        options.overrides.keys = self.expected.borrow().clone();
+        options.drain_files = self.drain_files().except(file.path());
+        options
     }
 
     async fn apply_new(&self, admin: &Admin, file: PlanFile, mut plan: Plan, view: View) -> Exit {
-        if let Some(previous) = file.plan() {
-            plan.supersede(previous, &view.cluster)?;
-        }
-        plan.begin_apply(&view.cluster)?;
-        self.apply(admin, file, plan, view, Duration::ZERO).await
+        begin(&mut plan, &file, &view)?;
+        self.apply(admin, file, plan, None, view, Duration::ZERO)
+            .await
     }
 
     /// Whether a restore has left only partitions that another tool has reassigned, as it must.
@@ -207,6 +256,7 @@ impl Operator {
         admin: &Admin,
         mut file: PlanFile,
         plan: Plan,
+        drain: Option<Drain<'_>>,
         view: View,
         wait: Duration,
     ) -> Exit {
@@ -214,18 +264,26 @@ impl Operator {
         self.prompt().await;
         file.save(&plan)?;
         let mut executor = Executor::with_view(admin, plan, view, read_at);
+        if let Some(drain) = drain {
+            executor = executor.with_drain(drain);
+        }
         executor.read_registrations().await;
-        let mut options = ExecuteOptions::default();
-        (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
-        (options.wait, options.batch_size) = (wait, self.scenario.batch_size);
-        options.overrides.keys = self.expected.borrow().clone();
-        let result = executor.run(options, drop).await;
+        let options = self.execute_options(&file, wait);
+        let result = executor.run_saving(options, Some(&mut file), drop).await;
         let execution = executor.finish();
         file.save(&execution.plan)?;
-        self.note_unverified(&execution.view.unverified);
+        let mut unverified = execution.view.unverified.clone();
+        if self.scenario.deadline.is_some() {
+            unverified.retain(|item| {
+                self.trace(item);
+                !item.reason.contains("deadline")
+            });
+        }
+        self.note_unverified(&unverified);
         self.note_admissions(&execution.admissions);
         self.expect_lower_limits(&execution.admissions);
-        for admission in &execution.admissions {
+        let is_drain = !execution.plan.is_restore() && !execution.plan.drained().is_empty();
+        for admission in execution.admissions.iter().filter(|_| !is_drain) {
             self.world
                 .check(|checker, cluster| checker.check_compared_first(cluster, admission));
         }
@@ -238,6 +296,14 @@ impl Operator {
         self.world.check(Checker::check_not_degraded);
         Ok(())
     }
+}
+
+/// Lets `plan` replace the one in `file`.
+fn begin(plan: &mut Plan, file: &PlanFile, view: &View) -> Exit {
+    if let Some(previous) = file.plan() {
+        plan.supersede(previous, &view.cluster)?;
+    }
+    Ok(plan.begin_apply(&view.cluster)?)
 }
 
 /// Returns the cluster for a planner that chooses the leaders.

@@ -158,7 +158,7 @@ fn scheduled_elections_drain_an_unreachable_leader() {
 }
 
 #[test]
-fn elections_without_a_plan_take_their_trials_back() {
+fn elections_without_a_plan_drain_a_failed_broker_too() {
     for fault in [Fault::FollowerCut, Fault::LinkCut] {
         for seed in 0..2 {
             let report = elect_beside(
@@ -169,13 +169,13 @@ fn elections_without_a_plan_take_their_trials_back() {
                 },
                 seed,
             );
-            assert_eq!(report.count(Admission("failed")), 3);
-            assert_eq!(report.count(Admission("drained")), 0);
+            assert_eq!(report.count(Admission("failed")), 1);
+            assert_eq!(report.count(Admission("drained")), 2);
 
-            // The partition has its first order again, and none of its followers has left the ISR.
+            // The broker is last in the partition of its trial, and none of its followers has left the ISR.
             let last = before_repair(&report).filter(|line| line.contains("-0 (leader"));
             let last = last.last().expect("the broker has had a trial");
-            assert!(last.contains("replicas [1, 2, 3], ISR [1, 2, 3]"), "{last}");
+            assert!(last.contains("1], ISR [1, 2, 3]"), "{last}");
             assert!(!last.contains("leader 1"), "{last}");
         }
     }

@@ -28,6 +28,7 @@ fn successor_that_fails_its_trial_is_not_moved_forward() {
     drain.cluster.defect = Some((BrokerId(2), BadChange::RejectsWrites));
     drain.cluster.topics[0].partitions = 6;
     let report = simulate(0, |_| drain);
+    assert!(report.has_passed(), "{report}");
 
     // Broker 3 leads `t0-2`, whose replicas are 3, 1 and 2.
     let is_promoted = |event: &String| event.contains("t0-2 (leader 3, replicas [3, 2, 1]");
@@ -38,6 +39,5 @@ fn successor_that_fails_its_trial_is_not_moved_forward() {
     let (first_run, later) = report.trace.split_at(end.expect("the trial fails"));
     let trace = report.trace.join("\n");
     assert!(later[0].contains("broker 2 was not admitted"), "{trace}");
-    assert!(!first_run.iter().any(is_promoted), "{trace}");
-    assert!(later.iter().any(is_promoted), "{trace}");
+    assert!(!first_run.iter().chain(later).any(is_promoted), "{trace}");
 }

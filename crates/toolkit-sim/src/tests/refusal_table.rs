@@ -164,8 +164,6 @@ impl Verdict {
             (StalledLink, Roll) => vec![Self::Avoided, Self::Unconfirmed],
             // No override makes a success of a partition that cannot commit.
             (StalledLink, _) => vec![Self::Refused, Self::Unconfirmed],
-            // Once `t1` has moved, all followers of the leader lag, which is the table's exception.
-            (Lag, Roll) => vec![Self::Accepted; 2],
             // These also need the min ISR, which any broker may be asked for. No override replaces
             // that read, so only the refusal is certain.
             (FailingRead, Roll | Reassign) => vec![Self::Refused],

@@ -87,8 +87,7 @@ fn strict_election_defers_a_broker_that_differs() {
         let report = pass(&format!("elect-{defect}"));
         assert_eq!(
             report.count(Milestone::Admission("deferred")),
-            // The record of a compaction outlasts the repair.
-            2 + u64::from(defect == "Compacts"),
+            2,
             "{defect}"
         );
         report.assert_order("node 1 exits", "(leader 1,");

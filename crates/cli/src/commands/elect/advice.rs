@@ -1,16 +1,11 @@
-use std::path::Path;
-
-use klamm_client::leadership::{Admission, LeadershipError, Outcome};
+use klamm_client::leadership::{LeadershipError, Outcome};
 use klamm_client::{ClientError, ElectLeadersError};
-use klamm_plan::{BrokerId, Cluster, Obstacle, Partition, Plan};
+use klamm_plan::{BrokerId, Cluster, Obstacle, Partition};
 
 use super::args::ElectionType;
 use super::failure::Failure;
 use crate::connect::{client_problem, platform_problem};
-use crate::engines::leadership::{
-    Drain, Procedure, not_serving_advice, obstacle_advice, refusal_problem, repair, stall_advice,
-};
-use crate::ui::command;
+use crate::engines::leadership::{not_serving_advice, obstacle_advice, stall_advice};
 use crate::ui::errors::Problem;
 
 /// The advice printed when ElectLeaders times out. The controller quorum is the likely cause: the
@@ -136,39 +131,6 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
         LeadershipError::Stalled { leader, .. } => problem.next(stall_advice(*leader)),
         LeadershipError::Degraded(_) => {
             problem.next("run 'klamm check', then repeat this command to finish")
-        }
-        _ => problem,
-    }
-}
-
-/// Explains a refusal by an election that has `plan` in its file at `path`.
-pub(crate) fn recorded_problem(
-    refusal: &Admission,
-    cluster: &Cluster,
-    plan: &Plan,
-    path: &Path,
-) -> Problem {
-    // A scheduled run has another working directory than the operator.
-    let path = &std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let problem = refusal_problem(refusal, cluster);
-    let drained = plan.drained();
-    if refusal.is_admitted() {
-        return problem;
-    }
-    if refusal.stranded.is_none() && drained.contains(&refusal.broker) {
-        let next = format!(
-            "the broker stays drained; {}. This command then tests it again, and restores its \
-             leaders",
-            repair(refusal)
-        );
-        return problem.next(next).commands(vec![command::restore(path)]);
-    }
-
-    match Procedure::of(refusal, cluster) {
-        // A file that has another broker's drain can take no further one, and applies no election.
-        Some(mut procedure) if drained.is_empty() => {
-            procedure.drain = Drain::Recorded(path);
-            procedure.with_override(refusal).add_to(problem)
         }
         _ => problem,
     }

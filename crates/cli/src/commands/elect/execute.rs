@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use klamm_client::leadership::{Event, LeadershipError, ViewOptions, read_view};
-use klamm_plan::Cluster;
+use klamm_plan::{BrokerId, Cluster};
 
-use super::advice::{CHECK_ZOOKEEPER, election_problem, recorded_problem};
+use super::advice::{CHECK_ZOOKEEPER, election_problem};
 use super::args::ElectionType;
 use super::report::{Report, report};
 use super::request::Scope;
@@ -13,8 +13,8 @@ use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
-    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_drains,
-    warn_about_gaps, warn_about_lag,
+    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_demotion,
+    warn_about_drains, warn_about_gaps, warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -55,8 +55,8 @@ impl PlannedElection<'_> {
         let is_interrupted = result.is_err();
         let after = self.observe_after(target, is_interrupted, interrupt).await;
         if let Some(latest) = after.as_ref().or(self.before.as_ref()) {
-            let _ = interrupt.race(self.prepare_for_repairs()).await;
-            problems.extend(self.explain_refusals(latest));
+            let whole = interrupt.race(self.prepare_for_repairs()).await;
+            problems.extend(self.explain_refusals(whole.ok().flatten().as_ref().unwrap_or(latest)));
         }
 
         let mut visible_only = false;
@@ -78,7 +78,8 @@ impl PlannedElection<'_> {
             problems.push(hidden_topics_problem());
         }
 
-        let drained = std::mem::take(&mut self.drained);
+        // A refused broker has its own repair, and a returned one is no longer drained.
+        let drained = &self.drained - &self.refused();
         let mut report = self.into_report(after.as_ref(), is_interrupted);
         report.visible_only = visible_only;
 
@@ -129,6 +130,12 @@ impl PlannedElection<'_> {
             return Ok(None);
         };
 
+        let returned = self.election.return_demoted(self.request, &options).await?;
+        if !returned.is_empty() {
+            self.drained.clear();
+            self.partitions.extend(returned);
+        }
+
         self.election.run(&self.partitions, options, notify).await?;
         if !self.request.includes_hidden_topics() {
             return Ok(None);
@@ -143,6 +150,9 @@ impl PlannedElection<'_> {
         if self.request.skip_unavailable {
             for admission in self.election.admissions() {
                 warn_about_gaps(&admission.gaps, self.out);
+                if admission.is_admitted() {
+                    warn_about_demotion(admission, self.out);
+                }
             }
         }
     }
@@ -195,31 +205,33 @@ impl PlannedElection<'_> {
         Some(self.request.scope.narrow(after?))
     }
 
-    /// The repair of a refused broker may stop the bootstrap server.
-    async fn prepare_for_repairs(&self) {
-        let admissions = self.election.admissions().iter();
-        let refusals = admissions.filter(|admission| admission.has_objection());
-        let refused: BTreeSet<_> = refusals.map(|refusal| refusal.broker).collect();
-        if !refused.is_empty()
-            && let Ok(view) = read_view(self.admin, ViewOptions::METADATA).await
-        {
-            add_fallback_server(&view, &refused);
+    /// Returns the whole cluster, if a broker was refused. Its repair may stop the bootstrap server.
+    async fn prepare_for_repairs(&self) -> Option<Cluster> {
+        let refused = self.refused();
+        if refused.is_empty() {
+            return None;
         }
+
+        let view = read_view(self.admin, ViewOptions::METADATA).await.ok()?;
+        add_fallback_server(&view, &refused);
+        Some(view.cluster)
     }
 
-    /// Returns an error for each broker that was not admitted as a leader, or has gaps that fail
-    /// the election.
+    fn refused(&self) -> BTreeSet<BrokerId> {
+        let admissions = self.election.admissions().iter();
+        let refusals = admissions.filter(|admission| admission.has_objection());
+        refusals.map(|refusal| refusal.broker).collect()
+    }
+
+    /// Returns an error for each broker that was not admitted as a leader, or has gaps or a
+    /// demotion that fail the election.
     fn explain_refusals(&self, cluster: &Cluster) -> Vec<Problem> {
-        let recorded = self.request.plan_file.as_ref().zip(self.election.plan());
         self.election
             .admissions()
             .iter()
             .filter(|admission| admission.has_objection())
             .filter(|admission| !admission.is_admitted() || !self.request.skip_unavailable)
-            .map(|refusal| match recorded {
-                Some((path, plan)) => recorded_problem(refusal, cluster, plan, path),
-                None => refusal_problem(refusal, cluster),
-            })
+            .map(|refusal| refusal_problem(refusal, cluster))
             .collect()
     }
 

@@ -10,7 +10,7 @@ use super::run::PlannedElection;
 use super::{UNCHANGED, render};
 use crate::connect::read_problem;
 use crate::engines::leadership::{
-    note_backoff, show_paced_time, warn_about_drains, warn_about_preview,
+    note_backoff, show_paced_time, warn_about_demotion, warn_about_drains, warn_about_preview,
 };
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::Interrupt;
@@ -30,6 +30,13 @@ impl PlannedElection<'_> {
             self.show_preferred(before).await?;
         }
 
+        let earlier = self
+            .election
+            .earlier_refusals(&self.request.wave_options())
+            .await;
+        for refusal in earlier.map_err(read_problem)? {
+            warn_about_demotion(&refusal, self.out);
+        }
         self.show_wave_count();
         Ok(())
     }

@@ -12,6 +12,7 @@ use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
+use crate::ui::saved_drains;
 
 use super::args::{ElectArgs, ElectionType};
 
@@ -128,6 +129,7 @@ impl Request {
         options.checks_only_selected = !matches!(self.scope, Scope::All);
         options.overrides = self.overrides.clone();
         options.leader_wait = self.wait;
+        options.drain_files = saved_drains::files();
         if !self.dry_run {
             options.wait = self.wait.unwrap_or_default();
         }

@@ -113,9 +113,6 @@ async fn plan<'a>(
         election = election.with_plan_file(file);
     }
 
-    // The drain in the plan file is reported as a refusal, with its own repair.
-    let drained = &drained.unwrap_or_default() - &election.drained();
-
     Ok(PlannedElection {
         args,
         request,
@@ -123,7 +120,7 @@ async fn plan<'a>(
         election,
         partitions,
         before,
-        drained,
+        drained: drained.unwrap_or_default(),
         out,
     })
 }

@@ -33,6 +33,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
+use crate::ui::saved_drains;
 use crate::ui::table::{abridged, plural};
 use crate::ui::{command, unverified};
 
@@ -59,6 +60,7 @@ fn options(args: &ReassignmentsArgs) -> ReassignOptions {
     let (mut options, execution) = (ReassignOptions::default(), &args.execution);
     options.throttle = args.throttle.map(i64::unsigned_abs);
     options.pace = !execution.no_pace;
+    options.drain_files = saved_drains::files();
     options.batch_size = execution.batch_size.and_then(NonZeroUsize::new);
     options.strict = args.strict.strict;
     options.overrides = args.overrides.overrides();

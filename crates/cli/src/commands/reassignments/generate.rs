@@ -7,10 +7,11 @@ mod rebalance;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
-use klamm_client::leadership::{Reassigner, read_view};
+use klamm_client::Admin;
+use klamm_client::leadership::{Reassigner, find_unfit, read_view};
 use klamm_plan::{
-    Assignment, BrokerId, BrokerStatus, Filling, PartitionId, PlacementObstacle, ReassignmentGoal,
-    View,
+    Assignment, BrokerId, BrokerStatus, Filling, Partition, PartitionId, PlacementObstacle,
+    ReassignmentGoal, View,
 };
 
 use super::file::{self, File};
@@ -29,6 +30,7 @@ use crate::ui::output::{Output, show};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
 use crate::ui::progress::reading;
+use crate::ui::saved_drains;
 use crate::ui::table::{abridged, plural};
 
 const NO_FILE: &str = "no reassignment was generated";
@@ -145,6 +147,7 @@ async fn generate(
         .await
         .map_err(read_problem)?;
     log_dirs::require_removable(&admin, &mut view, &goal).await?;
+    mark_unfit(&admin, &mut view, &goal, out).await;
     let filling = place(args, &goal, &view, out)?;
     let assignments = &filling.assignments;
     let effect = filling.rebalance.as_ref();
@@ -209,6 +212,21 @@ async fn generate(
         next_step(args, !rack_losses.is_empty(), out.talk_look().width)
     );
     Ok((file, text))
+}
+
+/// Finds the unfit replicas, which a lower replication factor removes first.
+async fn mark_unfit(admin: &Admin, view: &mut View, goal: &ReassignmentGoal, out: &Output) {
+    let Some(factor) = goal.replication_factor.filter(|_| goal.allow_lower) else {
+        return;
+    };
+
+    let is_lowered = |name: &str, partition: &Partition| {
+        partition.replicas.len() > factor && goal.selects(name, partition.index)
+    };
+    let files = saved_drains::files();
+    for result in reading(admin, out, find_unfit(admin, view, &files, is_lowered)).await {
+        view.cluster.unfit.add(&result.unfit);
+    }
 }
 
 fn why_empty(args: &ReassignmentsArgs, filling: &Filling) -> String {

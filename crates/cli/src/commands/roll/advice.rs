@@ -10,7 +10,7 @@ use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan,
 
 use super::args::{RollArgs, expect_flags};
 use super::waiver;
-use crate::engines::leadership::{Drain, Fault, Procedure};
+use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -282,7 +282,7 @@ fn procedures<'r>(roll: &'r Roll<'_>) -> Vec<Procedure<'r>> {
         let has_returned = matches!(roll.stop_cause(), Some(StopCause::IncompleteReplicas))
             && cluster.prefers(procedure.broker);
         if roll.drained().contains(&procedure.broker) && !has_returned {
-            procedure.drain = Drain::NotNeeded;
+            procedure.needs_drain = false;
         }
     }
     procedures

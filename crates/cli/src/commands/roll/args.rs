@@ -19,6 +19,7 @@ use crate::ui::errors::Problem;
 use crate::ui::number::{between, node_id};
 use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
+use crate::ui::saved_drains;
 use crate::ui::table::id_list;
 use crate::ui::unverified::StrictArgs;
 
@@ -235,6 +236,7 @@ impl RollArgs {
         options.nodes.extend(&self.nodes);
         options.again.extend(&self.again);
         options.recopied.extend(&self.recopied);
+        options.drain_files = saved_drains::files();
         options
             .excluded_listeners
             .extend(self.exclude_listener.clone());

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Not;
 
-use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Deferral, Event};
+use klamm_client::leadership::{
+    Admission, AdmissionResult, AdmissionStep, Deferral, Event, Execution,
+};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cluster, Gap, View};
 use serde::Serialize;
@@ -132,6 +134,28 @@ pub(crate) fn warn_about_gaps(gaps: &[Gap], out: &Output) {
     }
 }
 
+/// Warns that the broker of `admission` is demoted, if it is, and prints its restore.
+pub(crate) fn warn_about_demotion(admission: &Admission, out: &Output) {
+    if let Some(file) = &admission.saved_in {
+        let broker = admission.broker;
+        out.warn(&format!(
+            "broker {broker} stays last in some replica lists, because it was refused. After its \
+             repair, restore it:"
+        ));
+        out.commands(&[saved_drains::restore_of(file)]);
+    }
+}
+
+/// Warns of the unfit followers that a plan puts last, unless it also refuses their broker.
+pub(crate) fn warn_about_unfit(execution: &Execution, out: &Output) {
+    for result in &execution.followers {
+        let is_refusal = |other: &Admission| other.broker == result.broker && other.has_objection();
+        if !execution.admissions.iter().any(is_refusal) {
+            out.warn(&result.sort_warning());
+        }
+    }
+}
+
 /// Names the brokers that have received their leaderships without a test, or despite a difference.
 pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
     for admission in admissions {
@@ -235,17 +259,36 @@ pub(crate) fn harm(admission: &Admission) -> Option<String> {
 /// with which any command accepts it. `cluster` is the state after the run.
 pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Problem {
     let broker = admission.broker;
-    let problem = if admission.is_admitted() {
+    let problem = if !admission.is_admitted() {
+        Problem::failure(format!("broker {broker} was not admitted as a leader"))
+            .because(&admission.detail)
+    } else if admission.gaps.is_empty() {
+        Problem::failure(format!("broker {broker} is still demoted")).because(&admission.detail)
+    } else {
         let partitions = plural(admission.gaps.len(), "partition");
         Problem::failure(format!("broker {broker} was not elected for {partitions}"))
             .because(Gap::describe(&admission.gaps))
-    } else {
-        Problem::failure(format!("broker {broker} was not admitted as a leader"))
-            .because(&admission.detail)
     };
     if let Some(procedure) = Procedure::of(admission, cluster) {
         let procedure = procedure.with_override(admission);
         return procedure.add_to(problem);
+    }
+
+    if let Some(file) = admission
+        .saved_in
+        .as_ref()
+        .filter(|_| admission.stranded.is_none())
+    {
+        let next = format!(
+            "the broker stays drained; {}. This command then tests it again, and restores its \
+             leaders",
+            repair(admission)
+        );
+        let mut lines = vec![saved_drains::restore_of(file)];
+        if admission.step == Some(AdmissionStep::EarlierTrial) {
+            lines.extend(override_lines(admission));
+        }
+        return problem.next(next).commands(lines);
     }
 
     let (next, mut lines) = advise(admission, cluster);
@@ -335,7 +378,7 @@ fn stranded_partition(admission: &Admission, cluster: &Cluster) -> Option<String
 }
 
 /// Returns the usual remedy for the fault of a refused broker.
-pub(crate) fn repair(admission: &Admission) -> &'static str {
+fn repair(admission: &Admission) -> &'static str {
     match admission.step {
         Some(AdmissionStep::Listeners) => {
             "correct its advertised listeners, certificate or firewall"
@@ -343,7 +386,7 @@ pub(crate) fn repair(admission: &Admission) -> &'static str {
         Some(AdmissionStep::Producers) => {
             "read the producers' errors, and correct the broker's authentication, ACLs or limits"
         }
-        _ if admission.result == AdmissionResult::Drained => {
+        _ if admission.saved_in.is_some() && admission.result != AdmissionResult::Failed => {
             "repair the fault that the earlier run has reported"
         }
         _ => "correct its inter-broker address, certificate or firewall",

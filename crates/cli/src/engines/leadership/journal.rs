@@ -36,6 +36,10 @@ impl Journal {
         self.file
     }
 
+    pub(super) fn file(&mut self) -> &mut PlanFile {
+        &mut self.file
+    }
+
     pub(crate) fn stored(&self) -> Option<&Plan> {
         self.file.plan()
     }

@@ -97,8 +97,8 @@ fn show_restore(store: &Store<'_>, out: &Output) {
 
 /// Explains that this user has no default file for a drain of `brokers`, and lists those that exist.
 pub(super) fn missing_drain(brokers: &BTreeSet<BrokerId>, cluster: &Cluster) -> Problem {
-    let first = saved_drains::first_path(&cluster.id, brokers);
-    let is_first_foreign = first != saved_drains::path(cluster, brokers);
+    let first = saved_drains::files().first_path(&cluster.id, brokers);
+    let is_first_foreign = first != saved_drains::files().path(cluster, brokers);
     let cause = match first {
         Some(path) if is_first_foreign => format!(
             "none of the topics in {} exists in this cluster. That drain belongs to another \
@@ -126,7 +126,7 @@ pub(super) fn missing_drain(brokers: &BTreeSet<BrokerId>, cluster: &Cluster) -> 
 
     lines.extend(lost_plan_lines());
     problem
-        .next("these drains are saved, the latest first. Restore those whose maintenance is over:")
+        .next("these drains are saved. Restore those whose maintenance is over:")
         .commands(lines)
 }
 
@@ -141,9 +141,8 @@ pub(super) fn ended_elsewhere(plan: &Plan) -> Problem {
          {brokers}. A restore would add the original leaders to those"
     ))
     .next(
-        "no action is needed to keep the current leaders. To return to the original orders, \
-         restore overlapping plans in reverse order: restore the later plan first, which may be \
-         on another host, then repeat this command",
+        "no action is needed to keep the current leaders. To return to the original ones, undo \
+         that other change, and repeat this command",
     )
 }
 
@@ -199,7 +198,7 @@ pub(crate) fn warn_about_drains(drained: &BTreeSet<BrokerId>, out: &Output) {
 }
 
 /// Warns that a balance leaves the `kept` brokers drained, if there are any.
-pub(crate) fn warn_about_kept_drains(kept: &BTreeSet<BrokerId>, balance: &Plan, out: &Output) {
+pub(crate) fn warn_about_kept_drains(kept: &BTreeSet<BrokerId>, out: &Output) {
     if kept.is_empty() {
         return;
     }
@@ -211,13 +210,6 @@ pub(crate) fn warn_about_kept_drains(kept: &BTreeSet<BrokerId>, balance: &Plan, 
         still_drained(kept)
     ));
     out.commands(&[preview_balance()]);
-
-    if !balance.moves().is_empty() {
-        out.note(
-            "restore this balance before that drain, whose restore skips the partitions that were \
-             reordered since",
-        );
-    }
 }
 
 /// Warns of each of the `drained` brokers that a balance is about to give leadership.

@@ -10,9 +10,8 @@ pub(crate) fn obstacle_advice(obstacle: Obstacle) -> &'static str {
         Obstacle::Reassigning => "repeat this command when the reassignment has finished",
         Obstacle::Reassigned => "review the new assignment with 'klamm leaders --partitions'",
         Obstacle::Reordered => {
-            "restore overlapping plans in reverse order: restore the later plan first, which may \
-             be on another host, then repeat this command. To keep the current order instead, \
-             delete this plan file; a balance by counts then ends the rest of a drain"
+            "repeat a drain, which starts from the present order. For any other plan, undo the \
+             later change and repeat this command, or delete the plan file to keep that order"
         }
         Obstacle::NotInSync(_) => {
             "run 'klamm check' for the cause. If the broker is catching up, repeat this command \

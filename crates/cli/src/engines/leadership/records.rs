@@ -1,17 +1,15 @@
 //! The one procedure for a broker that would delete or reject records: drain it, correct it, list
 //! its incomplete replicas, copy them again, and restore it.
 
-use std::path::Path;
-
-use klamm_client::leadership::{Admission, AdmissionStep, Deferral};
+use klamm_client::leadership::{Admission, AdmissionStep, Deferral, DrainFile};
 use klamm_client::{BrokerId, TopicPartition};
 use klamm_plan::{Cluster, Gap};
 use serde_json::json;
 
 use super::overrides::override_lines;
-use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
+use crate::ui::{command, saved_drains};
 
 pub(super) const GRANT: &str = "grant this user DESCRIBE_CONFIGS on the cluster";
 
@@ -44,21 +42,14 @@ impl Fault<'_> {
     }
 }
 
-/// How the broker is kept from leading during its repair.
-#[derive(Clone, Copy)]
-pub(crate) enum Drain<'a> {
-    NotNeeded,
-    /// With the default file of a drain.
-    Separate,
-    /// With the plan file of an election, which may have recorded a compaction.
-    Recorded(&'a Path),
-}
-
 /// The next steps for a refused broker.
 pub(crate) struct Procedure<'a> {
     pub(crate) broker: BrokerId,
     fault: Fault<'a>,
-    pub(crate) drain: Drain<'a>,
+    /// Whether the broker must be drained, because Kafka's rebalancer can elect it.
+    pub(crate) needs_drain: bool,
+    /// The file in which a command has demoted it.
+    saved_in: Option<&'a DrainFile>,
     /// Whether the user must first be allowed to read the brokers' settings.
     pub(crate) needs_broker_configs: bool,
     /// What the operator does in the end.
@@ -76,11 +67,8 @@ impl<'a> Procedure<'a> {
         Self {
             broker,
             fault,
-            drain: if needs_drain {
-                Drain::Separate
-            } else {
-                Drain::NotNeeded
-            },
+            needs_drain,
+            saved_in: None,
             needs_broker_configs: false,
             last_step: "repeat this command",
             is_restore: false,
@@ -90,9 +78,13 @@ impl<'a> Procedure<'a> {
 
     /// Returns the procedure for an admission that has found a fault in the settings or the logs.
     pub(crate) fn of(admission: &'a Admission, cluster: &Cluster) -> Option<Self> {
+        let broker = admission.broker;
+        let has_replicas = cluster
+            .partitions()
+            .any(|(.., partition)| partition.replicas.contains(&broker));
         let fault = match admission.step {
             _ if !admission.compacted.is_empty() => Fault::Compacted(&admission.compacted),
-            Some(AdmissionStep::Settings) if admission.deletes_as_follower() => {
+            Some(AdmissionStep::Settings) if admission.deletes_as_follower() && has_replicas => {
                 Fault::of_deletion(admission.settings.iter().copied())
             }
             Some(AdmissionStep::Settings) => Fault::Limits,
@@ -101,9 +93,14 @@ impl<'a> Procedure<'a> {
             }
             _ => return None,
         };
+
+        // The other replicas of a broker with gaps may lead.
+        let saved_in = admission.saved_in.as_ref();
+        let is_demoted = saved_in.is_some() && matches!(fault, Fault::Gaps(_));
         Some(Self {
             needs_broker_configs: admission.deferral == Some(Deferral::MissingPermission),
-            ..Self::new(admission.broker, fault, !cluster.prefers(admission.broker))
+            saved_in,
+            ..Self::new(broker, fault, is_demoted || !cluster.prefers(broker))
         })
     }
 
@@ -162,53 +159,52 @@ impl<'a> Procedure<'a> {
 
     /// Returns the commands, each below a numbered comment.
     pub(crate) fn steps(&self) -> Vec<String> {
-        let operand = match self.drain {
-            Drain::NotNeeded => None,
-            Drain::Separate => Some(self.broker.to_string()),
-            Drain::Recorded(path) => Some(command::operand(path)),
-        };
-        let restore = operand.map(|operand| format!("restore {operand}"));
-
         let mut steps = Vec::new();
         if self.needs_broker_configs {
             let comment = format!("{GRANT}, because klamm compares no settings without it");
             steps.push((comment, Vec::new()));
         }
-        steps.extend(restore.as_deref().map(|restore| self.drain_step(restore)));
+        steps.extend(self.needs_drain.then(|| self.drain_step()));
         steps.extend(self.repair_steps());
-        steps.push(self.final_step(restore.as_deref()));
+        steps.push(self.final_step());
         numbered(steps)
     }
 
-    /// `restore` has the arguments that undo this drain.
-    fn drain_step(&self, restore: &str) -> (String, Vec<String>) {
+    fn drain_step(&self) -> (String, Vec<String>) {
         let broker = self.broker;
         let mut comment = format!("drain broker {broker}, because Kafka's rebalancer can elect it");
-        let mut drain = format!("drain {broker}");
-        if let Drain::Recorded(path) = self.drain {
-            drain += &format!(" --plan {}", command::operand(path));
-        }
-        let mut commands = vec![command::planned(&drain)];
+        let mut commands = vec![command::planned(&format!("drain {broker}"))];
 
         // After the correction, only this record would reveal a compaction.
-        if let (Fault::CleanupPolicy, Drain::Separate) = (self.fault, self.drain) {
+        if matches!(self.fault, Fault::CleanupPolicy) && self.saved_in.is_none() {
             comment += "; the dry run records a compaction in the drain's plan";
-            commands.push(command::planned(&format!("{restore} --dry-run")));
+            commands.push(command::planned(&format!("restore {broker} --dry-run")));
         }
         (comment, commands)
     }
 
-    fn final_step(&self, restore: Option<&str>) -> (String, Vec<String>) {
-        let (comment, mut lines) = match restore {
-            Some(restore) => (
-                format!("restore it, and then {}", self.last_step),
-                vec![command::planned(restore)],
-            ),
-            None => (self.last_step.to_owned(), Vec::new()),
+    fn final_step(&self) -> (String, Vec<String>) {
+        let drain = self
+            .needs_drain
+            .then(|| DrainFile::Default([self.broker].into()));
+        let mut lines: Vec<_> = drain
+            .iter()
+            .chain(self.saved_in)
+            .map(saved_drains::restore_of)
+            .collect();
+        lines.dedup();
+
+        let has_restore = !lines.is_empty();
+        let comment = if has_restore {
+            format!("restore it, and then {}", self.last_step)
+        } else {
+            self.last_step.to_owned()
         };
 
         // The flag is in no command, so that a pasted one never confirms a copy.
-        if self.may_be_compacted() && (self.is_restore || restore.is_some()) {
+        let is_recorded = self.may_be_compacted()
+            || (matches!(self.fault, Fault::CleanupPolicy) && self.saved_in.is_some());
+        if is_recorded && (self.is_restore || has_restore) {
             lines.push(format!(
                 "#    klamm cannot detect compaction, so confirm the copy: add --recopied {} to the \
                  restore",
@@ -279,7 +275,7 @@ impl<'a> Procedure<'a> {
         lines.extend_from_slice(&self.override_lines);
 
         // Only a restore of the plan that has the record can end it.
-        let has_restore = self.is_restore || matches!(self.drain, Drain::Recorded(_));
+        let has_restore = self.is_restore || self.saved_in.is_some();
         if self.may_be_compacted() && !has_restore && !self.override_lines.is_empty() {
             lines.push(
                 "#    klamm cannot detect compaction, so this command needs that flag even after \

@@ -14,12 +14,14 @@ use crate::ui::output::Output;
 use crate::ui::patterns::{TopicArg, any_matches, none_matches};
 
 /// The partitions that a drain selects, including hidden ones and those created later.
+#[derive(Clone)]
 pub(crate) struct Scope {
     topics: Vec<TopicArg>,
     excluded: Vec<TopicArg>,
     log_dirs: Option<LogDirs>,
 }
 
+#[derive(Clone)]
 struct LogDirs {
     broker: BrokerId,
     paths: Vec<PathBuf>,

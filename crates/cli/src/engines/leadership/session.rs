@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{
-    ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, Poller, read_view,
+    Drain, DrainDeadline, ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing,
+    Poller, read_view,
 };
 use klamm_plan::policy::Overrides;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_by_order};
+use tokio::time::timeout_at;
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::maintenance::{
@@ -20,7 +22,7 @@ use super::render::Report;
 use super::store::{Location, Store};
 use super::{
     Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff, note_untested,
-    refusal_problem, show_paced_time, warn_about_lag, warn_about_preview,
+    refusal_problem, show_paced_time, warn_about_lag, warn_about_preview, warn_about_unfit,
 };
 use crate::connect::{Target, add_fallback_server, broker_target, read_problem};
 use crate::ui::duration::Shown;
@@ -29,6 +31,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::progress::{Progress, reading};
+use crate::ui::saved_drains;
 use crate::ui::table::plural;
 use crate::ui::unverified::{self, StrictArgs};
 
@@ -54,6 +57,8 @@ pub(crate) struct Planned {
     /// The partitions that the drained brokers must not lead in the end, whether or not the plan
     /// lists them.
     pub(crate) scope: Option<Scope>,
+    /// The request of a new drain, with which its run can plan again.
+    pub(crate) drain: Option<Drain<'static>>,
     /// The loads that a weighted balance has measured.
     pub(crate) weights: Option<Weights>,
     /// The view that the plan is based on, if the planner has read a newer one.
@@ -67,6 +72,7 @@ impl From<Plan> for Planned {
         Self {
             plan,
             scope: None,
+            drain: None,
             weights: None,
             view: None,
             drained: None,
@@ -94,6 +100,7 @@ pub(crate) struct Session<'a> {
     /// The missing evidence that the user has already been warned about.
     warned: Vec<Unverified>,
     alternative: Option<Alternative<'a>>,
+    deadline: Option<DrainDeadline>,
     out: &'a Output,
 }
 
@@ -119,12 +126,19 @@ impl<'a> Session<'a> {
             drained: BTreeSet::new(),
             warned: Vec::new(),
             alternative: None,
+            deadline: None,
             out,
         })
     }
 
     pub(crate) fn with_alternative(mut self, alternative: Alternative<'a>) -> Self {
         self.alternative = Some(alternative);
+        self
+    }
+
+    /// Limits the time until the first change. The drain keeps the deadline from then on.
+    pub(crate) fn with_deadline(mut self, deadline: Option<DrainDeadline>) -> Self {
+        self.deadline = deadline;
         self
     }
 
@@ -145,7 +159,7 @@ impl<'a> Session<'a> {
 
         let is_applied = self.source == Source::Stored;
         let out = self.out;
-        self.run(async |_, view, stored| {
+        self.run(async |_, view, stored, _| {
             let plan = stored.expect("a missing plan has been reported").clone();
             if is_applied && *plan.operation() == Operation::Balance {
                 let effect = "This saved balance can give leadership to a broker that is being \
@@ -157,21 +171,27 @@ impl<'a> Session<'a> {
     }
 
     /// Connects to the cluster, calls `planner` to plan the leadership changes, and executes them.
-    /// `planner` receives the verified view and the plan saved in the plan file, if any.
+    /// `planner` receives the verified view, any plan that is saved in the plan file, and the options
+    /// of the run.
     pub(crate) fn run<P: Into<Planned>>(
         mut self,
-        planner: impl AsyncFnOnce(&Admin, &View, Option<&Plan>) -> Result<P, Problem>,
+        planner: impl AsyncFnOnce(&Admin, &View, Option<&Plan>, &ExecuteOptions) -> Result<P, Problem>,
     ) -> Result<Exit, Problem> {
         crate::connect::block_on(async {
             let mut interrupt = Interrupt::new();
             let interrupted = |by| Problem::interrupted(by, UNCHANGED);
-            let admin = interrupt.run(UNCHANGED, self.connect()).await?;
-            let prepared = interrupt.race(async {
+            let deadline = self.deadline;
+            let admin = interrupt
+                .run(UNCHANGED, within(deadline, self.connect()))
+                .await?;
+            let prepared = interrupt.race(within(deadline, async {
                 let view = self.observe(&admin).await?;
                 let read_at = Instant::now();
                 self.open_default_file(&admin, &view).await?;
                 let stored = self.store.stored();
-                let planned: Planned = planner(&admin, &view, stored).await?.into();
+                let planned: Planned = planner(&admin, &view, stored, &self.options())
+                    .await?
+                    .into();
                 self.scope = planned.scope;
                 self.weights = planned.weights;
                 let view = planned.view.unwrap_or(view);
@@ -181,8 +201,9 @@ impl<'a> Session<'a> {
                     let inferred = || drained_by_order(&view.cluster, None);
                     self.drained = planned.drained.unwrap_or_else(inferred);
                 }
-                self.prepare(&admin, planned.plan, view, read_at).await
-            });
+                self.prepare(&admin, planned.plan, planned.drain, view, read_at)
+                    .await
+            }));
             match prepared.await.map_err(interrupted)?? {
                 Some(executor) => self.execute(&admin, executor, &mut interrupt).await,
                 None => Ok(Exit::Done),
@@ -244,6 +265,7 @@ impl<'a> Session<'a> {
         &mut self,
         admin: &'b Admin,
         mut plan: Plan,
+        drain: Option<Drain<'b>>,
         view: View,
         read_at: Instant,
     ) -> Result<Option<Executor<'b>>, Problem> {
@@ -257,6 +279,7 @@ impl<'a> Session<'a> {
             (Source::Reversed, State::Restored) => {
                 self.out.talk("the plan has already been restored");
                 self.show(&Report::empty("restore", self.args.dry_run))?;
+                self.confirm_copies(&mut plan, cluster)?;
                 self.finish_restore(&plan, cluster)?;
                 return Ok(None);
             }
@@ -271,7 +294,11 @@ impl<'a> Session<'a> {
             _ => plan.begin_apply(cluster).map_err(plan_problem)?,
         }
         warn_about_refills(&self.drained, &plan, cluster, self.out);
+        let confirmed = (!self.recopied.is_empty()).then(|| cluster.clone());
         let mut executor = Executor::with_view(admin, plan.clone(), view, read_at);
+        if let Some(drain) = drain {
+            executor = executor.with_drain(drain);
+        }
         executor.read_registrations().await;
         let prompts = !self.args.yes && self.out.can_ask();
         if self.args.dry_run || prompts {
@@ -298,11 +325,28 @@ impl<'a> Session<'a> {
         } else if self.is_paced {
             self.note_backoff(&executor.forecast(&self.options()));
         }
+        if let Some(cluster) = confirmed {
+            self.confirm_copies(&mut plan, &cluster)?;
+        }
         match self.source {
             Source::New => self.store.save_new(&plan)?,
             Source::Stored | Source::Reversed => self.store.save(&plan)?,
         }
         Ok(Some(executor))
+    }
+
+    /// Ends the recorded compactions of the brokers that `--recopied` names, in every file.
+    fn confirm_copies(&mut self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
+        if self.args.dry_run {
+            return Ok(());
+        }
+        saved_drains::confirm_copies(self.options().drain_files, &self.recopied, cluster)?;
+
+        let mut refusals = plan.refusals().clone();
+        self.recopied.iter().for_each(|&id| refusals.remove(id));
+        self.store.save_refusals(&refusals)?;
+        plan.set_refusals(refusals);
+        Ok(())
     }
 
     fn options(&self) -> ExecuteOptions {
@@ -317,6 +361,10 @@ impl<'a> Session<'a> {
         options.overrides = self.overrides.clone();
         options.recopied = self.recopied.clone();
         options.leader_wait = wait;
+        options.drain_files = match self.store.path() {
+            Some(own) => saved_drains::files().except(own),
+            None => saved_drains::files(),
+        };
         options
     }
 
@@ -341,6 +389,7 @@ impl<'a> Session<'a> {
 
     /// Prints what the operator should know before accepting `forecast`.
     fn advise(&self, forecast: &Execution) {
+        warn_about_unfit(forecast, self.out);
         warn_about_preview(&forecast.admissions, self.out);
         warn_about_lag(&forecast.lagging_leaders, self.out);
         self.note_backoff(forecast);
@@ -356,7 +405,7 @@ impl<'a> Session<'a> {
         let mut progress = Progress::new(out);
         let trials = &Trials::new(out);
         let notify = move |event| trials.show(event, &mut progress);
-        let run = executor.run(self.options(), notify);
+        let run = executor.run_saving(self.options(), self.store.file(), notify);
         let result = trials.race(admin, interrupt, run).await;
         let execution = executor.finish();
         let saved = self.store.save(&execution.plan);
@@ -448,6 +497,7 @@ impl<'a> Session<'a> {
         missing.retain(|new| self.warned.iter().all(|old| old.subject != new.subject));
         unverified::warn(&missing, self.out);
         warn_about_lag(&execution.lagging_leaders, self.out);
+        warn_about_unfit(execution, self.out);
         note_untested(&execution.admissions, self.out);
         // A plan file does not record which topics its drain selected.
         if let (Source::Stored, Operation::Drain(brokers)) =
@@ -478,4 +528,20 @@ impl<'a> Session<'a> {
         }
         written
     }
+}
+
+/// Runs the `preparation` of a command, which fails once the `deadline` has passed.
+async fn within<T>(
+    deadline: Option<DrainDeadline>,
+    preparation: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
+    let Some(deadline) = deadline else {
+        return preparation.await;
+    };
+
+    timeout_at(deadline.end(), preparation).await.map_err(|_| {
+        Problem::failure(UNCHANGED)
+            .because("the deadline passed before the drain could begin")
+            .next("run 'klamm check'. If the broker stops now, Kafka's own shutdown moves its leaders")
+    })?
 }

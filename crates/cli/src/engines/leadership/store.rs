@@ -38,6 +38,8 @@ pub(super) struct Store<'a> {
     default: Option<DefaultFile>,
     /// Whether an urgent drain has had to give up its default file.
     needs_temporary_file: bool,
+    /// Whether the file holds a drain that has ended elsewhere, which the new one sets aside.
+    is_outdated: bool,
     args: &'a ExecutionArgs,
     out: &'a Output,
 }
@@ -46,8 +48,6 @@ struct DefaultFile {
     brokers: BTreeSet<BrokerId>,
     /// Whether the drain replaces a leader that does not work.
     is_urgent: bool,
-    /// Whether the file holds an earlier drain, which the new one sets aside.
-    is_outdated: bool,
 }
 
 impl<'a> Store<'a> {
@@ -65,6 +65,7 @@ impl<'a> Store<'a> {
             journal,
             default: None,
             needs_temporary_file: false,
+            is_outdated: false,
             args,
             out,
         })
@@ -81,19 +82,16 @@ impl<'a> Store<'a> {
             let mut leaders = cluster.possible_leaders(partition);
             leaders.any(|id| brokers.contains(&id)) && view.needs_new_leader(partition)
         });
-        let default = self.default.insert(DefaultFile {
+        self.default = Some(DefaultFile {
             brokers: brokers.clone(),
             is_urgent,
-            is_outdated: false,
         });
 
-        let Some(path) = saved_drains::path(cluster, brokers) else {
+        let Some(path) = saved_drains::files().path(cluster, brokers) else {
             return self.give_up_default(no_directory());
         };
         match PlanFile::open(&path) {
             Ok(file) => {
-                let stored = file.plan();
-                default.is_outdated = stored.is_some_and(|plan| plan.is_outdated_drain(cluster));
                 self.journal = Some(Journal::new(path, file));
                 Ok(())
             }
@@ -109,7 +107,7 @@ impl<'a> Store<'a> {
         brokers: &BTreeSet<BrokerId>,
         cluster: &Cluster,
     ) -> Result<(), Problem> {
-        let path = saved_drains::path(cluster, brokers);
+        let path = saved_drains::files().path(cluster, brokers);
         let existing = path.as_deref().filter(|path| !is_missing(path));
         self.journal = existing.map(Journal::open).transpose()?;
         if self.stored().is_none() {
@@ -119,7 +117,6 @@ impl<'a> Store<'a> {
         self.default = Some(DefaultFile {
             brokers: brokers.clone(),
             is_urgent: false,
-            is_outdated: false,
         });
         Ok(())
     }
@@ -145,13 +142,19 @@ impl<'a> Store<'a> {
     /// Returns the plan that this command continues, if there is one.
     pub(super) fn stored(&self) -> Option<&Plan> {
         let plan = self.journal.as_ref()?.stored()?;
-        (!self.is_outdated()).then_some(plan)
+        (!self.is_outdated).then_some(plan)
     }
 
     /// Prepares a new plan to replace the stored one. A dry run saves it in a named file.
     pub(super) fn admit(&mut self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
+        let is_same_drain = |stored: &Plan| stored.operation() == plan.operation();
+        self.is_outdated = self
+            .stored()
+            .is_some_and(|stored| is_same_drain(stored) && stored.has_ended_elsewhere(cluster));
         if let Some(outdated) = self.outdated() {
-            plan.set_refusals(outdated.refusals().clone());
+            let mut refusals = outdated.refusals().clone();
+            refusals.add(plan.refusals());
+            plan.set_refusals(refusals);
             return Ok(());
         }
         let Some(journal) = &mut self.journal else {
@@ -185,6 +188,7 @@ impl<'a> Store<'a> {
         if self.needs_temporary_file {
             self.save_temporarily(plan);
         } else if !self.is_default() {
+            self.set_aside_outdated()?;
             self.save(plan)?;
         }
         Ok(())
@@ -196,9 +200,19 @@ impl<'a> Store<'a> {
             .map_or(Ok(()), |journal| journal.save(plan))
     }
 
-    /// Deletes a default file, whose plan must have been restored.
+    /// Returns the file, for a run that saves its own changes to the plan.
+    pub(super) fn file(&mut self) -> Option<&mut PlanFile> {
+        self.journal.as_mut().map(Journal::file)
+    }
+
+    /// Deletes a default file, whose plan must have been restored. One that records a compaction
+    /// stays, because nothing else shows that.
     pub(super) fn discard(&self) {
+        let has_refusals = self
+            .stored()
+            .is_some_and(|plan| !plan.refusals().is_empty());
         if self.is_default()
+            && !has_refusals
             && !self.args.dry_run
             && let Some(path) = self.path()
             && let Err(error) = fs::remove_file(path)
@@ -210,13 +224,23 @@ impl<'a> Store<'a> {
         }
     }
 
-    fn is_outdated(&self) -> bool {
-        self.default.as_ref().is_some_and(|file| file.is_outdated)
-    }
-
     fn outdated(&self) -> Option<&Plan> {
         let plan = self.journal.as_ref()?.stored()?;
-        self.is_outdated().then_some(plan)
+        self.is_outdated.then_some(plan)
+    }
+
+    fn set_aside_outdated(&mut self) -> Result<(), Problem> {
+        if let Some((outdated, path)) = self.outdated().zip(self.path()) {
+            let copy = unused_name(path);
+            Journal::open(&copy)?.save(outdated)?;
+            self.out.note(&format!(
+                "the replicas were reordered outside an earlier drain, which is over; its plan is \
+                 now {}",
+                copy.display()
+            ));
+        }
+        self.is_outdated = false;
+        Ok(())
     }
 
     fn save_default(&mut self, plan: &Plan) -> Result<(), Problem> {
@@ -225,16 +249,7 @@ impl<'a> Store<'a> {
             fs::create_dir_all(directory).map_err(|error| save_problem(&path, &error.into()))?;
         }
 
-        if let Some(outdated) = self.outdated() {
-            let copy = unused_name(&path);
-            Journal::open(&copy)?.save(outdated)?;
-            self.out.note(&format!(
-                "the replicas were reordered outside an earlier drain, which is over; its plan is \
-                 now {}",
-                copy.display()
-            ));
-        }
-
+        self.set_aside_outdated()?;
         self.save(plan)?;
         self.out
             .talk(&format!("plan: {}", printable(&path.to_string_lossy())));
@@ -292,7 +307,7 @@ fn is_missing(path: &Path) -> bool {
     fs::metadata(path).is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory))
 }
 
-/// Returns the name under which the default file at `path` is set aside.
+/// Returns the name under which the file at `path` is set aside.
 fn unused_name(path: &Path) -> PathBuf {
     (1..)
         .map(|number: u64| path.with_extension(format!("ended-{number}.json")))

@@ -204,7 +204,12 @@ async fn bare_command_keeps_the_records() {
         assert!(!case.has_refusal());
 
         case.set_retention(7).await;
-        case.keep("--dry-run", 0, GAP).await;
+
+        // An election has saved its demotion in the file, which a dry run would overwrite.
+        let is_election = case.command.starts_with("elect");
+        if !is_election {
+            case.keep("--dry-run", 0, GAP).await;
+        }
         if case.command.starts_with("balance") {
             case.keep("", 0, INCOMPLETE).await;
             return;
@@ -219,6 +224,9 @@ async fn bare_command_keeps_the_records() {
             case.run("", 0, "").await;
         } else {
             case.recopy().await;
+            if is_election {
+                case.f.run("restore @p").await;
+            }
             case.keep("", 0, "").await;
         }
     })
@@ -245,26 +253,14 @@ async fn expected_key_accepts_the_loss() {
 async fn printed_steps_of_an_election_keep_the_records() {
     let mut case = Case::new("elect --plan @p", false).await;
     let refusal = case.keep("--all", 1, SHORTER).await;
-    let f = &case.f;
-    f.set_config(ConfigResource::topic("other"), "retention.ms", "-1")
-        .await;
-    let moved = [(TopicPartition::new("other", 0), Some(ids(&[2, 3])))].into();
-    f.admin
-        .alter_partition_reassignments(&moved, Default::default())
-        .await
-        .unwrap();
-    f.wait(|it| it.partition("other", 0).unwrap().replicas == ids(&[2, 3]))
-        .await;
-    case.keep("--topic other --partition 0", 0, "").await;
 
     case.set_retention(7).await;
     let lines = refusal.stderr.lines();
     let mut printed = lines.filter_map(|it| it.trim().strip_prefix("klamm "));
-    for (verb, status) in [("drain 2", 0), ("check --gaps 2", 1)] {
-        let line = printed.next().unwrap();
-        assert!(line.starts_with(verb), "{line}");
-        assert_eq!(klamm(line).await.code, Some(status), "{line}");
-    }
+    let listing = printed.next().unwrap();
+    assert!(listing.starts_with("check --gaps 2"), "{refusal}");
+    assert_eq!(klamm(listing).await.code, Some(1), "{listing}");
+
     let restore = printed.find(|line| line.starts_with("restore")).unwrap();
     assert_eq!(klamm(restore).await.code, Some(1));
     case.recopy().await;

@@ -10,14 +10,14 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{BrokerStatus, ReassignmentPlan, Refusals, View};
+use klamm_plan::{BrokerStatus, ReassignmentPlan, Refusals, Unfit, View};
 use klamm_protocol::SmallString;
 
 pub(crate) use self::finding::{Finding, Part};
 pub(crate) use self::settings::{is_deleting, is_retention, relaxes_limit};
 use super::{Admission, AdmissionResult, AdmissionStep, Deferral, Incoming, Policy, find};
-use crate::leadership::boxed;
-use crate::{Admin, BrokerId};
+use crate::leadership::{DrainFile, boxed};
+use crate::{Admin, BrokerId, TopicPartition};
 
 /// What the compared brokers are about to become.
 #[derive(Clone, Copy)]
@@ -33,7 +33,13 @@ pub(crate) enum Role<'a> {
 pub(crate) struct Comparison {
     pub(crate) findings: Vec<Finding>,
     pairs: Pairs,
+    peers: Peers,
+    /// The default files that drain the brokers with a recorded compaction or failed trial.
+    records: BTreeMap<BrokerId, DrainFile>,
 }
+
+/// For each broker, its incoming partitions with the brokers that it is compared with.
+type Peers = BTreeMap<BrokerId, Vec<(TopicPartition, BrokerId)>>;
 
 /// For each broker, the present leaders of its incoming partitions, with the topics of those.
 type Pairs = BTreeMap<BrokerId, BTreeMap<BrokerId, BTreeSet<SmallString>>>;
@@ -47,13 +53,14 @@ pub(crate) async fn compare(
     policy: &Policy,
     role: Role<'_>,
 ) -> Comparison {
-    let pairs = find_pairs(view, incoming);
+    let peers = find_peers(view, incoming);
+    let pairs = pairs_of(&peers);
     let mut findings = settings::compare(admin, view, &pairs, policy, role).await;
     if let Role::Replica(_) = role {
         let overrides = &policy.rules.overrides;
         findings.extend(listeners::compare(admin, view, &pairs, overrides, None).await);
     }
-    Comparison { findings, pairs }
+    Comparison::new(findings, pairs, peers)
 }
 
 /// Like [`compare`], but only for the listeners. A trial is about to use the `tested` one.
@@ -64,15 +71,16 @@ pub(super) async fn compare_listeners(
     overrides: &Overrides,
     tested: Option<&str>,
 ) -> Comparison {
-    let pairs = find_pairs(view, incoming);
+    let peers = find_peers(view, incoming);
+    let pairs = pairs_of(&peers);
     let findings = listeners::compare(admin, view, &pairs, overrides, tested).await;
-    Comparison { findings, pairs }
+    Comparison::new(findings, pairs, peers)
 }
 
 /// An in-sync follower stands in for a leader that does not respond. Without one, the leader stays
 /// in the pair, and is reported as not verified.
-fn find_pairs(view: &View, incoming: &Incoming) -> Pairs {
-    let mut pairs = Pairs::new();
+fn find_peers(view: &View, incoming: &Incoming) -> Peers {
+    let mut peers = Peers::new();
     for (&broker, names) in incoming {
         for name in names {
             let Some(partition) = find(&view.cluster, name) else {
@@ -84,9 +92,19 @@ fn find_pairs(view: &View, incoming: &Incoming) -> Pairs {
 
             let replicas = partition.leader.iter().chain(&partition.isr);
             if let Some(peer) = find_peer(view, broker, replicas).or(partition.leader) {
-                let topics = pairs.entry(broker).or_default().entry(peer).or_default();
-                topics.insert(name.topic.clone());
+                peers.entry(broker).or_default().push((name.clone(), peer));
             }
+        }
+    }
+    peers
+}
+
+fn pairs_of(peers: &Peers) -> Pairs {
+    let mut pairs = Pairs::new();
+    for (&broker, replicas) in peers {
+        let by_peer = pairs.entry(broker).or_default();
+        for (name, peer) in replicas {
+            by_peer.entry(*peer).or_default().insert(name.topic.clone());
         }
     }
     pairs
@@ -110,8 +128,17 @@ fn brokers_of(pairs: &Pairs) -> BTreeSet<BrokerId> {
 }
 
 impl Comparison {
+    fn new(findings: Vec<Finding>, pairs: Pairs, peers: Peers) -> Self {
+        Self {
+            findings,
+            pairs,
+            peers,
+            records: BTreeMap::new(),
+        }
+    }
+
     /// Records in `refusals` the brokers whose settings add a compaction, and compares the logs of
-    /// those whose settings delete no records.
+    /// those whose settings delete no records. This includes what earlier commands have recorded.
     pub(crate) async fn add_logs(
         &mut self,
         admin: &Admin,
@@ -120,10 +147,20 @@ impl Comparison {
         policy: &Policy,
         refusals: &mut Refusals,
     ) {
+        let recorded = policy.files.recorded(&view.cluster);
+        self.records = recorded.files;
+        for broker in recorded.failed {
+            self.findings.push(Finding::EarlierTrial { broker });
+        }
+        self.findings
+            .extend(recorded.unreadable.into_iter().map(Finding::Inconclusive));
+
         let mut remaining = incoming.clone();
         for (broker, compacts) in self.deleting() {
             // A reverted broker differs from the leaders that still compact, and must copy first.
-            if !compacts && refusals.may_be_compacted(broker) {
+            let was_compacted =
+                refusals.may_be_compacted(broker) || recorded.compacted.contains(&broker);
+            if !compacts && was_compacted {
                 continue;
             }
             if remaining.remove(&broker).is_some() && compacts {
@@ -131,7 +168,14 @@ impl Comparison {
             }
         }
 
-        let found = logs::compare(admin, view, &remaining, policy, refusals);
+        let found = logs::compare(
+            admin,
+            view,
+            &remaining,
+            policy,
+            refusals,
+            &recorded.compacted,
+        );
         self.findings.extend(boxed(found).await);
     }
 
@@ -153,8 +197,10 @@ impl Comparison {
         let mut settings = Vec::new();
         let mut grounds = Vec::new();
         for finding in self.findings_about(broker) {
-            if let Finding::Setting { key, .. } = finding {
-                settings.push(*key);
+            match finding {
+                Finding::Setting { key, .. } => settings.push(*key),
+                Finding::Unverified { item, .. } => admission.unverified.push(item.clone()),
+                _ => {}
             }
 
             if !finding.refuses(broker, rules) {
@@ -170,12 +216,14 @@ impl Comparison {
             }
         }
         admission.settings = settings.into();
+        admission.unfit = self.find_unfit(broker, rules);
 
         if let Some(first) = grounds.first() {
             let details: Vec<_> = grounds.iter().map(ToString::to_string).collect();
             admission.result = AdmissionResult::Deferred;
             admission.step = first.step();
             admission.detail = details.join("; ");
+            admission.saved_in = self.records.get(&broker).cloned();
             admission.deferral = if grounds.iter().all(|ground| ground.is_failed_read()) {
                 Some(Deferral::FailedRead)
             } else {
@@ -196,6 +244,33 @@ impl Comparison {
             }
         }
         admission
+    }
+
+    /// Returns the compared replicas of `broker` that are unfit. An outage does not change that,
+    /// because a replica order outlasts it.
+    fn find_unfit(&self, broker: BrokerId, rules: &Rules) -> Unfit {
+        let rules = Rules {
+            is_urgent: false,
+            ..rules.clone()
+        };
+
+        let mut unfit = Unfit::default();
+        for finding in self.findings_about(broker) {
+            let is_refusal = |&evidence: &Evidence| rules.refuses(evidence, broker);
+            let Some(evidence) = finding
+                .evidence()
+                .filter(|evidence| evidence.is_lasting() && is_refusal(evidence))
+            else {
+                continue;
+            };
+
+            for (name, peer) in self.peers.get(&broker).into_iter().flatten() {
+                if finding.concerns(name, *peer) {
+                    unfit.insert((name.topic.clone(), name.partition.0), broker, evidence);
+                }
+            }
+        }
+        unfit
     }
 
     /// Returns the brokers that delete records too early, and whether each does so by compaction.
@@ -224,7 +299,7 @@ impl Comparison {
             Finding::Setting { broker, .. }
             | Finding::Listener { broker, .. }
             | Finding::Gaps { broker, .. }
-            | Finding::FollowerGaps { broker, .. }
+            | Finding::EarlierTrial { broker }
             | Finding::Compacted { broker, .. } => *broker == id,
             Finding::Unverified { part, item, .. } => match part {
                 Part::Logs => item.broker == Some(id),

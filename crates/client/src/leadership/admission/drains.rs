@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Cluster, DrainReason, PartitionId, Plan, Refusals, RollPlan};
+use klamm_plan::{Cluster, DrainReason, PartitionId, Plan, Refusals, RollPlan, drain_selected};
 
-use crate::BrokerId;
 use crate::leadership::{LeadershipError, PlanFile, RollFile};
+use crate::{BrokerId, TopicPartition};
 
 /// The file in which a command records its drains, each before its first request.
 pub(crate) enum DrainRecord<'a> {
@@ -22,13 +22,11 @@ impl DrainRecord<'_> {
         }
     }
 
-    /// Whether `broker` has a recorded refusal.
-    pub(crate) fn has_refusal(&self, broker: BrokerId) -> bool {
+    /// Returns the recorded compactions.
+    pub(crate) fn refusals(&self) -> Refusals {
         match self {
-            Self::Election(file) => file
-                .plan()
-                .is_some_and(|plan| plan.refusals().contains(broker)),
-            Self::Roll(roll, _) => roll.refusals.contains(broker),
+            Self::Election(file) => file.plan().map(Plan::refusals).cloned().unwrap_or_default(),
+            Self::Roll(roll, _) => roll.refusals.clone(),
         }
     }
 
@@ -42,17 +40,30 @@ impl DrainRecord<'_> {
             .collect()
     }
 
-    /// Records and returns a drain of the selected partitions.
+    /// Begins and records `drain`, which the caller then executes.
     pub(crate) fn begin(
         &mut self,
-        cluster: &Cluster,
-        brokers: &BTreeSet<BrokerId>,
+        drain: &mut Plan,
         reason: DrainReason,
-        is_selected: impl Fn(&str, i32) -> bool,
+        cluster: &Cluster,
+    ) -> Result<(), LeadershipError> {
+        drain.begin_apply(cluster)?;
+        let record = drain.added_to(self.plan(), reason, cluster)?;
+        self.save(record)
+    }
+
+    /// Records a drain of `broker` in the partition of a trial, and returns it. The trial has already
+    /// chosen the successors that it may elect.
+    pub(crate) fn begin_for_trial(
+        &mut self,
+        broker: BrokerId,
+        name: &TopicPartition,
+        reason: DrainReason,
+        cluster: &Cluster,
     ) -> Result<Plan, LeadershipError> {
-        let (drain, record) =
-            Plan::record_drain(self.plan(), cluster, brokers, reason, is_selected)?;
-        self.save(record)?;
+        let is_selected = |topic: &str, index| topic == &*name.topic && index == name.partition.0;
+        let mut drain = drain_selected(cluster, &[broker].into(), &[].into(), None, is_selected)?;
+        self.begin(&mut drain, reason, cluster)?;
         Ok(drain)
     }
 
@@ -90,6 +101,7 @@ impl DrainRecord<'_> {
         let saved = match self {
             Self::Election(file) => file.save(&plan),
             Self::Roll(roll, file) => {
+                roll.refusals.add(plan.refusals());
                 roll.set_drain(plan);
                 file.save(roll)
             }

@@ -343,8 +343,7 @@ impl<C: Command> Examination<'_, C> {
 
         let cluster = self.command.view().cluster.clone();
         if let Some(mut record) = self.command.drains() {
-            let is_second = |topic: &str, index| topic == &*name.topic && index == name.partition.0;
-            record.begin(&cluster, &[self.candidate.broker].into(), reason, is_second)?;
+            record.begin_for_trial(self.candidate.broker, name, reason, &cluster)?;
         }
         Ok(())
     }

@@ -2,14 +2,15 @@
 
 use std::fmt;
 
-use klamm_plan::policy::Overrides;
-use klamm_plan::{Gap, Obstacle, View};
+use klamm_plan::policy::{Evidence, Overrides, Rules};
+use klamm_plan::{Gap, Obstacle, Unfit, Unverified, View};
 
 use super::compare::{is_deleting, is_retention};
 use super::find;
+use crate::leadership::DrainFile;
 use crate::{BrokerId, TopicPartition};
 
-/// What a run has found out about a new leader. A proven broker without a finding has none.
+/// What a comparison or a trial has found out about a broker. A proven broker without a finding has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Admission {
@@ -42,6 +43,13 @@ pub struct Admission {
     pub accepts_loss: bool,
     /// What is missing, if that contributes to a refusal.
     pub deferral: Option<Deferral>,
+    /// The compared replicas that lasting evidence refuses.
+    pub unfit: Unfit,
+    /// The file whose restore returns the broker's leadership, if this run or an earlier one has
+    /// demoted or drained it.
+    pub saved_in: Option<DrainFile>,
+    /// The comparisons that had no result.
+    pub(crate) unverified: Vec<Unverified>,
     /// What a run that is not strict needs to accept the findings of a comparison.
     pub(crate) overrides: Option<Overrides>,
 }
@@ -56,6 +64,8 @@ pub enum Deferral {
     FailedRead,
     /// A read has failed before the broker's trial.
     Interrupted,
+    /// The run was cancelled during the broker's trial.
+    Unfinished,
 }
 
 /// A step of an [`Admission`].
@@ -73,6 +83,8 @@ pub enum AdmissionStep {
     /// The broker must have no [recorded compaction](klamm_plan::Refusals), and its replica no
     /// [`Gap`].
     Logs,
+    /// No [default file](crate::leadership::DrainFiles) may record a failed trial of the broker.
+    EarlierTrial,
 }
 
 /// The decision of an [`Admission`].
@@ -88,7 +100,7 @@ pub enum AdmissionResult {
     Deferred,
     /// The broker failed as the leader of one partition, and receives no other.
     Failed,
-    /// The election's plan file has a drain of the broker that has not been restored.
+    /// An election's file has a drain or a demotion of the broker that has not been restored.
     Drained,
     /// The broker has had no trial, and its comparison has led only to warnings.
     Compared,
@@ -110,6 +122,9 @@ impl Admission {
             compacted: Vec::new(),
             accepts_loss: false,
             deferral: None,
+            unfit: Unfit::default(),
+            saved_in: None,
+            unverified: Vec::new(),
         }
     }
 
@@ -140,6 +155,9 @@ impl Admission {
         // The findings of the other decision are kept.
         let mut other = self;
         known.accepts_loss |= other.accepts_loss;
+        known.unfit.add(&other.unfit);
+        known.unverified.append(&mut other.unverified);
+        known.saved_in = known.saved_in.take().or(other.saved_in);
         known.gaps.append(&mut other.gaps);
         known.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
         known.gaps.dedup_by(|a, b| a.partition == b.partition);
@@ -169,9 +187,11 @@ impl Admission {
     /// Returns why this comparison keeps the broker from leading partition `name`. Only a harmful
     /// setting keeps it from replacing a leader that [has failed](View::needs_new_leader).
     pub fn obstacle(&self, view: &View, name: &TopicPartition) -> Option<Obstacle> {
-        let is_urgent = view.needs_new_leader(find(&view.cluster, name)?);
-        let is_harmful = self.step == Some(AdmissionStep::Settings);
-        if !self.is_admitted() && (is_harmful || !is_urgent) {
+        let rules = Rules {
+            is_urgent: view.needs_new_leader(find(&view.cluster, name)?),
+            ..Rules::default()
+        };
+        if !self.is_admitted() && rules.refuses(self.evidence(), self.broker) {
             return Some(Obstacle::NotAdmitted(self.broker));
         }
 
@@ -182,9 +202,48 @@ impl Admission {
         gap.is_ok().then_some(Obstacle::Gap(self.broker))
     }
 
-    /// Whether the broker is refused, or one of its replicas is.
+    /// Returns the row of the table for which the whole broker was refused.
+    fn evidence(&self) -> Evidence {
+        match self.step {
+            Some(AdmissionStep::Settings) => Evidence::HarmfulSetting,
+            Some(AdmissionStep::Listeners) => Evidence::BrokenListener,
+            Some(AdmissionStep::Logs) => Evidence::RecordedCompaction,
+            Some(_) => Evidence::FailedTrial,
+            None => Evidence::Unreadable,
+        }
+    }
+
+    /// Whether the broker is refused, or one of its replicas is, or it is still demoted.
     pub fn has_objection(&self) -> bool {
-        !self.is_admitted() || !self.gaps.is_empty()
+        !self.is_admitted() || !self.gaps.is_empty() || self.saved_in.is_some()
+    }
+
+    /// Returns the warning that a command puts the broker's [unfit](Self::unfit) replicas last.
+    pub fn sort_warning(&self) -> String {
+        let broker = self.broker;
+        let next = match self.step {
+            Some(AdmissionStep::EarlierTrial) => "repair it, and restore it".to_owned(),
+            Some(_) if !self.deletes_as_follower() => {
+                "see docs/guides/refused-broker.md".to_owned()
+            }
+            _ => format!("run 'klamm check --gaps {broker}' for the repair"),
+        };
+        format!(
+            "{}. These replicas go last in their lists; {next}",
+            self.describe_unfit()
+        )
+    }
+
+    /// Describes why the broker has [unfit](Self::unfit) replicas.
+    pub(crate) fn describe_unfit(&self) -> String {
+        if self.step.is_some() {
+            self.detail.clone()
+        } else if self.gaps.is_empty() {
+            // The gaps of a partition without a working leader have caused only warnings.
+            self.warnings.join("; ")
+        } else {
+            Gap::describe(&self.gaps)
+        }
     }
 
     /// Whether another comparison may admit this refused broker.
@@ -237,6 +296,7 @@ impl AdmissionStep {
             Self::Replication => "replication",
             Self::Producers => "producers",
             Self::Logs => "logs",
+            Self::EarlierTrial => "earlier_trial",
         }
     }
 }

@@ -106,7 +106,7 @@ pub(crate) fn incoming_of(plan: &Plan, view: &View) -> Incoming {
         .filter(|change| will_promote(plan, change, view))
         .map(|change| {
             let name = TopicPartition::new(change.topic.clone(), change.partition);
-            (name, plan.goal(change)[0])
+            (name, plan.preferred(change, &view.cluster))
         });
     incoming(view, elections)
 }
@@ -116,7 +116,7 @@ fn will_promote(plan: &Plan, change: &Move, view: &View) -> bool {
         Step::Change { .. } => plan.effect(change, &view.cluster) == Some(Effect::Promotes),
         // A restore waits for its new leader to join the ISR, if that broker is live.
         Step::Blocked(Obstacle::NotInSync(id)) => {
-            let is_new_leader = id == plan.goal(change)[0];
+            let is_new_leader = id == plan.preferred(change, &view.cluster);
             plan.is_restore() && is_new_leader && view.cluster.brokers.contains_key(&id)
         }
         _ => false,

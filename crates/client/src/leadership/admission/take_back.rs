@@ -144,8 +144,7 @@ fn record_order(
         partition.isr = vec![broker, successor];
     }
 
-    let is_selected = |topic: &str, index| topic == &*name.topic && index == name.partition.0;
-    let drain = record.begin(&cluster, &[broker].into(), reason, is_selected)?;
+    let drain = record.begin_for_trial(broker, name, reason, &cluster)?;
     match drain.moves() {
         [change] if change.target[0] == successor => Ok(Some(change.target.clone())),
         _ => Err(format!("broker {successor} cannot become its preferred leader").into()),

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use klamm_plan::View;
 use klamm_plan::policy::Rules;
+use tokio::time::Instant;
 
 use super::{Admission, Incoming};
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::simulation::wall_clock_ms;
-use crate::leadership::topic_partition;
+use crate::leadership::{DrainFiles, topic_partition};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// Everything in which the admissions of two commands differ.
@@ -33,6 +34,8 @@ pub(crate) struct Terms {
     pub(crate) is_take_back: bool,
     /// Whether the run ends with a view of the whole cluster.
     pub(crate) checks_result: bool,
+    /// Whether the planner has just put the unfit replicas last.
+    pub(crate) is_sorted: bool,
 }
 
 /// What a command does about a new leader that differs from the present one.
@@ -43,6 +46,10 @@ pub(crate) struct Policy {
     pub(crate) zookeeper_topic_configs: TopicConfigs,
     /// The replicas whose logs this step has compared already, so that a retry reads no segment.
     pub(crate) compared: Replicas,
+    /// The files in which earlier commands have recorded their refusals.
+    pub(crate) files: DrainFiles,
+    /// When an unfinished comparison of logs is abandoned, and counts as a failed read.
+    pub(crate) until: Option<Instant>,
 }
 
 pub(crate) type Replicas = BTreeSet<(BrokerId, TopicPartition)>;
@@ -72,6 +79,7 @@ impl Default for Terms {
             firewalled: BTreeSet::new(),
             is_take_back: false,
             checks_result: true,
+            is_sorted: false,
         }
     }
 }
@@ -82,6 +90,15 @@ impl Policy {
             rules,
             zookeeper_topic_configs,
             compared: Replicas::new(),
+            files: DrainFiles::default(),
+            until: None,
+        }
+    }
+
+    pub(crate) fn with_files(self, files: &DrainFiles) -> Self {
+        Self {
+            files: files.clone(),
+            ..self
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         } else {
             TopicConfigs::Never
         };
-        let policy = Policy::new(rules, topic_configs);
+        let policy = Policy::new(rules, topic_configs).with_files(&options.drain_files);
 
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
         if !is_urgent {
@@ -144,7 +144,9 @@ fn add_decision(
     }
     if !admission.is_admitted() {
         let kind = match admission.step {
-            Some(AdmissionStep::Listeners) => FindingKind::BrokerUnreachable,
+            Some(AdmissionStep::Listeners | AdmissionStep::EarlierTrial) => {
+                FindingKind::BrokerUnreachable
+            }
             Some(_) => FindingKind::RecordLoss,
             None => FindingKind::Unreadable,
         };

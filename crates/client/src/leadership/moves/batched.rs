@@ -14,7 +14,7 @@ use crate::Admin;
 use crate::leadership::admission::Policy;
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading};
-use crate::leadership::{Event, LeadershipError};
+use crate::leadership::{DrainFiles, Event, LeadershipError};
 use crate::raw::Deadline;
 
 /// The options of an [`Election`](crate::leadership::Election) or a
@@ -51,6 +51,9 @@ pub struct WaveOptions {
     /// covers all, because a selection of the whole cluster omits those that an earlier run
     /// elected.
     pub checks_only_selected: bool,
+    /// The default files of drains, in which earlier commands have recorded compactions and failed
+    /// trials. An election without a plan file saves its demotions there.
+    pub drain_files: DrainFiles,
 }
 
 impl WaveOptions {
@@ -60,7 +63,7 @@ impl WaveOptions {
             overrides: self.overrides.clone(),
             is_urgent: false,
         };
-        Policy::new(rules, TopicConfigs::AfterProbe)
+        Policy::new(rules, TopicConfigs::AfterProbe).with_files(&self.drain_files)
     }
 }
 
@@ -75,6 +78,7 @@ impl Default for WaveOptions {
             leader_wait: None,
             wait: Duration::ZERO,
             checks_only_selected: false,
+            drain_files: DrainFiles::default(),
             overrides: Overrides::default(),
         }
     }

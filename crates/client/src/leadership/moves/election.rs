@@ -1,6 +1,7 @@
 //! Runs an election. The controller decides each partition, so nothing but ALTER on the cluster is
 //! required. A new leader is compared and tested wherever the user may describe its partitions.
 
+mod demoted;
 mod hidden;
 mod selection;
 mod unclean;
@@ -14,6 +15,7 @@ use klamm_plan::{
 };
 use klamm_protocol::SmallString;
 
+use self::demoted::EarlierRefusals;
 pub use self::selection::{Selected, Selection, WholeCluster};
 pub use self::unclean::ReplicaComparison;
 use super::batched::{WaveOptions, Work, run_waves};
@@ -23,14 +25,13 @@ use super::health::{
 };
 use super::paced::{PacedWork, Pacer, Speed, run_paced};
 use super::screening::require_admitted;
-use crate::leadership::admission::{DrainRecord, Terms, incoming, screen};
+use crate::leadership::admission::{DrainRecord, Policy, Terms, incoming, screen};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::request::{Outcome, elect};
 use crate::leadership::session;
 use crate::leadership::{
-    Admission, AdmissionResult, Event, LeadershipError, PlanFile, Poller, ViewOptions,
-    postcondition,
+    Admission, Event, LeadershipError, PlanFile, Poller, ViewOptions, postcondition,
 };
 use crate::{
     Admin, BrokerId, ClientError, ElectionType, ErrorCode, PartitionError, TopicPartition,
@@ -84,6 +85,12 @@ pub struct Election<'a> {
     lagging_leaders: BTreeSet<BrokerId>,
     admissions: Vec<Admission>,
     plan_file: Option<PlanFile>,
+    /// The policy of the current run.
+    policy: Policy,
+    /// The compactions that this run has found, if it has no plan file.
+    refusals: Refusals,
+    /// The evidence that has kept [`Self::return_demoted`] from returning a broker.
+    still_unfit: Vec<Admission>,
     /// Recorded at the start, because a timeout closes the connection that shows it.
     uses_zookeeper: bool,
 }
@@ -105,27 +112,34 @@ impl<'a> Election<'a> {
             lagging_leaders: BTreeSet::new(),
             admissions: Vec::new(),
             plan_file: None,
+            policy: WaveOptions::default().policy(),
+            refusals: Refusals::default(),
+            still_unfit: Vec::new(),
             uses_zookeeper: admin.client.pool().has_zookeeper_broker(),
         }
     }
 
-    /// Lets a run drain a broker that [fails its trial](AdmissionResult::Failed), and record
-    /// that drain in `file`. Until it is restored, runs with this file refuse the broker.
+    /// Saves the demotion or the drain of a refused broker in `file`, instead of its
+    /// [default file](WaveOptions::drain_files). While the file holds the broker, runs fail.
     #[must_use]
     pub fn with_plan_file(mut self, file: PlanFile) -> Self {
         self.plan_file = Some(file);
         self
     }
 
-    /// Runs [`Self::select`], [`Self::run`], [`Self::elect_hidden`] and [`Self::conclude`], and
-    /// returns [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
+    /// Runs [`Self::select`], [`Self::return_demoted`], [`Self::run`], [`Self::elect_hidden`] and
+    /// [`Self::conclude`], and returns [`Self::is_complete`]. A failed partition yields `Ok(false)`,
+    /// so check the value.
     pub async fn elect(
         &mut self,
         selection: &impl Selection,
         options: WaveOptions,
         mut notify: impl FnMut(Event),
     ) -> Result<bool, LeadershipError> {
-        let selected = self.select(selection, &options, &mut notify).await?;
+        let mut selected = self.select(selection, &options, &mut notify).await?;
+        let returned = self.return_demoted(selection, &options).await?;
+        selected.partitions.extend(returned);
+
         let includes_hidden = selection.includes_hidden_topics() && !options.strict;
         self.run(&selected.partitions, options, notify).await?;
         if includes_hidden {
@@ -154,7 +168,7 @@ impl<'a> Election<'a> {
             Some((id.clone(), winner.ok()?))
         });
         let incoming = incoming(view, elections);
-        let policy = options.policy();
+        let policy = self.policy_for(options);
 
         // Responses are ordered, so a cancelled comparison must not share the election's
         // connections.
@@ -186,20 +200,22 @@ impl<'a> Election<'a> {
         let is_strict = options.strict;
         let counts_all = is_strict && !options.checks_only_selected;
 
-        let detail = "an earlier run has drained it, and that plan has not been restored";
-        let refusal = |id| Admission::new(id, AdmissionResult::Drained, detail);
-        self.admissions = self.drained().into_iter().map(refusal).collect();
+        // A demoted broker is compared anew for its other partitions, but a drained one is refused.
+        let EarlierRefusals { drained, demoted } = self.read_refusals(&options).await?;
+        self.admissions = drained;
 
-        if sorted.is_empty() {
-            self.apply(&[]).await?;
+        let result = if sorted.is_empty() {
+            self.apply(&[]).await.map(drop)
         } else if is_preferred {
-            Box::pin(self.elect_preferred(&sorted, options, notify)).await?;
+            Box::pin(self.elect_preferred(&sorted, options, notify)).await
         } else {
             self.compares_replicas = true;
             let waves = (options.batch_size, options.pause);
             let gate = Gate::new(self.health_check(&options), None);
-            run_waves(self, &sorted, waves, gate, notify).await?;
-        }
+            run_waves(self, &sorted, waves, gate, notify).await
+        };
+        self.report_demoted(demoted);
+        result?;
         require_admitted(&self.admissions)?;
 
         let has_elections = !sorted.is_empty() || self.plan().is_some();
@@ -241,6 +257,7 @@ impl<'a> Election<'a> {
         self.forced.clone_from(&options.overrides.brokers);
         self.compares_replicas = false;
         self.is_strict = options.strict;
+        self.policy = self.policy_for(options);
         self.unverified.clear();
         self.lagging_leaders.clear();
         self.admissions.clear();
@@ -311,7 +328,7 @@ impl<'a> Election<'a> {
             pause: options.pause,
         };
         let terms = Terms {
-            policy: Some(options.policy()),
+            policy: Some(self.policy.clone()),
             forced: self.forced.clone(),
             ..Default::default()
         };
@@ -365,11 +382,11 @@ impl<'a> Election<'a> {
         self.outcomes
     }
 
-    /// Whether every partition has its leader, and every new leader was admitted. The election has
+    /// Whether every partition has its leader, and no broker is refused or demoted. The election has
     /// succeeded if this holds, and the run returned no error.
     pub fn is_complete(&self) -> bool {
         let is_done = |outcome: &Outcome| matches!(outcome, Outcome::Changed | Outcome::NotNeeded);
-        self.outcomes.values().all(is_done) && self.admissions.iter().all(Admission::is_admitted)
+        self.outcomes.values().all(is_done) && !self.admissions.iter().any(Admission::has_objection)
     }
 
     /// Returns the decisions of a run about the brokers that were not known to work as
@@ -611,12 +628,22 @@ impl PacedWork for Election<'_> {
         matches!(outcome, Some(Outcome::Failed(_) | Outcome::Skipped(_)))
     }
 
+    async fn demote(&mut self, broker: BrokerId) {
+        self.demote_refused(broker).await;
+    }
+
+    async fn complete_drains(&mut self) {
+        for broker in self.find_interrupted_drains() {
+            self.demote_refused(broker).await;
+        }
+    }
+
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
         self.plan_file.as_mut().map(DrainRecord::Election)
     }
 
     fn refusals(&self) -> Refusals {
-        self.plan().map(Plan::refusals).cloned().unwrap_or_default()
+        self.plan().map_or(&self.refusals, Plan::refusals).clone()
     }
 
     fn save_refusals(&mut self, refusals: Refusals) -> Result<(), LeadershipError> {
@@ -624,7 +651,11 @@ impl PacedWork for Election<'_> {
             (Some(file), Some(view)) => {
                 DrainRecord::Election(file).save_refusals(refusals, &view.cluster)
             }
-            _ => Ok(()),
+            // The broker's demotion saves them in its default file.
+            _ => {
+                self.refusals = refusals;
+                Ok(())
+            }
         }
     }
 

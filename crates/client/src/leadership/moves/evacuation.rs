@@ -8,22 +8,19 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::policy::Rules;
-use klamm_plan::{
-    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, View,
-};
+use klamm_plan::policy::{Evidence, Rules};
+use klamm_plan::{BrokerStatus, DrainReason, Move, Partition, PartitionId, PlanError, Unfit, View};
 use tokio::time::Instant;
 
 use super::paced::PacedWork;
-use crate::leadership::admission::{DrainRecord, Policy, Role, Terms, compare, incoming, logs};
+use crate::leadership::admission::followers::MAX_DELAY;
+use crate::leadership::admission::{DrainRecord, Policy, Terms};
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{
-    BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, ViewOptions, read_view,
+    BoxFuture, Drain, ExecuteOptions, Execution, Executor, LeadershipError, ViewOptions, boxed,
+    read_view,
 };
-use crate::{Admin, BrokerId, TopicPartition};
-
-/// How long the drain of a failed broker waits for the logs of its successors.
-const MAX_LOG_COMPARISON: Duration = Duration::from_secs(1);
+use crate::{Admin, BrokerId};
 
 /// The drain of failed brokers. It is not paced, because clients may be failing.
 pub(crate) struct Evacuation {
@@ -36,6 +33,8 @@ pub(crate) struct Evacuation {
     pub(crate) lagging: BTreeSet<BrokerId>,
     /// The brokers that may have the same fault, because their checks are unfinished.
     pub(crate) unverified: BTreeSet<BrokerId>,
+    /// The command's policy, which decides which successors are unfit.
+    pub(crate) policy: Policy,
 }
 
 impl Evacuation {
@@ -46,7 +45,7 @@ impl Evacuation {
         admin: &Admin,
         mut record: DrainRecord<'_>,
         latest: &View,
-        is_selected: impl Fn(&str, &Partition) -> bool,
+        is_selected: impl Fn(&str, &Partition) -> bool + Send + Sync,
     ) -> Result<Option<Execution>, LeadershipError> {
         let view = self.read_view(admin, latest).await?;
 
@@ -56,32 +55,46 @@ impl Evacuation {
             return Ok(None);
         }
 
-        // A broker that has failed earlier, or has been refused, is no better as the leader.
-        let mut failed = record.plan().map(Plan::failed_leaders).unwrap_or_default();
-        failed.extend(view.brokers.keys().filter(|&&id| record.has_refusal(id)));
-        let cluster = &with_fit_successors(admin, &view, self, &failed).await;
-
-        // Only the replacement of a leader that does not work justifies the loss of records.
-        let would_delete = |topic: &str, partition: &Partition| {
-            let is_unfit = |id| !cluster.is_complete(&topic.into(), partition, id);
-            let may_lose =
-                self.reason == DrainReason::FailedTrial || view.needs_new_leader(partition);
-            !may_lose && has_only_successors(partition, &brokers, is_unfit)
-        };
-
         let kept = self.kept(latest);
-        let plan = record.begin(cluster, &brokers, self.reason, |topic, index| {
-            let Some(partition) = cluster.partition(topic, index) else {
-                return false;
-            };
-            is_selected(topic, partition)
-                && !has_only_successors(partition, &brokers, |id| failed.contains(&id))
-                && !would_delete(topic, partition)
+        let mut drain = Drain::of_selected(brokers, |topic, index| {
+            let partition = view.cluster.partition(topic, index);
+            partition.is_some_and(|partition| is_selected(topic, partition))
                 && !kept.contains(&(topic.into(), index))
-        })?;
+        });
+        drain.avoided = &self.unverified & &view.cluster.broker_ids();
 
+        let policy = Policy {
+            zookeeper_topic_configs: TopicConfigs::AfterProbe,
+            until: Some(Instant::now() + MAX_DELAY),
+            ..self.policy.clone()
+        };
+        let planning = drain.plan_with(admin, &view, record.plan(), policy, record.refusals());
+        let mut plan = boxed(planning).await?;
+        plan.retain_moves(|change| !self.refuses_successor(change, &view, drain.unfit()));
+        drop(drain);
+
+        record.begin(&mut plan, self.reason, &view.cluster)?;
         let executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
         self.execute(executor).await.map(Some)
+    }
+
+    /// Whether `change` would promote an unfit replica that the table of refusals rules out.
+    fn refuses_successor(&self, change: &Move, view: &View, unfit: &Unfit) -> bool {
+        let successor = change.target[0];
+        let Some(evidence) = unfit.evidence(&change.topic, change.partition, successor) else {
+            return false;
+        };
+
+        // A leader whose followers have stalled does not work either. A broker that has failed or
+        // compacted is no better than such a leader, so only a gap can be accepted.
+        let has_stalled = self.is_urgent && self.reason == DrainReason::FailedTrial;
+        let partition = view.cluster.partition(&change.topic, change.partition);
+        let is_failing = has_stalled || partition.is_some_and(|found| view.needs_new_leader(found));
+        let rules = Rules {
+            is_urgent: is_failing && evidence == Evidence::Gap,
+            ..self.policy.rules.clone()
+        };
+        rules.refuses(evidence, successor)
     }
 
     fn execute<'a>(
@@ -149,79 +162,4 @@ impl Evacuation {
         }
         Ok(view.for_moves())
     }
-}
-
-/// Returns the cluster for which the `evacuation` is planned. Where a partition has a better
-/// successor, its ISR lacks the followers that have `failed`, those whose settings would delete
-/// records, and the unverified ones. The replicas with gaps are marked.
-async fn with_fit_successors(
-    admin: &Admin,
-    view: &View,
-    evacuation: &Evacuation,
-    failed: &BTreeSet<BrokerId>,
-) -> Cluster {
-    let brokers = &evacuation.brokers;
-    let led: Vec<_> = view
-        .cluster
-        .partitions()
-        .filter(|(.., partition)| is_led_by(partition, brokers))
-        .collect();
-
-    let mut elections = Vec::new();
-    for &(topic, _, partition) in &led {
-        for &follower in partition.isr.iter().filter(|id| !brokers.contains(id)) {
-            let name = TopicPartition::new(topic.clone(), partition.index);
-            elections.push((name, follower));
-        }
-    }
-    let incoming = incoming(view, elections);
-
-    let policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
-    let comparison = Box::pin(compare(admin, view, &incoming, &policy, Role::Leader)).await;
-    let deleting = comparison.deleting().into_keys().collect();
-    let gaps = logs::read_gaps_within(admin, view, &incoming, MAX_LOG_COMPARISON).await;
-
-    let mut cluster = view.cluster.clone();
-    cluster.mark_incomplete(&gaps);
-    for (topic, _, partition) in led {
-        let copy = cluster.partition_mut(topic, partition.index);
-        let isr = &mut copy.expect("the copy has the same partitions").isr;
-
-        // The failed brokers are ruled out first, so they are the last resort. A mere doubt must
-        // not favour an incomplete replica.
-        let incomplete: BTreeSet<_> = gaps
-            .iter()
-            .filter(|gap| gap.partition == (topic.clone(), partition.index))
-            .map(|gap| gap.broker)
-            .collect();
-        let doubtful = &evacuation.unverified | &incomplete;
-        for unfit in [failed, &deleting, &doubtful] {
-            let has_fit_successor = isr
-                .iter()
-                .any(|id| !brokers.contains(id) && !unfit.contains(id));
-            if has_fit_successor {
-                isr.retain(|id| brokers.contains(id) || !unfit.contains(id));
-            }
-        }
-    }
-    cluster
-}
-
-/// Whether the drain of `brokers` could give `partition` only to a broker that `is_unfit`.
-fn has_only_successors(
-    partition: &Partition,
-    brokers: &BTreeSet<BrokerId>,
-    is_unfit: impl Fn(BrokerId) -> bool,
-) -> bool {
-    let mut successors = partition
-        .isr
-        .iter()
-        .copied()
-        .filter(|id| !brokers.contains(id))
-        .peekable();
-    is_led_by(partition, brokers) && successors.peek().is_some() && successors.all(is_unfit)
-}
-
-fn is_led_by(partition: &Partition, brokers: &BTreeSet<BrokerId>) -> bool {
-    partition.leader.is_some_and(|id| brokers.contains(&id))
 }

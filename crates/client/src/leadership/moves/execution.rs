@@ -25,6 +25,9 @@ pub struct Execution {
     pub lagging_leaders: BTreeSet<BrokerId>,
     /// The decisions of a paced run about the brokers that were not known to work as leaders.
     pub admissions: Vec<Admission>,
+    /// The results of the brokers whose [unfit](Admission::unfit) replicas the run puts last. They
+    /// do not fail it.
+    pub followers: Vec<Admission>,
 }
 
 impl Execution {

@@ -13,7 +13,7 @@
 //! all leads nothing that applications wait for: last in a drain, and otherwise first.
 //!
 //! Every new leader is screened, and one that is not known to work as a leader must also be
-//! admitted (`admit`). The caller ends the run with the [`postcondition`].
+//! admitted (`admit`). A drain first elects the successors that need no trial. The caller ends the run with the [`postcondition`].
 
 mod admit;
 mod elected;
@@ -21,7 +21,6 @@ mod pacer;
 mod probe;
 mod queue;
 mod quiet;
-mod refusal;
 mod schedule;
 mod trial;
 mod work;
@@ -157,7 +156,8 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
 impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
     /// Reads at least what the next wave depends on. The previous view predicts that wave.
     async fn read_view(&mut self) -> Result<Reading, LeadershipError> {
-        self.queue.predict_wave(self.work, &self.pacer);
+        self.queue
+            .predict_wave(self.work, &self.pacer, &self.terms.admitted);
 
         let started = Instant::now();
         let leaders = &self.pacer.elected.leaders;
@@ -176,7 +176,7 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
     /// Does the work that needs the first view.
     async fn prepare(&mut self) {
         self.is_prepared = true;
-        refusal::complete_drains(self.work, &self.terms).await;
+        self.work.complete_drains().await;
         admit::admit_proven(self.work, self.changes, &mut self.terms, &mut self.traffic).await;
 
         if self.pacer.is_paced {
@@ -210,7 +210,9 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
             .gate
             .take_ready(self.work, reading, &mut open, &mut self.notify)
             .await?;
-        self.queue.form_wave(self.work, &self.pacer, ready, open);
+        let admitted = &self.terms.admitted;
+        self.queue
+            .form_wave(self.work, &self.pacer, admitted, ready, open);
         Ok(())
     }
 

@@ -2,7 +2,9 @@
 //! [`ExecuteOptions::batch_size`] partitions that are changed together. For each wave, the executor
 //! reads the verified view, reorders replicas, elects leaders and confirms the result.
 
+mod deadline;
 mod options;
+mod passes;
 mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +24,9 @@ use self::start::Start;
 use super::batched::{Expiry, Work, run_waves};
 use super::health::{Stage, keep_unverified};
 use super::paced::{PacedWork, Pacer, Speed, run_paced};
-use super::screening::{missing_successor, objections_of, require_admitted, ruled_out};
+use super::screening::{
+    missing_successor, objections_of, require_admitted, ruled_out, skip_changes,
+};
 use crate::leadership::admission::{Terms, incoming_of, screen};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher};
@@ -30,7 +34,7 @@ use crate::leadership::reorder::{Rejections, reorder};
 use crate::leadership::request::{Outcome, elect};
 use crate::leadership::session::avoiding;
 use crate::leadership::{
-    Admission, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition,
+    Admission, Drain, Event, Execution, LeadershipError, Poller, ViewOptions, postcondition,
 };
 use crate::raw::{Deadline, Route};
 use crate::{
@@ -76,6 +80,14 @@ pub struct Executor<'a> {
     /// Replaces the refusals of `plan` in the result.
     refusals: Refusals,
     admissions: Vec<Admission>,
+    /// See [`Execution::followers`].
+    followers: Vec<Admission>,
+    /// The request from which the plan was made, if the run may plan it again.
+    drain: Option<Drain<'a>>,
+    /// The brokers that someone else has put last during the run, because they are being drained.
+    rivals: BTreeSet<BrokerId>,
+    /// The brokers that were known to work as leaders before the run.
+    proven: BTreeSet<BrokerId>,
 }
 
 impl<'a> Executor<'a> {
@@ -97,6 +109,7 @@ impl<'a> Executor<'a> {
             plan: Arc::new(plan),
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
+            proven: view.proven_leaders(|_, _| true),
             refresher: Refresher::after(&view, read_at.into()),
             view,
             read_at: Some(Instant::from_std(read_at)),
@@ -108,7 +121,19 @@ impl<'a> Executor<'a> {
             forced: BTreeSet::new(),
             is_take_back: false,
             admissions: Vec::new(),
+            followers: Vec::new(),
+            drain: None,
+            rivals: BTreeSet::new(),
         }
+    }
+
+    /// Adds the `drain` that has made the plan. A run then plans a partition again if someone else
+    /// changes it, and keeps the drain's [deadline](Drain::deadline).
+    #[must_use]
+    pub fn with_drain(mut self, drain: Drain<'a>) -> Self {
+        self.followers = drain.followers().to_vec();
+        self.drain = Some(drain);
+        self
     }
 
     /// Predicts the result of a run with `options`, without sending any request. The partitions for
@@ -153,10 +178,7 @@ impl<'a> Executor<'a> {
         reorders: bool,
         options: &ExecuteOptions,
     ) -> Option<Outcome> {
-        if !options
-            .overrides
-            .brokers
-            .contains(&self.plan.goal(change)[0])
+        if !options.overrides.brokers.contains(&self.preferred(change))
             && let Some(obstacle) = self.plan.reason_to_wait(change, &self.view.cluster)
         {
             return Some(Outcome::Skipped(obstacle));
@@ -166,7 +188,7 @@ impl<'a> Executor<'a> {
             return None;
         }
         self.rejections
-            .predict(self.plan.goal(change))
+            .predict(&self.plan.goal(change, &self.view.cluster))
             .map(Outcome::Failed)
     }
 
@@ -188,7 +210,12 @@ impl<'a> Executor<'a> {
             self.refusals.remove(broker);
         }
 
-        let policy = options.policy();
+        let mut policy = options.policy();
+        policy.until = self.deadline().map(|deadline| deadline.half);
+        if self.drain.is_none() {
+            policy.compared = Box::pin(self.sort_unfit(&policy)).await;
+        }
+
         let refusals = &mut self.refusals;
         let incoming = incoming_of(&self.plan, &self.view);
         self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
@@ -204,8 +231,10 @@ impl<'a> Executor<'a> {
     /// makes the remaining changes.
     ///
     /// The run first compares every broker that it makes a leader or a preferred leader. If it
-    /// refuses one, a plan of replica orders moves only the partitions that have no working leader.
-    /// A [gap](Obstacle::Gap) skips only its own partition.
+    /// refuses one, a drain or an election skips the partitions of that broker, and any other plan
+    /// moves only those that have no working leader. A [gap](Obstacle::Gap) skips only its own
+    /// partition. The [unfit](klamm_plan::Unfit) followers go last in every list.
+    ///
     /// A broker that is not known to work as a leader is tested with one partition; see
     /// [`Admission`]. The run fails with [`LeadershipError::NotServing`] if a new leader fails.
     pub async fn run(
@@ -213,11 +242,7 @@ impl<'a> Executor<'a> {
         options: ExecuteOptions,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let terms = Terms {
-            policy: Some(options.policy()),
-            ..Default::default()
-        };
-        self.run_with(options, terms, notify).await
+        self.run_saving(options, None, notify).await
     }
 
     /// Like [`Self::run`], for a caller that has its own `terms`.
@@ -233,6 +258,16 @@ impl<'a> Executor<'a> {
 
     /// Makes the changes of a run that [has begun](Self::begin_run).
     pub(crate) async fn continue_run(
+        &mut self,
+        start: Start,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let is_strict = start.options.strict;
+        self.make_changes(start, notify).await?;
+        self.conclude(is_strict).await
+    }
+
+    async fn make_changes(
         &mut self,
         start: Start,
         notify: impl FnMut(Event),
@@ -256,17 +291,22 @@ impl<'a> Executor<'a> {
 
         // The other replicas have now adopted the log of a forced leader, even a compacted one.
         for change in open {
-            let leader = self.plan.goal(change)[0];
+            let leader = self.preferred(change);
             if self.forced.contains(&leader) && self.has_new_leader(change) {
                 self.refusals.remove(leader);
             }
         }
+        Ok(())
+    }
+
+    /// Ends a run that has made its changes.
+    async fn conclude(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
         require_admitted(&self.admissions)?;
 
         if self.is_take_back {
             return Ok(());
         }
-        self.verify_result(options.strict).await
+        self.verify_result(is_strict).await
     }
 
     /// Like [`Self::continue_run`], but without an admission, pacing or a postcondition. That suits
@@ -276,7 +316,9 @@ impl<'a> Executor<'a> {
         start: Start,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let open: Vec<_> = start.open.iter().collect();
+        let mut open: Vec<_> = start.open.iter().collect();
+        skip_changes(self, &mut open, missing_successor);
+
         let waves = (start.options.batch_size, start.options.pause);
         run_waves(self, &open, waves, start.gate, notify).await
     }
@@ -350,14 +392,19 @@ impl<'a> Executor<'a> {
             view,
             lagging_leaders: self.lagging_leaders.clone(),
             admissions: self.admissions.clone(),
+            followers: self.followers.clone(),
         }
     }
 
     /// The state of the cluster `after` the run decides. The `requested` outcome only explains a
     /// change that has not happened.
     fn outcome(&self, change: &Move, after: &Cluster, requested: Option<&Outcome>) -> Outcome {
+        let was_done = || {
+            requested != Some(&Outcome::Changed)
+                && self.plan.step(change, &self.before) == Step::Done
+        };
         match self.plan.step(change, after) {
-            Step::Done if self.plan.step(change, &self.before) == Step::Done => Outcome::NotNeeded,
+            Step::Done if was_done() => Outcome::NotNeeded,
             Step::Done => Outcome::Changed,
             Step::Blocked(obstacle) => Outcome::Skipped(obstacle),
             Step::Change { .. } => match requested {
@@ -372,11 +419,20 @@ impl<'a> Executor<'a> {
         self.plan.step(change, &self.view.cluster)
     }
 
+    fn preferred(&self, change: &Move) -> BrokerId {
+        self.plan.preferred(change, &self.view.cluster)
+    }
+
     /// Returns whether a partition needs a reorder and whether it needs an election, if it needs
     /// either and is not blocked. An obstacle is recorded, because it may be gone in the final
     /// view.
     fn next_change(&mut self, change: &Move) -> Option<(bool, bool)> {
         match self.step(change) {
+            // The next pass chooses another successor.
+            Step::Change { .. } if self.promotes_rival(change) => {
+                self.skip(change, Obstacle::Reordered);
+                None
+            }
             Step::Change { reorder, elect } => Some((reorder, elect)),
             Step::Blocked(obstacle) => {
                 self.skip(change, obstacle);
@@ -392,7 +448,7 @@ impl<'a> Executor<'a> {
             .view
             .cluster
             .partition(&change.topic, change.partition)?;
-        let leader = self.plan.goal(change)[0];
+        let leader = self.preferred(change);
         let eligibility = self.view.may_lead(&change.topic, partition, leader);
         (eligibility == Err(Obstacle::Lagging(leader))).then_some(leader)
     }
@@ -448,6 +504,12 @@ impl<'a> Executor<'a> {
         }
 
         reading.clone().apply_to(&mut self.view);
+        self.note_foreign_orders();
+
+        let slow_followers = self.plan.find_slow_followers(&self.view.cluster);
+        if !slow_followers.is_empty() {
+            Arc::make_mut(&mut self.plan).note_slow_followers(slow_followers);
+        }
         Ok(reading)
     }
 
@@ -510,7 +572,8 @@ impl<'a> Executor<'a> {
             };
             self.requested.remove(&id(change));
             if reorder {
-                orders.insert(id(change), Some(self.plan.goal(change).to_vec()));
+                let goal = self.plan.goal(change, &self.view.cluster);
+                orders.insert(id(change), Some(goal.into_owned()));
             }
             if elect {
                 elections.insert(id(change));
@@ -588,6 +651,10 @@ impl<'a> Executor<'a> {
         let timeout = self.admin.deadline(None).total();
         let mut poller = Poller::new(timeout);
 
+        // A stale broker can show one of the plan's own orders. A further pass repeats that change.
+        let can_repeat =
+            matches!(self.plan.operation(), Operation::Drain(_)) && self.plan.is_restore();
+
         let mut unconfirmed = batch.to_vec();
         unconfirmed.retain(|change| self.was_accepted(&id(change)));
         while !unconfirmed.is_empty() {
@@ -596,20 +663,29 @@ impl<'a> Executor<'a> {
             }
             let seen = self.read_topics(&unconfirmed).await?;
             unconfirmed.retain(|change| {
+                let mut has_new_order = false;
                 if let Some(new) = seen.partition(&change.topic, change.partition)
                     && let Some(old) = self
                         .view
                         .cluster
                         .partition_mut(&change.topic, change.partition)
                 {
+                    has_new_order = old.replicas != new.replicas;
                     old.clone_from(new);
                 }
+
                 match self.plan.step(change, &seen) {
-                    Step::Change { reorder, .. } => reorder || elections.contains(&id(change)),
+                    // A new order that is not the goal has overwritten the accepted one.
+                    Step::Change { reorder: true, .. } => {
+                        !has_new_order || !(can_repeat || change.reordered(&seen).is_some())
+                    }
+                    Step::Change { .. } => elections.contains(&id(change)),
                     _ => false,
                 }
             });
         }
+
+        self.note_foreign_orders();
         Ok(())
     }
 
@@ -683,7 +759,7 @@ impl Work for Executor<'_> {
     }
 
     fn hold(&mut self, change: &Move) -> Option<Obstacle> {
-        let is_forced = self.forced.contains(&self.plan.goal(change)[0]);
+        let is_forced = self.forced.contains(&self.preferred(change));
         let applies = |obstacle: &Obstacle| match obstacle {
             _ if is_forced => false,
             Obstacle::BadAddress(id)
@@ -776,8 +852,8 @@ impl PacedWork for Executor<'_> {
         !self.drained().is_empty()
     }
 
-    fn plans_orders(&self) -> bool {
-        *self.plan.operation() != Operation::Elect
+    fn is_refused_as_whole(&self) -> bool {
+        *self.plan.operation() != Operation::Elect && !self.is_drain()
     }
 
     fn effect(&self, change: &Move) -> Option<Effect> {
@@ -796,7 +872,7 @@ impl PacedWork for Executor<'_> {
     }
 
     fn new_leader(&self, change: &Move) -> Option<BrokerId> {
-        self.plan.goal(change).first().copied()
+        Some(self.preferred(change))
     }
 
     async fn apply_paced<'c>(
@@ -813,7 +889,13 @@ impl PacedWork for Executor<'_> {
         self.confirm(wave, &BTreeSet::new()).await?;
 
         let mut wave = wave.to_vec();
-        wave.retain(|change| elections.contains(&id(change)) && self.next_change(change).is_some());
+        wave.retain(|change| {
+            // If someone else has overwritten the order, an election would choose their replica.
+            elections.contains(&id(change))
+                && self
+                    .next_change(change)
+                    .is_some_and(|(reorder, _)| !reorder)
+        });
         let partitions: Vec<_> = wave.iter().copied().map(id).collect();
         for id in &partitions {
             // Until its turn, a partition is pending rather than unknown.

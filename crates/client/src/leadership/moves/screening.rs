@@ -126,9 +126,9 @@ pub(super) fn ruled_out<W: PacedWork>(
         return Some(obstacle);
     }
 
-    // Any other new order could make a refused broker the next in line for a failover.
+    // The rest of such a plan would not reach its goal, and would have to be undone.
     let refusal = objections.values().find(|found| !found.is_admitted())?;
-    let is_skipped = work.plans_orders() && !is_urgent(work, change);
+    let is_skipped = work.is_refused_as_whole() && !is_urgent(work, change);
     is_skipped.then_some(Obstacle::NotAdmitted(refusal.broker))
 }
 

@@ -17,12 +17,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::policy::{Evidence, Overrides};
 use klamm_plan::{DirMove, Partition, PartitionId, Unverified, View};
 
 use super::alter_dirs;
-use super::originals::{Originals, compare_originals};
+use klamm_plan::policy::{Overrides, Rules};
+
+use super::originals::{Originals, compare_originals, describe};
 use super::prepare::read_min_isrs;
+use crate::leadership::Admission;
+use crate::leadership::admission::Policy;
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{LeadershipError, Poller, observe, topic_partition};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError,
@@ -277,26 +281,30 @@ async fn harmful_successors(
         }
     }
 
-    let found = compare_originals(admin, view, &originals, overrides).await;
-    let mut unreadable = BTreeMap::new();
-    for (evidence, item) in found.unverified {
-        if let Some(broker) = item.broker
-            && evidence == Evidence::Unreadable
-            && !overrides.brokers.contains(&broker)
-        {
-            let remedies = format!("repeat the command, or add --force-broker {broker}");
-            unreadable.insert(broker, format!("{}; {remedies}", item.reason));
+    let rules = Rules {
+        overrides: overrides.clone(),
+        ..Rules::default()
+    };
+    let policy = Policy::new(rules, TopicConfigs::AfterProbe);
+    let results = compare_originals(admin, view, &originals, &policy).await;
+    for item in results.iter().flat_map(|result| &result.unverified) {
+        if !view.unverified.contains(item) {
+            view.unverified.push(item.clone());
         }
-        view.unverified.push(item);
     }
 
     let mut hazards = BTreeMap::new();
-    for replica in promotions {
-        let cause = found.replicas.get(&replica);
-        let (id, broker) = replica;
-        if let Some(cause) = cause.or(unreadable.get(&broker)) {
+    for (id, broker) in promotions {
+        let is_refused = |result: &&Admission| {
+            let is_unreadable = result.broker == broker && result.may_pass_later();
+            is_unreadable || result.unfit.contains(&id.0, id.1, broker)
+        };
+        if let Some(result) = results.iter().find(is_refused) {
             let effect = "would become the leader or the preferred leader";
-            hazards.insert(id, format!("broker {broker} {effect}: {cause}"));
+            hazards.insert(
+                id,
+                format!("broker {broker} {effect}: {}", describe(result)),
+            );
         }
     }
     hazards

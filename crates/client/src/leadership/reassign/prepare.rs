@@ -17,7 +17,8 @@ impl Reassigner<'_> {
     /// it continues the reassignments in the journal's topics.
     ///
     /// A failover can elect any replica, so each broker that gets one must have the present
-    /// leader's retention, limits and listeners. No partition may lose a rack.
+    /// leader's retention, limits and listeners. No partition may lose a rack. The
+    /// [unfit](klamm_plan::Unfit) followers go last in the targets.
     pub async fn prepare(
         &mut self,
         targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
@@ -32,13 +33,19 @@ impl Reassigner<'_> {
         } else {
             targets.clone()
         };
-        let (recreated, targets): (BTreeMap<_, _>, _) = targets
+        let (recreated, mut targets): (BTreeMap<_, _>, _) = targets
             .into_iter()
             .partition(|((name, _), _)| self.is_recreated(name));
         let topics = targets.keys().map(|(name, _)| name).collect();
         read_min_isrs(self.admin, &mut self.view, &topics).await?;
 
+        self.compared.clear();
+        self.warnings.clear();
+        self.unverified.clear();
+        Box::pin(self.sort_unfit(&mut targets)).await?;
+
         let scheduled_at = Instant::now();
+        let journal = self.file.journal();
         let (mut plan, mut schedule) =
             ReassignmentSchedule::new(&self.view, journal, &targets, self.schedule_options())
                 .map_err(ReassignError::Refused)?;
@@ -67,14 +74,12 @@ impl Reassigner<'_> {
         schedule.set_foreign_rates(&self.foreign_rates);
 
         self.inconclusive = schedule.unverified_trials(&self.view);
-        self.unverified = schedule.unverified_disks(&self.view);
+        self.unverified
+            .extend(schedule.unverified_disks(&self.view));
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
 
-        self.compared.clear();
-        self.warnings.clear();
         self.compare_brokers(&plan, schedule.incoming(&self.view))
             .await?;
-        Box::pin(self.compare_kept(&schedule)).await?;
         // The copies can take hours, so each hand-over compares the logs again.
         self.compared.clear();
         self.cordoned = cordoned_brokers(&self.view);

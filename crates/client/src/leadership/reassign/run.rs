@@ -376,6 +376,7 @@ impl ReassignError {
             self,
             Self::ConfigReset(_)
                 | Self::Incompatible(_)
+                | Self::KeepsUnfit(_)
                 | Self::Leadership(NotAdmitted(_) | NotServing { .. })
         )
     }

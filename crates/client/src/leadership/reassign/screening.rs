@@ -1,118 +1,189 @@
-//! Applies the policy to the brokers that a reassignment gives replicas or leadership.
+//! Applies the policy to the brokers that a reassignment gives replicas or leadership, and to the
+//! followers that it keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Rules};
-use klamm_plan::{Partition, PartitionId, ReassignmentPlan, ReassignmentSchedule, Unverified};
+use klamm_plan::{Partition, PartitionId, ReassignmentPlan, Unfit};
 
-use super::originals::compare_originals;
-use super::{Incompatibility, ReassignError, Reassigner};
+use super::originals::{compare_originals, describe};
+use super::{ReassignError, Reassigner};
 use crate::BrokerId;
+use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
 use crate::leadership::admission::{
-    Finding, Incoming, Policy, Replicas, Role, compare, incoming, is_retention, passed_replicas,
+    Comparison, Finding, Incoming, Policy, Replicas, Role, compare, passed_replicas,
     split_by_urgency,
 };
-use crate::leadership::moves::find;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{Admission, AdmissionStep, topic_partition};
-
-/// The reasons for which a comparison refuses brokers.
-#[derive(Default)]
-struct Grounds {
-    differences: Vec<Incompatibility>,
-    uncompared: BTreeMap<BrokerId, Unverified>,
-    needs_broker_configs: bool,
-}
-
-impl Grounds {
-    fn into_result(mut self) -> Result<(), ReassignError> {
-        if !self.differences.is_empty() {
-            self.differences
-                .sort_by_key(|found| (found.step == AdmissionStep::Logs, found.broker));
-            self.differences.dedup();
-            return Err(ReassignError::Incompatible(self.differences));
-        }
-
-        let brokers = self.uncompared.keys().copied().collect();
-        match self.uncompared.pop_first() {
-            Some((_, item)) => Err(ReassignError::Uncompared(brokers, item)),
-            None => Ok(()),
-        }
-    }
-}
-
-impl Incompatibility {
-    /// Whether this is a setting under which the broker deletes records even while it only follows.
-    pub fn deletes_as_follower(&self) -> bool {
-        self.step == AdmissionStep::Settings && is_retention(&self.name)
-    }
-}
+use crate::leadership::{Admission, Deferral, topic_partition};
 
 impl Reassigner<'_> {
-    /// Describes the [gaps](klamm_plan::Gap) that have not stopped the run.
+    /// Describes the findings that have not stopped the run.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
+    /// Puts the unfit followers last in the `targets` that change a partition.
+    ///
+    /// A removal counts as the last place. This therefore fails if a partition would keep an unfit
+    /// replica, and have fewer fit ones in sync than it has now.
+    pub(super) async fn sort_unfit(
+        &mut self,
+        targets: &mut BTreeMap<PartitionId, Vec<BrokerId>>,
+    ) -> Result<(), ReassignError> {
+        let view = &self.view;
+        let changes = |id: &PartitionId, partition: &Partition| {
+            targets
+                .get(id)
+                .is_some_and(|target| *target != partition.replicas)
+        };
+        let replicas = followers(view, |topic, partition| {
+            changes(&(topic.clone(), partition.index), partition)
+        });
+
+        let mut journal = self.file.journal().clone();
+        let policy = self.policy();
+        let results =
+            compare_followers(self.admin, view, &replicas, &policy, &mut journal.refusals).await;
+        self.save(journal)?;
+
+        let unfit = unfit_of(&results);
+        let mut sorted = BTreeSet::new();
+        let mut kept = BTreeSet::new();
+        let mut kept_unfit = BTreeSet::new();
+        for (id, target) in targets.iter_mut().filter(|(_, target)| !target.is_empty()) {
+            let is_unfit = |broker: &&BrokerId| unfit.contains(&id.0, id.1, **broker);
+
+            // A first replica that the run would elect is refused instead.
+            let original = self.file.journal().original_replicas(&self.view, id);
+            let is_first_new = original.is_none_or(|original| original[0] != target[0]);
+            let leader = self
+                .view
+                .cluster
+                .partition(&id.0, id.1)
+                .and_then(|now| now.leader);
+            let keeps_leader = leader.is_some_and(|id| target.contains(&id));
+            let start = usize::from(is_first_new || !keeps_leader);
+
+            sorted.extend(target[start..].iter().filter(is_unfit));
+            if self.loses_fit_replica(id, target, &unfit) {
+                kept.extend(target.iter().copied());
+                kept_unfit.extend(target.iter().filter(is_unfit));
+            }
+            unfit.sort(&id.0, id.1, &mut target[start..]);
+        }
+
+        let of = |brokers: &BTreeSet<BrokerId>| -> Vec<_> {
+            let found = results
+                .iter()
+                .filter(|result| brokers.contains(&result.broker));
+            found.cloned().collect()
+        };
+        if !kept_unfit.is_empty() {
+            return Err(ReassignError::KeepsUnfit(of(&kept_unfit)));
+        }
+
+        // A removal cannot be undone, so it needs a result for the replicas that remain.
+        let (unread, read): (Vec<_>, Vec<_>) =
+            of(&kept).into_iter().partition(Admission::may_pass_later);
+        if !unread.is_empty() {
+            return Err(ReassignError::Uncompared(unread));
+        }
+        for result in read {
+            self.add_unverified(result.unverified);
+        }
+        for result in of(&sorted) {
+            self.warn(result.sort_warning());
+        }
+        Ok(())
+    }
+
+    /// Whether `target` removes more fit in-sync replicas than it adds new ones.
+    fn loses_fit_replica(&self, id: &PartitionId, target: &[BrokerId], unfit: &Unfit) -> bool {
+        let view = &self.view;
+        let (Some(now), Some(original)) = (
+            view.cluster.partition(&id.0, id.1),
+            self.file.journal().original_replicas(view, id),
+        ) else {
+            return false;
+        };
+
+        // The replacement of a faulty broker is a repair, which must not be blocked.
+        if !view.has_working_leader(now) || !now.leader.is_some_and(|id| view.is_usable(id)) {
+            return false;
+        }
+
+        let is_fit = |broker| {
+            now.isr.contains(&broker)
+                && view.is_usable(broker)
+                && !unfit.contains(&id.0, id.1, broker)
+        };
+        let removed = original
+            .iter()
+            .filter(|&&broker| !target.contains(&broker) && is_fit(broker));
+        let added = target.iter().filter(|broker| !original.contains(broker));
+        removed.count() > added.count()
+    }
+
     /// Fails if a broker would not serve its `incoming` partitions as their present leaders do.
+    /// Journals the brokers that add a compaction.
     pub(super) async fn compare_brokers(
         &mut self,
         plan: &ReassignmentPlan,
         incoming: BTreeMap<BrokerId, Vec<PartitionId>>,
     ) -> Result<(), ReassignError> {
-        let incoming = incoming
+        let incoming: Incoming = incoming
             .into_iter()
             .map(|(id, partitions)| (id, partitions.iter().map(topic_partition).collect()))
             .collect();
-        Box::pin(self.screen(incoming, Role::Replica(plan))).await
-    }
 
-    /// Fails if a partition would lose a complete replica, and keep a follower whose settings delete
-    /// records. A gap needs no such rule: the leader is complete, and so must be its successor.
-    pub(super) async fn compare_kept(
-        &mut self,
-        schedule: &ReassignmentSchedule,
-    ) -> Result<(), ReassignError> {
-        let view = &self.view;
-        let mut removed = Vec::new();
-        let mut kept = Vec::new();
-        for (id, target) in schedule.open_targets() {
-            // The replacement of a faulty broker is a repair, which must not be blocked.
-            let partition = view.cluster.partition(&id.0, id.1);
-            let has_healthy_leader = |now: &&Partition| {
-                view.has_working_leader(now) && now.leader.is_some_and(|id| view.is_usable(id))
-            };
-            let Some(partition) = partition.filter(has_healthy_leader) else {
-                continue;
-            };
+        let mut refusals = Vec::new();
+        let mut compared = Replicas::new();
+        for (group, is_urgent) in split_by_urgency(&self.view, &incoming) {
+            let mut policy = self.policy();
+            policy.rules.is_urgent = is_urgent;
 
-            for &broker in &partition.isr {
-                if !view.is_usable(broker) {
-                    continue;
+            let view = &self.view;
+            let role = Role::Replica(plan);
+            let mut comparison = Box::pin(compare(self.admin, view, &group, &policy, role)).await;
+
+            // A broker without replicas has deleted nothing.
+            let mut journal = self.file.journal().clone();
+            let mut hosts = group.clone();
+            hosts.retain(|id, _| {
+                let mut partitions = view.cluster.partitions();
+                journal.refusals.contains(*id)
+                    || partitions.any(|(.., partition)| partition.replicas.contains(id))
+            });
+            let logs =
+                comparison.add_logs(self.admin, view, &hosts, &policy, &mut journal.refusals);
+            Box::pin(logs).await;
+            self.save(journal)?;
+            compared.extend(passed_replicas(&hosts, &[]));
+
+            let needs_broker_configs = self.options.strict && comparison.needs_broker_configs();
+            self.take_missing_evidence(&mut comparison);
+            for broker in group.into_keys() {
+                let mut result = comparison.decide(broker, &policy.rules);
+                if needs_broker_configs && !result.is_admitted() {
+                    result.deferral.get_or_insert(Deferral::MissingPermission);
                 }
-                let replica = (topic_partition(id), broker);
-                if target.contains(&broker) {
-                    kept.push(replica);
-                } else {
-                    removed.push(replica);
-                }
+                self.record_result(result, &mut refusals);
             }
         }
 
-        // The removal of an incomplete replica loses nothing.
-        let policy = self.policy();
-        let followers = incoming(view, removed.clone());
-        let settings = compare(self.admin, view, &followers, &policy, Role::Leader).await;
-        let deleting = settings.deleting();
-        let mut complete: BTreeSet<_> = removed.into_iter().collect();
-        complete.retain(|(name, broker)| {
-            let leader = find(&view.cluster, name).and_then(|partition| partition.leader);
-            leader == Some(*broker) || !deleting.contains_key(broker)
-        });
-
-        let shrinking: BTreeSet<_> = complete.into_iter().map(|(name, _)| name).collect();
-        kept.retain(|(name, _)| shrinking.contains(name));
-        self.screen(incoming(view, kept), Role::Leader).await
+        // A read that has failed may succeed later, so any other refusal comes first.
+        let is_unread =
+            |refusal: &mut Admission| refusal.may_pass_later() && refusal.gaps.is_empty();
+        let unread: Vec<_> = refusals.extract_if(.., is_unread).collect();
+        if !refusals.is_empty() {
+            return Err(ReassignError::Incompatible(refusals));
+        }
+        if !unread.is_empty() {
+            return Err(ReassignError::Uncompared(unread));
+        }
+        self.compared = compared;
+        Ok(())
     }
 
     /// Compares the old replicas of the partitions that return to them. The result holds for the
@@ -123,113 +194,51 @@ impl Reassigner<'_> {
             return;
         }
 
-        let overrides = &self.options.overrides;
-        let hazards = compare_originals(self.admin, &self.view, &returning, overrides).await;
-        for (_, item) in hazards.unverified {
-            self.warn(format!("not verified: {item}"));
-        }
-        for (replica, cause) in hazards.replicas {
-            self.view.cluster.mark_replica(replica);
-            self.warn(cause);
+        let policy = Policy {
+            compared: Replicas::new(),
+            ..self.policy()
+        };
+        for result in compare_originals(self.admin, &self.view, &returning, &policy).await {
+            for item in &result.unverified {
+                self.warn(format!("not verified: {item}"));
+            }
+            if !result.unfit.is_empty() {
+                self.view.cluster.unfit.add(&result.unfit);
+                self.warn(describe(&result));
+            }
         }
 
         self.schedule.avoid_gaps(&self.view);
     }
 
-    /// Compares the brokers, and journals those that add a compaction.
-    async fn screen(&mut self, incoming: Incoming, role: Role<'_>) -> Result<(), ReassignError> {
-        let mut grounds = Grounds::default();
-        let mut compared = Replicas::new();
-        for (group, is_urgent) in split_by_urgency(&self.view, &incoming) {
-            let mut policy = self.policy();
-            policy.rules.is_urgent = is_urgent;
-
-            let view = &self.view;
-            let mut comparison = compare(self.admin, view, &group, &policy, role).await;
-
-            // A broker without replicas has deleted nothing.
-            let mut journal = self.file.journal().clone();
-            let mut hosts = group.clone();
-            hosts.retain(|id, _| {
-                let mut partitions = view.cluster.partitions();
-                journal.refusals.contains(*id)
-                    || partitions.any(|(.., partition)| partition.replicas.contains(id))
-            });
-            // A follower that a partition keeps is not about to lead it.
-            if let Role::Leader = role {
-                hosts.values_mut().for_each(Vec::clear);
+    /// Records the reads that were ruled out. A strict run fails for them when it starts.
+    fn take_missing_evidence(&mut self, comparison: &mut Comparison) {
+        comparison.findings.retain(|finding| {
+            match finding {
+                Finding::Unverified {
+                    evidence: Evidence::DeniedSettings | Evidence::RuledOut,
+                    item,
+                    ..
+                } => self.add_unverified(vec![item.clone()]),
+                Finding::Inconclusive(item) if self.inconclusive.contains(item) => {}
+                Finding::Inconclusive(item) => self.inconclusive.push(item.clone()),
+                _ => return true,
             }
-            comparison
-                .add_logs(self.admin, view, &hosts, &policy, &mut journal.refusals)
-                .await;
-            self.save(journal)?;
-            compared.extend(passed_replicas(&hosts, &[]));
-
-            grounds.needs_broker_configs |=
-                self.options.strict && comparison.needs_broker_configs();
-            for broker in group.into_keys() {
-                for finding in comparison.findings_about(broker) {
-                    self.judge(broker, finding.clone(), &policy.rules, &mut grounds);
-                }
-            }
-        }
-
-        grounds.into_result()?;
-        self.compared = compared;
-        Ok(())
+            false
+        });
     }
 
-    /// Adds `finding` to `grounds` if it refuses `broker`, and otherwise records it.
-    fn judge(&mut self, broker: BrokerId, finding: Finding, rules: &Rules, grounds: &mut Grounds) {
-        let is_refused = finding.refuses(broker, rules);
-
-        let mut found = Incompatibility {
-            broker,
-            step: AdmissionStep::Logs,
-            name: String::new(),
-            detail: finding.to_string(),
-            gaps: Vec::new(),
-            compacted: Vec::new(),
-            needs_broker_configs: grounds.needs_broker_configs,
-        };
-        match finding {
-            Finding::Setting { key, .. } => {
-                (found.step, found.name) = (AdmissionStep::Settings, key.to_owned());
-            }
-            Finding::Listener { name, .. } => {
-                (found.step, found.name) = (AdmissionStep::Listeners, name);
-            }
-            Finding::Gaps { gaps, .. } => found.gaps = gaps,
-            Finding::Compacted { replicas, .. } => found.compacted = replicas,
-            Finding::FollowerGaps { .. } => return self.warn(found.detail),
-            // A strict run fails for these when it starts.
-            Finding::Unverified {
-                evidence: Evidence::DeniedSettings | Evidence::RuledOut,
-                item,
-                ..
-            } => return self.add_unverified(vec![item]),
-            Finding::Unverified { item, .. } if is_refused => {
-                grounds.uncompared.insert(broker, item);
-                return;
-            }
-            Finding::Unverified { item, .. } => return self.add_unverified(vec![item]),
-            Finding::Inconclusive(item) => {
-                if !self.inconclusive.contains(&item) {
-                    self.inconclusive.push(item);
-                }
-                return;
-            }
+    /// Adds `result` to `refusals` if it has an objection, and records its warnings.
+    fn record_result(&mut self, mut result: Admission, refusals: &mut Vec<Admission>) {
+        for warning in std::mem::take(&mut result.warnings) {
+            self.warn(warning);
         }
 
-        if is_refused {
-            return grounds.differences.push(found);
+        if result.has_objection() {
+            result.merge_into(refusals);
+        } else if result.accepts_loss {
+            result.merge_into(&mut self.admissions);
         }
-        if found.step == AdmissionStep::Logs {
-            let mut admission = Admission::compared(broker);
-            admission.accepts_loss = true;
-            admission.merge_into(&mut self.admissions);
-        }
-        self.warn(found.detail);
     }
 
     fn warn(&mut self, warning: String) {
@@ -239,14 +248,14 @@ impl Reassigner<'_> {
     }
 
     fn policy(&self) -> Policy {
-        Policy {
-            rules: Rules {
-                strict: self.options.strict,
-                overrides: self.options.overrides.clone(),
-                is_urgent: false,
-            },
-            zookeeper_topic_configs: TopicConfigs::Always,
-            compared: self.compared.clone(),
-        }
+        let rules = Rules {
+            strict: self.options.strict,
+            overrides: self.options.overrides.clone(),
+            is_urgent: false,
+        };
+        let mut policy =
+            Policy::new(rules, TopicConfigs::Always).with_files(&self.options.drain_files);
+        policy.compared.clone_from(&self.compared);
+        policy
     }
 }

@@ -12,6 +12,10 @@ use crate::leadership::Admission;
 /// A progress notification of a [`Roll`](super::Roll).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a roll has few events, and callers match on them"
+)]
 pub enum RollEvent {
     /// A step begins to restart these nodes.
     Restarting(BTreeSet<BrokerId>),

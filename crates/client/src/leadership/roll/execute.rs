@@ -143,6 +143,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let terms = Terms {
             // The partitions of a trial were screened before it began.
             policy: (purpose == Purpose::Move).then(|| self.policy()),
+            is_sorted: drained.is_some(),
             ..self.roll.terms(purpose, drained)
         };
         // The roll does the waiting, so that it also watches the rest of the cluster.
@@ -178,6 +179,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             Box::pin(executor.continue_unchecked(start, notify)).await
         };
         let execution = executor.finish();
+        self.report_followers(&execution.followers);
 
         // A later error can hide a trial's result, so that result is examined first.
         if let Some(refusal) = refusal_after_trial(&execution, &tested) {

@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Partition, View};
+use klamm_plan::{DrainReason, Partition, PartitionId, Refusals, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
 use super::execute::{Purpose, Setback};
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
-use crate::leadership::{LeadershipError, Poller, find_gaps, postcondition, read_view};
+use crate::leadership::moves::demotion::Demoter;
+use crate::leadership::{Drain, LeadershipError, Poller, boxed, postcondition, read_view};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
     pub(super) async fn drain(&mut self, step: &BTreeSet<BrokerId>) -> Result<(), Setback> {
-        let mut view = read_view(self.roll.admin, Default::default())
+        let view = read_view(self.roll.admin, Default::default())
             .await?
             .for_moves();
         let brokers = step & &view.cluster.broker_ids();
@@ -24,26 +25,29 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         self.roll.plan.verify_cluster(&view)?;
 
-        let is_hosted = |_: &str, partition: &Partition| {
-            partition.replicas.iter().any(|id| brokers.contains(id))
-        };
-        let gaps = find_gaps(self.roll.admin, &view, is_hosted).await;
-        view.cluster.mark_incomplete(&gaps);
-
-        let is_selected = |topic: &str, index| {
+        let mut drain = Drain::of_selected(brokers.clone(), |topic, index| {
             let partition = view.cluster.partition(topic, index);
             partition.is_some_and(|partition| {
                 is_drained(&*self.roll.is_checked, &brokers, topic, partition)
             })
-        };
+        });
         let earlier = self.roll.plan.drain().cloned();
-        let plan = self
-            .roll
-            .plan
-            .begin_drain(&view.cluster, &brokers, is_selected)?;
+        let refusals = self.roll.plan.refusals.clone();
+        let planning = drain.plan_with(
+            self.roll.admin,
+            &view,
+            earlier.as_ref(),
+            self.policy(),
+            refusals,
+        );
+        let mut plan = boxed(planning).await?;
+        let followers = drain.followers().to_vec();
+        drop(drain);
 
         // The original replica orders must be saved before any of them changes.
-        self.save()?;
+        self.drain_record()
+            .begin(&mut plan, DrainReason::Maintenance, &view.cluster)?;
+        self.report_followers(&followers);
         self.emit(RollEvent::Draining(brokers));
         let result = self.execute(plan, view.clone(), Purpose::Move).await;
 
@@ -161,7 +165,42 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut plan = klamm_plan::elect(cluster, displaced)?;
         plan.begin_apply(cluster)?;
 
-        self.execute(plan, self.view.clone(), Purpose::Move).await
+        let result = self.execute(plan, self.view.clone(), Purpose::Move).await;
+        self.demote_incomplete(brokers).await;
+        result
+    }
+
+    /// Keeps Kafka's rebalancer from electing the replicas of `brokers` that have gaps. They are
+    /// still preferred if the roll has not drained them.
+    async fn demote_incomplete(&mut self, brokers: &BTreeSet<BrokerId>) {
+        let latest = self.view.clone();
+        for &broker in brokers {
+            let is_preferred = |(topic, index): &PartitionId| {
+                let partition = latest.cluster.partition(topic, *index);
+                partition.is_some_and(|partition| needs_election(partition, &[broker].into()))
+            };
+            let gaps = self.roll.gaps.iter().filter(|gap| gap.broker == broker);
+            let refused: BTreeSet<_> = gaps
+                .map(|gap| gap.partition.clone())
+                .filter(is_preferred)
+                .collect();
+            if refused.is_empty() {
+                continue;
+            }
+
+            let demoter = Demoter {
+                admin: self.roll.admin,
+                latest: &latest,
+                policy: &self.policy(),
+                refusals: &Refusals::default(),
+            };
+            let demotion = demoter.reorder(broker, &refused, &[], self.drain_record());
+            if let Err(error) = boxed(demotion).await {
+                let subject = format!("that Kafka's rebalancer cannot elect broker {broker}");
+                let item = Unverified::new(Some(broker), subject, error.to_string());
+                self.emit(RollEvent::Inconclusive(item));
+            }
+        }
     }
 
     /// Waits until `brokers` are ready for another attempt. Only the time between the attempts is

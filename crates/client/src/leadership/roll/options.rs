@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use crate::leadership::DrainFiles;
 use klamm_plan::{Expectations, PlanError, RollPlan, View};
 use klamm_protocol::BrokerId;
 
@@ -53,6 +54,9 @@ pub struct RollOptions {
     /// The declared change. If there is one, a node that lacks it or has any other fails before it
     /// leads. Otherwise, only a node with a [risky change](klamm_plan::Hazard) does.
     pub expect: Expectations,
+    /// The default files of drains, in which earlier commands have recorded compactions and failed
+    /// trials.
+    pub drain_files: DrainFiles,
 }
 
 /// Splits a step at the restart, for a caller that restarts nodes itself. Neither half calls the
@@ -85,6 +89,7 @@ impl Default for RollOptions {
             excluded_listeners: BTreeSet::new(),
             forced_brokers: BTreeSet::new(),
             drain: true,
+            drain_files: DrainFiles::default(),
             expect: Expectations::default(),
         }
     }

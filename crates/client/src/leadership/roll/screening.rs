@@ -11,12 +11,13 @@ use tokio::time::sleep;
 use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause};
+use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
 use crate::leadership::admission::{
     Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, passed_replicas, relaxes_limit, screen,
     successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{Admission, AdmissionStep, LeadershipError, find_gaps, topic_partition};
+use crate::leadership::{Admission, AdmissionStep, LeadershipError, topic_partition};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Stops the roll if a broker must not receive its `incoming` partitions. `stopping` is the
@@ -124,6 +125,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
+    /// Warns of the unfit replicas that a drain or a restore has put last.
+    pub(super) fn report_followers(&mut self, followers: &[Admission]) {
+        for result in followers {
+            let mut warning = Admission::compared(result.broker);
+            warning.warnings.push(result.sort_warning());
+            self.emit(RollEvent::Screened(warning));
+        }
+    }
+
     /// Ends the run at `node` because of [`Roll::gaps`], which is no failure of that node.
     pub(super) fn stop_for_gaps(&mut self, node: BrokerId, what: &str) -> LeadershipError {
         let by_broker = self.roll.gaps.chunk_by(|a, b| a.broker == b.broker);
@@ -186,8 +196,12 @@ impl Roll<'_> {
     /// and returns the refusals and warnings. This changes nothing.
     pub async fn compare_leaders(&self) -> Vec<Admission> {
         let mut view = self.view.clone().for_moves();
-        let gaps = find_gaps(self.admin, &view, |_, _| true).await;
-        view.cluster.mark_incomplete(&gaps);
+        let mut refusals = self.plan.refusals.clone();
+        let policy = self.policy();
+        let followers = followers(&view, |_, _| true);
+        let results =
+            compare_followers(self.admin, &view, &followers, &policy, &mut refusals).await;
+        view.cluster.unfit = unfit_of(&results);
 
         let mut incoming = Incoming::new();
         for step in self.forecast() {
@@ -196,8 +210,7 @@ impl Roll<'_> {
             }
         }
 
-        let mut refusals = self.plan.refusals.clone();
-        screen(self.admin, &view, &incoming, &self.policy(), &mut refusals).await
+        screen(self.admin, &view, &incoming, &policy, &mut refusals).await
     }
 
     /// Returns the brokers that would take over from `step`, in its drain or else at its stop.
@@ -237,7 +250,9 @@ impl Roll<'_> {
             overrides,
             is_urgent: false,
         };
+        let files = self.options.drain_files.clone();
         Policy::new(rules, TopicConfigs::Always)
+            .with_files(&files.with_recopied(&self.options.recopied))
     }
 
     /// Iterates over the limits that the roll has only relaxed, from one common value. A correction

@@ -426,13 +426,13 @@ async fn gap_refuses_only_the_replica_that_is_to_lead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stored_refusal_compares_the_replicas_that_only_follow() {
+async fn stored_refusal_does_not_compare_the_replicas_that_only_follow() {
     let cluster = two_topics(|id, topic, timestamp| offset(id == 2 && topic == "u", timestamp));
     assert_eq!(preview(&cluster, false).await, []);
 
     let admission = &preview(&cluster, true).await[0];
     assert!(!admission.has_objection(), "{admission}");
-    assert!(admission.warnings[0].contains("partitions (u-0)"));
+    assert!(admission.gaps.is_empty(), "{admission}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -80,8 +80,8 @@ impl<'a> Rules<'a> {
 
         // The strongest preference comes first.
         candidates.extend(partition.in_sync().filter(|id| !self.excluded.contains(id)));
-        let is_complete = |&id: &BrokerId| self.cluster.is_complete(topic, partition, id);
-        prefer(candidates, is_complete);
+        let is_fit = |&id: &BrokerId| !self.cluster.unfit.contains(topic, partition.index, id);
+        prefer(candidates, is_fit);
         prefer(candidates, |&id| {
             partition.leader == Some(id) || !self.kept_drains.contains(&id)
         });
@@ -95,7 +95,7 @@ impl<'a> Rules<'a> {
         }
 
         // A gap can last for a whole retention, and Kafka's rebalancer would not wait for its end.
-        if !is_complete(&preferred) {
+        if !is_fit(&preferred) {
             return None;
         }
 

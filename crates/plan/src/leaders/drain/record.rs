@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::drain_selected;
-use crate::{Cluster, Move, Obstacle, Operation, Plan, PlanError, State};
+use crate::{Cluster, Operation, Plan, PlanError, State};
 
 /// Why a broker was drained. The more serious reasons compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,30 +79,14 @@ impl Plan {
         failed
     }
 
-    /// Plans a drain of the selected partitions. Returns that drain, and the `record` with the
-    /// drain added, which the caller must store first.
-    pub fn record_drain(
-        record: Option<&Self>,
-        cluster: &Cluster,
-        brokers: &BTreeSet<BrokerId>,
-        reason: DrainReason,
-        is_selected: impl Fn(&str, i32) -> bool,
-    ) -> Result<(Self, Self), PlanError> {
-        // A broker that was drained or refused before takes over only as a last resort.
-        let drained = record.map(Self::drained).unwrap_or_default();
-        let is_refused = |id| record.is_some_and(|record| record.refusals.contains(id));
-        let mut avoided = &cluster.broker_ids() - brokers;
-        avoided.retain(|&id| drained.contains(&id) || is_refused(id));
-
-        let mut drain = drain_selected(cluster, brokers, &avoided, record, is_selected)?;
-        drain.begin_apply(cluster)?;
-
-        let record = drain.added_to(record, reason, cluster)?;
-        Ok((drain, record))
+    /// Records that a drained `broker` has failed its trial, so that its restore needs a passed one.
+    pub fn record_failed_trial(&mut self, broker: BrokerId) {
+        self.raise_reason(broker, DrainReason::FailedTrial);
     }
 
-    /// Returns one plan that restores both this drain, which must have begun, and `record`.
-    pub(crate) fn added_to(
+    /// Returns one plan that restores both this drain, which must have begun, and `record`. The
+    /// caller must store it before it executes the drain.
+    pub fn added_to(
         &self,
         record: Option<&Self>,
         reason: DrainReason,
@@ -114,31 +97,30 @@ impl Plan {
             merged.raise_reason(id, reason);
         }
 
-        let Some(mut previous) = record.cloned() else {
-            return Ok(merged);
-        };
-
-        // The brokers of the earlier drain stay drained, unless they have left the cluster.
-        let mut reordered = Vec::new();
-        if !previous.drained().is_empty() {
+        let mut previous = record.cloned();
+        if let Some(previous) = previous.as_mut().filter(|plan| !plan.drained().is_empty()) {
+            // The brokers of the earlier drain stay drained, unless they have left the cluster.
             let earlier = &previous.drained() & &cluster.broker_ids();
-            merged.operation = Operation::Drain(&self.drained() | &earlier);
-            previous.operation = merged.operation.clone();
-
-            let is_reordered =
-                |change: &mut Move| change.locate(cluster) == Err(Obstacle::Reordered);
-            reordered.extend(previous.moves.extract_if(.., is_reordered));
+            let brokers = &self.drained() | &earlier;
+            merged.extend_drain(&brokers, previous);
+            previous.extend_drain(&brokers, self);
         }
-        merged.supersede(&previous, cluster)?;
+        if let Some(previous) = &previous {
+            merged.supersede(previous, cluster)?;
+        }
 
-        // Another plan may restore the order from which these moves can be undone. If this drain
-        // changes the partition too, the other plan's order is now the one to restore.
-        let partition_of = |change: &Move| (change.topic.clone(), change.partition);
-        merged.moves.extend(reordered);
-        merged.moves.sort_by_key(partition_of);
-        merged.moves.dedup_by_key(|change| partition_of(change));
-
+        merged.unselected_leaders = merged.count_unselected_leaders(cluster);
         Ok(merged)
+    }
+
+    /// Makes this a drain of `brokers`. Those that it gains keep their demotions of `other`.
+    fn extend_drain(&mut self, brokers: &BTreeSet<BrokerId>, other: &Self) {
+        for (&id, demotion) in &other.demotions {
+            if brokers.contains(&id) && !self.drains(id) {
+                self.demotions.insert(id, demotion.clone());
+            }
+        }
+        self.operation = Operation::Drain(brokers.clone());
     }
 
     /// Records why this plan drains `broker`, unless it has a more serious reason already.

@@ -1,10 +1,11 @@
 //! Chooses the replicas that a lower replication factor removes.
 //!
-//! In order of priority, a partition keeps its leader, its in-sync replicas and its racks.
+//! In order of priority, a partition keeps its leader, its in-sync replicas, its [fit](crate::Unfit)
+//! replicas and its racks.
 
 use std::collections::BTreeMap;
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 use super::Slots;
 use crate::{Partition, Topic, View};
@@ -33,10 +34,10 @@ impl<'a> Trimmer<'a> {
 
     /// Shortens the `slots` of a partition to `factor`. The empty ones go first, because they would
     /// need a copy.
-    pub(super) fn trim(&mut self, now: &Partition, slots: &mut Slots, factor: usize) {
+    pub(super) fn trim(&mut self, name: &str, now: &Partition, slots: &mut Slots, factor: usize) {
         while slots.len() > factor {
             let empty = slots.iter().rposition(Option::is_none);
-            let slot = empty.unwrap_or_else(|| self.least_needed(now, slots));
+            let slot = empty.unwrap_or_else(|| self.least_needed(&name.into(), now, slots));
             if let Some(id) = slots.remove(slot) {
                 for counts in [&mut self.in_topic, &mut self.total] {
                     counts.entry(id).and_modify(|count| *count -= 1);
@@ -46,14 +47,15 @@ impl<'a> Trimmer<'a> {
     }
 
     /// Returns the index of the replica to remove from full `slots`.
-    fn least_needed(&self, now: &Partition, slots: &Slots) -> usize {
+    fn least_needed(&self, name: &SmallString, now: &Partition, slots: &Slots) -> usize {
         let racks = &self.view.cluster.brokers;
         let replicas = || slots.iter().flatten();
 
         let worst = replicas().enumerate().max_by_key(|&(slot, id)| {
             let is_follower = now.leader != Some(*id);
             let is_out_of_sync = !now.reported_isr.contains(id);
-            let is_unfit = !self.view.is_usable(*id) || self.view.is_cordoned(*id);
+            let is_unfit = self.view.cluster.unfit.contains(name, now.index, *id);
+            let is_faulty = !self.view.is_usable(*id) || self.view.is_cordoned(*id);
             let in_same_rack = replicas()
                 .filter(|other| racks.get(other) == racks.get(id))
                 .count();
@@ -63,6 +65,7 @@ impl<'a> Trimmer<'a> {
                 is_follower,
                 is_out_of_sync,
                 is_unfit,
+                is_faulty,
                 in_same_rack,
                 is_not_preferred,
                 self.in_topic[id],

@@ -213,7 +213,7 @@ impl View {
     }
 
     /// Returns the replicas that a partition had before any running reassignment.
-    pub(super) fn original_replicas(&self, id: &PartitionId) -> Option<Vec<BrokerId>> {
+    pub(crate) fn original_replicas(&self, id: &PartitionId) -> Option<Vec<BrokerId>> {
         let replicas = &self.cluster.partition(&id.0, id.1)?.replicas;
         match self.reassignments.get(id) {
             Some(running) => Some(without(replicas, &running.adding)),

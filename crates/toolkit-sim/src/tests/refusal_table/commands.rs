@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::policy::Overrides;
-use klamm_client::leadership::plan::{self, Plan, View, plan_balance, transfer_partitions};
+use klamm_client::leadership::plan::{Plan, View, plan_balance, transfer_partitions};
 use klamm_client::leadership::{
-    Check, CheckOptions, Election, ExecuteOptions, Executor, ReassignOptions, Reassigner,
-    ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart, WaveOptions, WholeCluster,
-    read_view,
+    Check, CheckOptions, Drain, Election, ExecuteOptions, Execution, Executor, ReassignOptions,
+    Reassigner, ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart, WaveOptions,
+    WholeCluster, read_view,
 };
 use klamm_client::{Admin, BrokerId, ClientError, ElectionType};
 use tokio::time::{Instant, sleep};
@@ -152,26 +152,27 @@ impl<'a> Site<'a> {
 
     /// Puts the successor last in `t0`, which changes no leader.
     async fn drain_successor(&self) -> Result<Plan, Box<dyn Error>> {
-        let view = self.read().await?;
-        let is_selected = |topic: &str, _| topic == "t0";
-        let brokers = [SUCCESSOR].into();
-        let mut plan =
-            plan::drain_selected(&view.cluster, &brokers, &[].into(), None, is_selected)?;
-        plan.begin_apply(&view.cluster)?;
-
-        let mut executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
-        executor.run(Default::default(), drop).await?;
-        Ok(executor.finish().plan)
+        Ok(self.drain_t0(SUCCESSOR, Default::default()).await?.plan)
     }
 
     async fn drain(&self) -> Exit {
+        require_complete(&self.drain_t0(LEADER, self.options()).await?)
+    }
+
+    async fn drain_t0(
+        &self,
+        broker: BrokerId,
+        options: ExecuteOptions,
+    ) -> Result<Execution, Box<dyn Error>> {
         let view = self.read().await?;
-        let is_selected = |topic: &str, _| topic == "t0";
-        let brokers = [LEADER].into();
-        let mut plan =
-            plan::drain_selected(&view.cluster, &brokers, &[].into(), None, is_selected)?;
+        let mut drain = Drain::of_selected([broker].into(), |topic, _| topic == "t0");
+        let mut plan = drain.plan(&self.admin, &view, None, &options).await?;
         plan.begin_apply(&view.cluster)?;
-        self.apply(plan, view).await
+
+        let executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
+        let mut executor = executor.with_drain(drain);
+        executor.run(options, drop).await?;
+        Ok(executor.finish())
     }
 
     async fn restore(&self, mut plan: Plan) -> Exit {
@@ -243,19 +244,24 @@ impl<'a> Site<'a> {
         Ok(view.for_moves())
     }
 
-    async fn apply(&self, plan: Plan, view: View) -> Exit {
+    fn options(&self) -> ExecuteOptions {
         let mut options = ExecuteOptions::default();
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
         options.leader_wait = Some(WAIT);
-
-        let mut executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
-        executor.run(options, drop).await?;
-
-        let execution = executor.finish();
-        let is_complete = execution.is_complete(|topic, _| topic == "t0");
-        require(is_complete, format!("{:?}", execution.outcomes))
+        options
     }
+
+    async fn apply(&self, plan: Plan, view: View) -> Exit {
+        let mut executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
+        executor.run(self.options(), drop).await?;
+        require_complete(&executor.finish())
+    }
+}
+
+fn require_complete(execution: &Execution) -> Exit {
+    let is_complete = execution.is_complete(|topic, _| topic == "t0");
+    require(is_complete, format!("{:?}", execution.outcomes))
 }
 
 fn require(has_succeeded: bool, result: String) -> Exit {

@@ -1,30 +1,23 @@
 //! Explains why `--execute` stopped, and what to do next.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::{
-    AdmissionStep, Incompatibility, LeadershipError, PlanFileError, ReassignError, ReassignReport,
-    Reassigner,
+    Admission, LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
 };
 use klamm_client::{ElectLeadersError, ErrorCode};
 use klamm_plan::policy::Overrides;
-use klamm_plan::{
-    BrokerId, Cluster, DirObstacle, DirObstacles, Expectation, PartitionId, ReassignmentState,
-    Unverified, View,
-};
+use klamm_plan::{DirObstacle, DirObstacles, Gap, PartitionId, ReassignmentState, View};
 
 use super::NOT_STARTED;
 use crate::commands::reassignments::generate::refusal;
 use crate::commands::reassignments::{MAX_NAMED, by_cause, explain_stuck};
 use crate::connect::{add_fallback_server, read_problem};
-use crate::engines::leadership::{
-    Fault, Procedure, not_serving_advice, refusal_problem, stall_advice,
-};
+use crate::engines::leadership::{Procedure, not_serving_advice, refusal_problem, stall_advice};
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
-use crate::ui::overrides;
 use crate::ui::table::abridged;
+use crate::ui::{overrides, saved_drains};
 
 pub(super) const UNFINISHED: &str =
     "the reassignment is unfinished, and its throttles and any lowered min ISR may remain";
@@ -45,7 +38,14 @@ pub(super) fn of_preparation(error: ReassignError, view: &View) -> Problem {
         ReassignError::Incompatible(differences) => incompatible(NOT_STARTED, &differences, view),
         ReassignError::LogDirs(obstacles) => refused_dirs(&obstacles),
         ReassignError::FewerRacks(partitions) => fewer_racks(&partitions),
-        ReassignError::Uncompared(brokers, item) => uncompared(brokers, &item),
+        ReassignError::Uncompared(refusals) => uncompared(&refusals),
+        ReassignError::KeepsUnfit(refusals) => {
+            let what = format!(
+                "{NOT_STARTED}: it would remove a fit replica and keep an unfit one, which a new \
+                 file from --generate avoids"
+            );
+            incompatible(&what, &refusals, view)
+        }
         ReassignError::Leadership(LeadershipError::Election(
             ElectLeadersError::NotAuthorized { code, .. },
         )) => Problem::failure(NOT_STARTED)
@@ -134,34 +134,34 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
         .next(next))
 }
 
-fn incompatible(what: &str, differences: &[Incompatibility], view: &View) -> Problem {
-    let to_repair = differences.iter().map(|found| found.broker);
+fn incompatible(what: &str, refusals: &[Admission], view: &View) -> Problem {
+    let to_repair = refusals.iter().map(|refusal| refusal.broker);
     add_fallback_server(view, &to_repair.collect());
 
-    let details: Vec<_> = differences
-        .iter()
-        .map(|found| found.detail.as_str())
-        .collect();
-
-    let mut needed = Overrides::default();
-    let mut keys = Vec::new();
-    for found in differences {
-        match found.step {
-            AdmissionStep::Settings => keys.push(Expectation::Key(found.name.clone())),
-            AdmissionStep::Listeners => needed.listeners.extend([found.name.clone()]),
-            _ => needed.brokers.extend([found.broker]),
+    let mut details = Vec::new();
+    let mut procedures = Vec::new();
+    for refusal in refusals {
+        details.extend((!refusal.is_admitted()).then(|| refusal.detail.clone()));
+        details.extend((!refusal.gaps.is_empty()).then(|| Gap::describe(&refusal.gaps)));
+        if let Some(mut procedure) = Procedure::of(refusal, &view.cluster) {
+            procedure.last_step = "repeat this command with the same journal";
+            procedures.push(procedure);
         }
     }
-    needed.keys = keys.into_iter().collect();
 
-    let procedures = procedures(differences, &view.cluster);
-    let next = match procedures.first() {
-        Some(procedure) => procedure.advice(),
-        None => "correct the broker's listeners, restart it, and repeat this command".to_owned(),
+    let next = match (procedures.first(), &refusals[0].saved_in) {
+        (Some(procedure), _) => procedure.advice(),
+        (None, Some(file)) => format!(
+            "repair the broker, run '{}', and repeat this command",
+            saved_drains::restore_of(file)
+        ),
+        (None, None) => {
+            "correct the broker's listeners, restart it, and repeat this command".to_owned()
+        }
     };
     let mut lines: Vec<_> = procedures.iter().flat_map(Procedure::steps).collect();
     lines.extend(procedures.iter().flat_map(Procedure::alternatives));
-    lines.push(alternative(&needed));
+    lines.push(alternative(refusals));
 
     Problem::failure(what)
         .because(details.join("\n"))
@@ -205,56 +205,27 @@ fn fewer_racks(partitions: &[PartitionId]) -> Problem {
         )])
 }
 
-fn uncompared(brokers: BTreeSet<BrokerId>, item: &Unverified) -> Problem {
-    let mut needed = Overrides::default();
-    needed.brokers = brokers;
-
+fn uncompared(refusals: &[Admission]) -> Problem {
     Problem::failure(NOT_STARTED)
-        .because(format!("not verified: {item}"))
+        .because(&refusals[0].detail)
         .next("correct that cause, or wait if it is temporary, and repeat this command")
-        .commands(vec![alternative(&needed)])
+        .commands(vec![alternative(refusals)])
 }
 
-fn alternative(needed: &Overrides) -> String {
+/// Offers the narrowest overrides that accept all `refusals`.
+fn alternative(refusals: &[Admission]) -> String {
+    let mut needed = Overrides::default();
+    let mut keys = Vec::new();
+    for overrides in refusals.iter().filter_map(Admission::needed_overrides) {
+        keys.extend(overrides.keys.iter().cloned());
+        needed.listeners.extend(overrides.listeners);
+        needed.brokers.extend(overrides.brokers);
+    }
+    needed.keys = keys.into_iter().collect();
+
     format!(
         "# alternative: to accept that {}, add {}",
-        overrides::losses(needed),
-        overrides::flags(needed).join(" ")
+        overrides::losses(&needed),
+        overrides::flags(&needed).join(" ")
     )
-}
-
-/// Returns one procedure for each broker whose settings or logs differ.
-fn procedures<'a>(differences: &'a [Incompatibility], cluster: &Cluster) -> Vec<Procedure<'a>> {
-    let has_replicas = |broker| {
-        cluster
-            .partitions()
-            .any(|(.., partition)| partition.replicas.contains(&broker))
-    };
-    let fault = |found: &'a Incompatibility| {
-        if !found.compacted.is_empty() {
-            Fault::Compacted(&found.compacted)
-        } else if !found.gaps.is_empty() {
-            Fault::Gaps(&found.gaps)
-        } else if found.deletes_as_follower() && has_replicas(found.broker) {
-            Fault::of_deletion([found.name.as_str()])
-        } else {
-            Fault::Limits
-        }
-    };
-
-    let mut faults: Vec<_> = differences
-        .iter()
-        .filter(|found| found.step != AdmissionStep::Listeners)
-        .map(|found| (found.broker, fault(found)))
-        .collect();
-    faults.sort_by_key(|&(broker, fault)| (broker, matches!(fault, Fault::Limits)));
-    faults.dedup_by_key(|(broker, _)| *broker);
-
-    let procedures = faults.into_iter().map(|(broker, fault)| {
-        let mut procedure = Procedure::new(broker, fault, !cluster.prefers(broker));
-        procedure.needs_broker_configs = differences.iter().any(|found| found.needs_broker_configs);
-        procedure.last_step = "repeat this command with the same journal";
-        procedure
-    });
-    procedures.collect()
 }

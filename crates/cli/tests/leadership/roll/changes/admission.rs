@@ -78,23 +78,17 @@ async fn failed_broker_stays_drained_until_its_repair() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn election_without_a_plan_takes_its_trial_back_and_prints_the_drain() {
+async fn election_without_a_plan_drains_a_failed_broker() {
     let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
     let (admin, servers) = (c.create_topic().await, c.servers());
     let orders =
         async || Vec::from_iter(partitions(&admin).await.into_iter().map(|it| it.replicas));
-    let before = orders().await;
     c.restart_first(&admin, Change::ClosedPort).await;
     let commands = async {
         let elect = format!("{ELECT} --bootstrap-server {servers}");
-        let text = c
-            .expect(&elect, 1, "has taken the broker's trial back")
-            .await;
-        assert_eq!(orders().await, before);
-        let leaders = usable_cluster(&admin).await.leader_counts();
-        assert_eq!(leaders[&BrokerId(1)], 0);
-        let drain = text.lines().find(|line| line.contains("klamm drain 1 "));
-        c.expect(drain.expect(&text), 0, "").await;
+        c.expect(&elect, 1, "klamm restore 1 ").await;
+        assert!(orders().await.iter().all(|order| order[2] == BrokerId(1)));
+        c.expect(&elect, 1, "an earlier run has drained it").await;
     };
     let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
     assert!(failed_writes.is_empty(), "{failed_writes:?}");

@@ -22,13 +22,15 @@ async fn leaders(case: &Case) -> Vec<Option<i32>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn roll_finishes_beside_a_gap_and_restores_its_partition_later() {
     let mut case = with_complete_successor(ROLL).await;
+    // The drain of another broker would put the incomplete replica last.
+    case.keep("2", 1, UNRESTORED).await;
     let ended = case.keep("", 1, UNRESTORED).await;
     assert!(ended.stdout.contains("3 of 3 nodes restarted"), "{ended}");
     assert!(ended.stderr.contains("kafka-delete-records.sh"), "{ended}");
 
     let partitions = case.f.partitions().await;
     assert_ne!(partitions[0].replicas[0], BrokerId(2));
-    assert_eq!(partitions[1].replicas, ids(&[1, 2, 3]));
+    assert_eq!(partitions[1].replicas, ids(&[1, 3, 2]));
     let other = usable_cluster(&case.f.admin).await;
     assert_eq!(
         other.partition("other", 0).unwrap().leader,

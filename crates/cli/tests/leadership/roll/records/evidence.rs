@@ -72,9 +72,13 @@ async fn apply_row(evidence: Evidence, command: &'static str) {
     }
 
     let finished = case.keep("", 1, text).await;
-    for step in ["# 1. drain broker 2", "klamm check --gaps 2"] {
-        assert!(finished.to_string().contains(step), "{finished}");
-    }
+    let output = finished.to_string();
+    let has_demoted = command.starts_with("elect") && output.contains("klamm restore");
+    assert!(
+        has_demoted || output.contains("# 1. drain broker 2"),
+        "{output}"
+    );
+    assert!(output.contains("klamm check --gaps 2"), "{output}");
     case.lose(accepting.0, accepting.1).await;
 }
 
@@ -208,10 +212,11 @@ async fn reassignment_does_not_remove_the_last_complete_replica() {
     case.set_retention(7).await;
     for (replicas, status, text) in [
         (&[1, 2, 3][..], 0, ""),
-        (&[1, 2], 0, ""),
+        (&[1, 2], 1, GAP),
         (&[2], 1, GAP),
         (&[2, 3], 1, GAP),
-        (&[3, 2], 0, ""),
+        (&[3, 2], 1, GAP),
+        (&[3, 1], 0, ""),
     ] {
         case.plan_reassignment(replicas);
         case.keep("", status, text).await;

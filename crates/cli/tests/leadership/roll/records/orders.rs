@@ -5,7 +5,7 @@ use super::*;
 const DRAIN: &str = "drain 1 --topic t --plan @p";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refused_drain_offers_other_successors_only_if_it_has_them() {
+async fn drain_is_refused_only_without_a_fit_successor() {
     let mut case = Case::new(DRAIN, true).await;
     let refusal = case.keep("", 1, SHORTER).await;
     assert!(!refusal.stderr.contains("--exclude-broker"), "{refusal}");
@@ -14,17 +14,7 @@ async fn refused_drain_offers_other_successors_only_if_it_has_them() {
     for partition in 0..2 {
         case.f.reassign(partition, &[1, 2, 3]).await;
     }
-    let before = case.f.partitions().await;
-    let refusal = case.keep("", 1, "2 skipped").await;
-    assert_eq!(case.f.partitions().await, before, "{refusal}");
-
-    let start = "klamm drain 1 --topic t --exclude-broker 2 --plan";
-    let mut lines = refusal.stderr.lines().map(str::trim);
-    let printed = lines.find(|line| line.starts_with(start));
-    let printed = printed.unwrap_or_else(|| panic!("{refusal}"));
-
-    let drained = klamm(printed.strip_prefix("klamm ").unwrap()).await;
-    assert_eq!(drained.code, Some(0), "{drained}");
+    case.keep("", 0, SHORTER).await;
     assert_eq!(case.f.counts().await, [0, 0, 2]);
     assert_eq!(case.records().await, RECORDS);
 }

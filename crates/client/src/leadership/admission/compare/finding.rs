@@ -1,9 +1,11 @@
 //! The findings of a comparison.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{Expectation, Gap, Unverified};
+use klamm_protocol::SmallString;
 
 use super::is_retention;
 use crate::leadership::admission::AdmissionStep;
@@ -17,6 +19,8 @@ pub(crate) enum Finding {
         broker: BrokerId,
         key: &'static str,
         enables_compaction: bool,
+        /// The topics that it affects, each with the broker from which it differs.
+        harmed: BTreeSet<(BrokerId, SmallString)>,
         detail: String,
     },
     /// A listener that works on the present leaders is broken or missing.
@@ -27,8 +31,8 @@ pub(crate) enum Finding {
     },
     /// The broker lacks records of the partitions that it is to lead.
     Gaps { broker: BrokerId, gaps: Vec<Gap> },
-    /// A broker that is compared in full lacks records of partitions that it only follows.
-    FollowerGaps { broker: BrokerId, gaps: Vec<Gap> },
+    /// An earlier command has drained the broker after a failed trial.
+    EarlierTrial { broker: BrokerId },
     /// The broker has a recorded compaction, which may have affected these replicas.
     Compacted {
         broker: BrokerId,
@@ -40,7 +44,8 @@ pub(crate) enum Finding {
         evidence: Evidence,
         item: Unverified,
     },
-    /// klamm cannot probe a listener on a present leader either, as behind a firewall.
+    /// klamm cannot probe a listener on a present leader either, as behind a firewall, or cannot
+    /// read a default file.
     Inconclusive(Unverified),
 }
 
@@ -58,15 +63,36 @@ pub(crate) enum Part {
 impl Finding {
     /// Whether this finding refuses the compared `broker`, or some of its replicas.
     pub(crate) fn refuses(&self, broker: BrokerId, rules: &Rules) -> bool {
-        let evidence = match self {
-            Self::Setting { .. } => Evidence::HarmfulSetting,
-            Self::Listener { .. } => Evidence::BrokenListener,
-            Self::Gaps { .. } => Evidence::Gap,
-            Self::Compacted { .. } => Evidence::RecordedCompaction,
-            Self::Unverified { evidence, .. } => *evidence,
-            Self::FollowerGaps { .. } | Self::Inconclusive(_) => return false,
-        };
-        rules.refuses(evidence, broker)
+        self.evidence()
+            .is_some_and(|evidence| rules.refuses(evidence, broker))
+    }
+
+    /// Returns the row of the table of refusals, unless this finding can only warn.
+    pub(super) fn evidence(&self) -> Option<Evidence> {
+        match self {
+            Self::Setting { .. } => Some(Evidence::HarmfulSetting),
+            Self::Listener { .. } => Some(Evidence::BrokenListener),
+            Self::Gaps { .. } => Some(Evidence::Gap),
+            Self::Compacted { .. } => Some(Evidence::RecordedCompaction),
+            Self::EarlierTrial { .. } => Some(Evidence::FailedTrial),
+            Self::Unverified { evidence, .. } => Some(*evidence),
+            Self::Inconclusive(_) => None,
+        }
+    }
+
+    /// Whether this finding concerns the replica of partition `name`, which was compared with that
+    /// of `peer`.
+    pub(super) fn concerns(&self, name: &TopicPartition, peer: BrokerId) -> bool {
+        match self {
+            Self::Setting { harmed, .. } => harmed.contains(&(peer, name.topic.clone())),
+            Self::Gaps { gaps, .. } => {
+                let partition = (name.topic.clone(), name.partition.0);
+                gaps.binary_search_by(|gap| gap.partition.cmp(&partition))
+                    .is_ok()
+            }
+            Self::Compacted { replicas, .. } => replicas.binary_search(name).is_ok(),
+            _ => true,
+        }
     }
 
     /// Adds the narrowest override that accepts this refusal of `broker`.
@@ -87,7 +113,8 @@ impl Finding {
             Self::Setting { .. } => Some(AdmissionStep::Settings),
             Self::Listener { .. } => Some(AdmissionStep::Listeners),
             Self::Gaps { .. } | Self::Compacted { .. } => Some(AdmissionStep::Logs),
-            Self::FollowerGaps { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => None,
+            Self::EarlierTrial { .. } => Some(AdmissionStep::EarlierTrial),
+            Self::Unverified { .. } | Self::Inconclusive(_) => None,
         }
     }
 
@@ -133,10 +160,10 @@ impl fmt::Display for Finding {
         match self {
             Self::Setting { detail, .. } | Self::Listener { detail, .. } => f.write_str(detail),
             Self::Gaps { gaps, .. } => f.write_str(&Gap::describe(gaps)),
-            Self::FollowerGaps { gaps, .. } => write!(
+            Self::EarlierTrial { broker } => write!(
                 f,
-                "{}; it is not to lead them now, but a failover can elect it",
-                Gap::describe(gaps)
+                "broker {broker} has failed its trial in an earlier command, and has not been \
+                 restored"
             ),
             Self::Compacted { broker, replicas } => write!(
                 f,

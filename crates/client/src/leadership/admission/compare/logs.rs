@@ -7,33 +7,27 @@ use std::time::Duration;
 use klamm_plan::policy::{Evidence, Rules};
 use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::{Finding, Part};
 use crate::leadership::admission::{Incoming, Policy, find};
 use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References, TopicConfigs};
-use crate::leadership::{boxed, session, topic_partition};
+use crate::leadership::{boxed, session};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
-/// Compares the `incoming` replicas. A broker in `refusals` is compared in full, and its record
-/// ends once no replica of it is suspect.
+/// Compares the `incoming` replicas. A broker's record in `refusals` ends once no replica of it is
+/// suspect. Other files have recorded a compaction of the `compacted` brokers.
 pub(super) async fn compare(
     admin: &Admin,
     view: &View,
     incoming: &Incoming,
     policy: &Policy,
     refusals: &mut Refusals,
+    compacted: &BTreeSet<BrokerId>,
 ) -> Vec<Finding> {
-    let mut compared = incoming.clone();
-    for (&broker, names) in &mut compared {
-        if refusals.contains(broker) {
-            *names = followed(view, broker, |_, _| true);
-        }
-    }
-
     let mut findings = Vec::new();
-    let mut reports = read_gaps(admin, view, &compared, policy).await;
-    for (&broker, names) in incoming {
+    let mut reports = read_gaps(admin, view, incoming, policy).await;
+    for &broker in incoming.keys() {
         let mut report = reports.remove(&broker).unwrap_or_default();
 
         // The broker cannot be elected for an offline or unfinished replica.
@@ -50,18 +44,13 @@ pub(super) async fn compare(
             }),
         );
 
-        let names: BTreeSet<_> = names.iter().collect();
-        let is_incoming = |gap: &Gap| names.contains(&topic_partition(&gap.partition));
-        let (gaps, others): (Vec<_>, Vec<_>) = report.gaps.into_iter().partition(is_incoming);
+        let mut gaps = report.gaps;
+        gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
         if !gaps.is_empty() {
             findings.push(Finding::Gaps { broker, gaps });
         }
-        if !others.is_empty() {
-            let gaps = others;
-            findings.push(Finding::FollowerGaps { broker, gaps });
-        }
 
-        if refusals.may_be_compacted(broker) {
+        if refusals.may_be_compacted(broker) || compacted.contains(&broker) {
             let query = query(admin, view, broker, policy);
             match query.compactable(admin, &view.cluster).await {
                 None => continue,
@@ -138,6 +127,7 @@ async fn run_queries(
 ) -> BTreeMap<BrokerId, LogReport> {
     let mut reports = BTreeMap::<_, LogReport>::new();
     let mut queries = JoinSet::new();
+    let mut pending = BTreeSet::new();
     for (&broker, names) in incoming {
         let mut references = References::new();
         for name in names {
@@ -154,6 +144,7 @@ async fn run_queries(
         if is_responding(view, broker) {
             let report = query(admin, view, broker, policy).run(admin, &view.cluster, references);
             queries.spawn(async move { (broker, report.await) });
+            pending.insert(broker);
         } else if view.status(broker).is_some_and(BrokerStatus::responds) {
             // A faulty broker gets no further load.
             let report = reports.entry(broker).or_default();
@@ -161,12 +152,36 @@ async fn run_queries(
         }
     }
 
-    for (broker, mut report) in queries.join_all().await {
+    for (broker, mut report) in finish_queries(queries, pending, policy).await {
         // The topic has been deleted.
         report
             .unreadable
             .retain(|_, error| error.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         reports.insert(broker, report);
+    }
+    reports
+}
+
+/// Collects the reports of the `pending` brokers. Those that miss [`Policy::until`] have failed.
+async fn finish_queries(
+    mut queries: JoinSet<(BrokerId, LogReport)>,
+    pending: BTreeSet<BrokerId>,
+    policy: &Policy,
+) -> BTreeMap<BrokerId, LogReport> {
+    let Some(until) = policy.until else {
+        return queries.join_all().await.into_iter().collect();
+    };
+
+    let mut reports = BTreeMap::new();
+    while let Ok(Some(Ok((broker, report)))) = timeout_at(until, queries.join_next()).await {
+        reports.insert(broker, report);
+    }
+    for broker in pending {
+        reports.entry(broker).or_insert_with(|| {
+            let mut report = LogReport::default();
+            report.fail(LogError::Failed("no time was left for it".to_owned()));
+            report
+        });
     }
     reports
 }

@@ -186,9 +186,11 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &
 
     // A topic whose configs have not been read may use the broker's default.
     let inherits = |topic: &&SmallString| overrides.get(*topic).is_none_or(|own| applies(key, own));
-    let (Some(topic), Some(harm)) = (difference.topics.iter().find(inherits), harm(change)) else {
+    let topics: Vec<_> = difference.topics.iter().filter(inherits).collect();
+    let (Some(&topic), Some(harm)) = (topics.first(), harm(change)) else {
         return;
     };
+    let new_pairs = topics.iter().map(|&topic| (leader, topic.clone()));
 
     // Another leader may have given rise to the same finding.
     for finding in findings.iter_mut() {
@@ -196,11 +198,13 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &
             broker: known_broker,
             key: known_key,
             enables_compaction,
+            harmed,
             ..
         } = finding
             && (*known_broker, *known_key) == (broker, key)
         {
             *enables_compaction |= change.enables_compaction();
+            harmed.extend(new_pairs);
             return;
         }
     }
@@ -231,6 +235,7 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &
         broker,
         key,
         enables_compaction: change.enables_compaction(),
+        harmed: new_pairs.collect(),
         detail,
     });
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use klamm_plan::{Effect, Obstacle};
 use tokio::time::Instant;
 
-use super::refusal::{drain_refused, is_refused};
 use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
@@ -114,6 +113,9 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         self.queue.skip(self.work, |work, change| {
             ruled_out(work, &screening.objections, change)
         });
+        for &broker in screening.objections.keys() {
+            self.work.demote(broker).await;
+        }
         Ok(false)
     }
 
@@ -131,7 +133,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
     pub(super) async fn admit(&mut self, broker: BrokerId) -> Result<(), LeadershipError> {
         if is_refused(self.work, broker) {
             self.skip_refused(broker);
-            drain_refused(self.work, &self.terms, broker).await;
+            self.work.demote(broker).await;
             return Ok(());
         }
 
@@ -164,7 +166,7 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         self.pacer.elected.leaders.remove(&broker);
 
         self.skip_refused(broker);
-        drain_refused(self.work, &self.terms, broker).await;
+        self.work.demote(broker).await;
         Ok(())
     }
 
@@ -270,6 +272,12 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             watch.start(self.work.admin(), self.work.view(), broker, names);
         }
     }
+}
+
+fn is_refused(work: &mut impl PacedWork, broker: BrokerId) -> bool {
+    work.admissions()
+        .iter()
+        .any(|admission| admission.broker == broker && !admission.is_admitted())
 }
 
 fn promotes<W: PacedWork>(work: &W, change: &W::Change, broker: BrokerId) -> bool {

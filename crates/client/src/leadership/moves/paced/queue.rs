@@ -1,14 +1,15 @@
 //! The changes that a paced run has yet to make, and their order.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use klamm_plan::{Effect, Obstacle};
 
 use super::{PacedWork, Pacer, name_of};
-use crate::MAX_ELECTIONS_PER_REQUEST;
 use crate::leadership::moves::screening::skip_changes;
 use crate::leadership::pacing::Activity;
 use crate::leadership::read::view::Reading;
+use crate::{BrokerId, MAX_ELECTIONS_PER_REQUEST};
 
 /// The open changes of a run, one for each partition. The next wave is at the front.
 pub(super) struct Queue<'c, C> {
@@ -56,11 +57,17 @@ impl<'c, C> Queue<'c, C> {
     }
 
     /// Chooses the wave that is likely to follow, so that a read can be limited to it.
-    pub(super) fn predict_wave(&mut self, work: &impl PacedWork<Change = C>, pacer: &Pacer) {
+    pub(super) fn predict_wave(
+        &mut self,
+        work: &impl PacedWork<Change = C>,
+        pacer: &Pacer,
+        admitted: &BTreeSet<BrokerId>,
+    ) {
         if self.changes.is_empty() {
             self.changes.append(&mut self.last);
         }
-        self.wave_len = arrange(work, pacer, &mut self.changes).min(self.batch_size.get());
+        self.wave_len =
+            arrange(work, pacer, admitted, &mut self.changes).min(self.batch_size.get());
     }
 
     /// Removes the changes that can be decided on `reading`. A partial reading covers only the
@@ -81,6 +88,7 @@ impl<'c, C> Queue<'c, C> {
         &mut self,
         work: &impl PacedWork<Change = C>,
         pacer: &Pacer,
+        admitted: &BTreeSet<BrokerId>,
         mut ready: Vec<&'c C>,
         held: Vec<&'c C>,
     ) {
@@ -90,7 +98,7 @@ impl<'c, C> Queue<'c, C> {
             return;
         }
 
-        self.wave_len = arrange(work, pacer, &mut ready).min(self.batch_size.get());
+        self.wave_len = arrange(work, pacer, admitted, &mut ready).min(self.batch_size.get());
         self.changes = [ready, unread, held].concat();
     }
 
@@ -126,7 +134,24 @@ impl<'c, C> Queue<'c, C> {
 
 /// Moves the next wave to the front of `changes`, and returns its length. The changes that need no
 /// pacing come first, in waves of their own. The partitions of a paced wave have one activity.
-fn arrange<W: PacedWork>(work: &W, pacer: &Pacer, changes: &mut Vec<&W::Change>) -> usize {
+fn arrange<W: PacedWork>(
+    work: &W,
+    pacer: &Pacer,
+    admitted: &BTreeSet<BrokerId>,
+    changes: &mut Vec<&W::Change>,
+) -> usize {
+    // A drained broker may be about to stop, so no trial may delay the other successors.
+    let needs_trial = |change: &&W::Change| {
+        work.must_wait(change)
+            && work
+                .new_leader(change)
+                .is_some_and(|id| !admitted.contains(&id))
+    };
+    let mut after_trial = Vec::new();
+    if work.is_drain() && !changes.iter().all(needs_trial) {
+        after_trial.extend(changes.extract_if(.., |change| needs_trial(change)));
+    }
+
     let mut urgent = Vec::new();
     let mut quiet = Vec::new();
     let mut written = Vec::new();
@@ -156,6 +181,6 @@ fn arrange<W: PacedWork>(work: &W, pacer: &Pacer, changes: &mut Vec<&W::Change>)
     } else {
         urgent.len()
     };
-    *changes = [urgent, next, later].concat();
+    *changes = [urgent, next, later, after_trial].concat();
     wave_len
 }

@@ -5,7 +5,7 @@ use klamm_plan::{Obstacle, View};
 use super::admit::{Elections, electable_leader};
 use super::{PacedRun, PacedWork};
 use crate::leadership::admission::{Command, DrainRecord, Progress, Trial};
-use crate::leadership::{Admission, AdmissionResult, Event, LeadershipError};
+use crate::leadership::{Admission, AdmissionResult, Deferral, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
 
 /// A paced run during the admission of one broker.
@@ -64,6 +64,7 @@ impl<W: PacedWork, N: FnMut(Event)> Command for TrialRun<'_, '_, '_, W, N> {
         let detail = format!("its trial as the leader of {name} has not finished");
         let mut unfinished = Admission::new(broker, AdmissionResult::Deferred, detail);
         unfinished.stranded = Some(name.clone());
+        unfinished.deferral = Some(Deferral::Unfinished);
         self.run.work.admissions().push(unfinished);
 
         let has_succeeded = loop {

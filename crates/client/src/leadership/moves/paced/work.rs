@@ -27,7 +27,14 @@ pub(crate) trait PacedWork: Work {
     /// Whether `change` has been skipped or rejected.
     fn has_failed(&self, change: &Self::Change) -> bool;
 
-    /// Returns the file in which the drain of a failed broker is recorded, if there is one.
+    /// Keeps Kafka from electing a `broker` that the run has just refused. A plan does that only at
+    /// its end, because the new orders would block its own changes.
+    async fn demote(&mut self, _broker: BrokerId) {}
+
+    /// Completes the drains of earlier runs, once the first view has been read.
+    async fn complete_drains(&mut self) {}
+
+    /// Returns the file in which a take-back records its temporary order, if there is one.
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
         None
     }
@@ -42,8 +49,8 @@ pub(crate) trait PacedWork: Work {
         false
     }
 
-    /// Whether the changes set replica orders, and not only elect preferred leaders.
-    fn plans_orders(&self) -> bool {
+    /// Whether the refusal of one broker rules out all changes, except the urgent ones.
+    fn is_refused_as_whole(&self) -> bool {
         false
     }
 

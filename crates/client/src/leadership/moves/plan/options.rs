@@ -7,6 +7,7 @@ use std::time::Duration;
 use klamm_plan::policy::{Overrides, Rules};
 
 use crate::BrokerId;
+use crate::leadership::DrainFiles;
 use crate::leadership::admission::Policy;
 use crate::leadership::moves::health::RECOVERY_WAIT;
 use crate::leadership::read::retention::TopicConfigs;
@@ -44,16 +45,20 @@ pub struct ExecuteOptions {
     /// [`LeadershipError::Degraded`](crate::leadership::LeadershipError::Degraded). The default is
     /// 15 s.
     pub recovery_wait: Duration,
+    /// The default files of drains, in which earlier commands have recorded compactions and failed
+    /// trials. The run saves the demotion of a refused broker there.
+    pub drain_files: DrainFiles,
 }
 
 impl ExecuteOptions {
-    pub(super) fn policy(&self) -> Policy {
+    pub(crate) fn policy(&self) -> Policy {
         let rules = Rules {
             strict: self.strict,
             overrides: self.overrides.clone(),
             is_urgent: false,
         };
-        Policy::new(rules, TopicConfigs::Always)
+        let files = self.drain_files.clone().with_recopied(&self.recopied);
+        Policy::new(rules, TopicConfigs::Always).with_files(&files)
     }
 }
 
@@ -69,6 +74,7 @@ impl Default for ExecuteOptions {
             pace: true,
             leader_wait: None,
             recovery_wait: RECOVERY_WAIT,
+            drain_files: DrainFiles::default(),
         }
     }
 }

@@ -1,13 +1,15 @@
 //! What the execution of a plan does before its first change: it verifies the plan, waits for its
-//! replicas, and compares the brokers that it promotes. A refusal thus leaves nothing to undo.
+//! replicas, puts the unfit followers last, and compares the brokers that it promotes. A refusal thus leaves nothing to undo.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{Move, Refusals};
+use klamm_plan::{Move, Obstacle, Refusals, Step};
 
 use super::{ExecuteOptions, Executor};
-use crate::leadership::admission::{Replicas, Terms};
+use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
+use crate::leadership::admission::{Policy, Replicas, Terms, passed_replicas};
 use crate::leadership::moves::health::{Gate, HealthCheck, LEADER_WAIT};
 use crate::leadership::moves::screening::screen_run;
 use crate::leadership::read::view::{Focus, Scope};
@@ -39,7 +41,6 @@ impl Executor<'_> {
         mut terms: Terms,
         notify: &mut impl FnMut(Event),
     ) -> Result<Start, LeadershipError> {
-        self.admissions.clear();
         self.firewalled.clone_from(&terms.firewalled);
         self.is_take_back = terms.is_take_back;
         terms.forced.extend(&options.overrides.brokers);
@@ -62,10 +63,16 @@ impl Executor<'_> {
         let mut gate = Gate::new(Some(health), Some(wait));
         gate.checks_result = terms.checks_result;
 
+        let mut policy = terms.policy.clone();
+        if let Some(policy) = policy.as_mut().filter(|_| !terms.is_sorted) {
+            let mut passed = Box::pin(self.sort_unfit(policy)).await;
+            policy.compared.append(&mut passed);
+        }
+
         let plan = Arc::clone(&self.plan);
         let mut open: Vec<_> = plan.moves().iter().collect();
         open.retain(|change| self.next_change(change).is_some());
-        if let Some(policy) = &terms.policy {
+        if let Some(policy) = &policy {
             let screening = screen_run(self, policy, &mut gate, &mut open, notify);
             terms.screened = Box::pin(screening).await?;
         }
@@ -76,6 +83,49 @@ impl Executor<'_> {
             gate,
             open: open.into_iter().cloned().collect(),
         })
+    }
+
+    /// Compares the followers in the lists that the plan has yet to set, and puts the unfit ones
+    /// last. Returns the replicas that have no finding.
+    pub(super) async fn sort_unfit(&mut self, policy: &Policy) -> Replicas {
+        let cluster = &self.view.cluster;
+        let is_open = |change: &&Move| {
+            let present = cluster.partition(&change.topic, change.partition);
+            let reorders =
+                present.is_some_and(|now| now.replicas != *self.plan.goal(change, cluster));
+
+            // A preview precedes the wait for the replicas.
+            let step = self.step(change);
+            reorders
+                && matches!(
+                    step,
+                    Step::Change { .. } | Step::Blocked(Obstacle::NotInSync(_))
+                )
+        };
+        let open: BTreeSet<_> = self
+            .plan
+            .moves()
+            .iter()
+            .filter(is_open)
+            .map(Move::id)
+            .collect();
+        let mut followers = followers(&self.view, |topic, partition| {
+            open.contains(&(topic.clone(), partition.index))
+        });
+
+        let refusals = &mut self.refusals;
+        let mut results =
+            compare_followers(self.admin, &self.view, &followers, policy, refusals).await;
+        for result in &results {
+            followers.remove(&result.broker);
+        }
+
+        results.retain(|result| !result.unfit.is_empty());
+        if !results.is_empty() {
+            Arc::make_mut(&mut self.plan).sort_unfit(&unfit_of(&results), cluster);
+        }
+        self.followers = results;
+        passed_replicas(&followers, &[])
     }
 
     /// Returns the refusals to record, and the decisions that the run has made so far.

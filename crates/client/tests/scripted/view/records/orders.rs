@@ -139,14 +139,36 @@ fn assert_refused(result: Result<(), LeadershipError>) {
 #[tokio::test(start_paused = true)]
 async fn refused_plan_changes_no_order() {
     for (pace, strict) in [(false, false), (false, true), (true, false), (true, true)] {
+        let site = Site::new([&[1, 3], &[1, 3], &[1, 2]]);
+        let balance = |cluster: &_| {
+            plan::plan_balance(cluster, None, &Default::default())
+                .unwrap()
+                .plan
+        };
+        let (result, execution) = site.apply(options(pace, strict), balance).await;
+
+        assert_refused(result);
+        assert!(site.reordered().is_empty(), "{:?}", site.reordered());
+        let skipped = Outcome::Skipped(Obstacle::NotAdmitted(BrokerId(2)));
+        assert_eq!(execution.outcomes, vec![skipped; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_skips_only_the_partition_without_a_fit_successor() {
+    for (pace, strict) in [(false, false), (false, true), (true, false), (true, true)] {
         let site = Site::new([&[1, 3], &[3, 1, 2], &[1, 2]]);
         let (result, execution) = site.apply(options(pace, strict), drain_first).await;
 
         assert_refused(result);
-        assert!(site.reordered().is_empty(), "{:?}", site.reordered());
-        assert_eq!(site.leaders(), [1, 3, 1]);
+        assert_eq!(site.reordered(), ["t"]);
+        assert_eq!(site.leaders(), [3, 3, 1]);
         let skipped = Outcome::Skipped(Obstacle::NotAdmitted(BrokerId(2)));
-        assert_eq!(execution.outcomes, vec![skipped; 3]);
+        assert_eq!(
+            execution.outcomes,
+            [Outcome::Changed, Outcome::NotNeeded, skipped]
+        );
+        assert_eq!(execution.followers[0].broker, BrokerId(2));
     }
 }
 
@@ -227,6 +249,7 @@ async fn follower_that_becomes_preferred_without_an_election_is_compared() {
 #[tokio::test(start_paused = true)]
 async fn paced_plan_reorders_followers_last() {
     let site = Site::new([&[3, 1, 2], &[1, 3], &[1, 3]]);
+    set_described(&site.cluster, |_, _| Ok(Vec::new()));
     let (result, _) = site.apply(options(true, true), drain_first).await;
 
     result.unwrap();

@@ -140,6 +140,18 @@ impl ReassignmentJournal {
             .filter_map(|(id, entry)| entry.relocation(view, id))
     }
 
+    /// Returns the replicas that a partition had before any unfinished reassignment.
+    pub fn original_replicas(&self, view: &View, id: &PartitionId) -> Option<Vec<BrokerId>> {
+        let recorded = self
+            .partitions
+            .get(id)
+            .and_then(|entry| entry.relocation(view, id));
+        match recorded.filter(Relocation::is_underway) {
+            Some(relocation) => Some(relocation.original),
+            None => view.original_replicas(id),
+        }
+    }
+
     /// Like [`Self::relocations`], for one topic.
     pub(super) fn relocations_of(
         &self,

@@ -110,7 +110,7 @@ impl ReassignmentSchedule {
         returning
     }
 
-    /// Restores no order that begins with an [incomplete](crate::Cluster::mark_incomplete) replica,
+    /// Restores no order that begins with an [unfit](crate::Unfit) replica,
     /// and gives up a partition whose working leader only such a replica could replace.
     pub fn avoid_gaps(&mut self, view: &View) {
         let (back, _) = self.new_leaders(view);
@@ -121,7 +121,8 @@ impl ReassignmentSchedule {
                 continue;
             };
 
-            let is_incomplete = |broker: &BrokerId| !view.cluster.is_complete(&id.0, now, *broker);
+            let is_incomplete =
+                |broker: &BrokerId| view.cluster.unfit.contains(&id.0, id.1, *broker);
             if relocation.is_undo && is_incomplete(&relocation.target[0]) {
                 relocation.target.sort_by_key(is_incomplete);
             }
@@ -454,7 +455,7 @@ fn hand_back(
     online.retain(|id| relocation.old_replicas().contains(id) && view.cluster.is_online(now, *id));
     // A stalled follower lacks the latest records that were written with `acks=1`.
     online.sort_by_key(|&id| view.evidence().is_stalled(leader, id));
-    online.sort_by_key(|&id| !view.cluster.is_complete(&relocation.id.0, now, id));
+    online.sort_by_key(|&id| view.cluster.unfit.contains(&relocation.id.0, now.index, id));
 
     for &id in &online {
         if replica_obstacle(view, now, id).is_none() {

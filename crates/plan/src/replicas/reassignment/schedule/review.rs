@@ -62,13 +62,6 @@ impl ReassignmentSchedule {
         incoming
     }
 
-    /// Iterates over the unfinished partitions with their target replicas, unless they are backing
-    /// out.
-    pub fn open_targets(&self) -> impl Iterator<Item = (&PartitionId, &[BrokerId])> {
-        self.advancing()
-            .map(|relocation| (&relocation.id, relocation.target.as_slice()))
-    }
-
     /// Returns the brokers that get a replica, and are not known to work as leaders.
     pub fn new_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
         let added: BTreeSet<_> = self

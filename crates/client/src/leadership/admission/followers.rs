@@ -1,0 +1,84 @@
+//! Finds the [unfit](klamm_plan::Unfit) followers, which a command puts last in its replica lists.
+//! A follower is never refused, so a comparison without a result marks nothing.
+
+use std::time::Duration;
+
+use klamm_plan::{BrokerStatus, Partition, Refusals, Unfit, View};
+use klamm_protocol::SmallString;
+use tokio::time::Instant;
+
+use super::{Admission, Incoming, Policy, incoming, screen, split_by_urgency};
+use crate::leadership::{boxed, session};
+use crate::{Admin, TopicPartition};
+
+/// How long the comparison of other logs may delay the replacement of a leader that does not work.
+pub(crate) const MAX_DELAY: Duration = Duration::from_secs(1);
+
+/// Returns the replicas of the selected partitions that can be compared with another one.
+pub(crate) fn followers(
+    view: &View,
+    is_selected: impl Fn(&SmallString, &Partition) -> bool,
+) -> Incoming {
+    let mut replicas = Vec::new();
+    for (topic, _, partition) in view.cluster.partitions() {
+        if is_selected(topic, partition) {
+            let name = TopicPartition::new(topic.clone(), partition.index);
+            replicas.extend(partition.replicas.iter().map(|&id| (name.clone(), id)));
+        }
+    }
+
+    let mut followers = incoming(view, replicas);
+    followers.retain(|&id, _| view.status(id) == Some(BrokerStatus::Responding));
+    followers
+}
+
+/// Compares the settings and the logs of `followers`. Returns a result for each broker that has a
+/// finding. The caller must store the updated `refusals`, unless this is a preview.
+pub(crate) async fn compare_followers(
+    admin: &Admin,
+    view: &View,
+    followers: &Incoming,
+    policy: &Policy,
+    refusals: &mut Refusals,
+) -> Vec<Admission> {
+    let groups = split_by_urgency(view, followers);
+    let has_failing_leader = groups
+        .iter()
+        .filter(|(_, is_urgent)| *is_urgent)
+        .any(|(group, _)| {
+            let mut names = group.values().flatten();
+            names.any(|name| {
+                super::find(&view.cluster, name).is_some_and(|found| !found.is_offline())
+            })
+        });
+
+    let mut results = Vec::new();
+    for (group, is_urgent) in groups {
+        let mut policy = policy.clone();
+        policy.rules.strict = false;
+        if has_failing_leader && !is_urgent {
+            let until = Instant::now() + MAX_DELAY;
+            policy.until = Some(policy.until.map_or(until, |limit| limit.min(until)));
+        }
+
+        // Responses are ordered, so an abandoned lookup must not share the command's connections.
+        let client = match policy.until {
+            Some(_) => session::with_own_pool(&admin.client),
+            None => admin.client.clone(),
+        };
+        let admin = Admin { client };
+        for result in boxed(screen(&admin, view, &group, &policy, refusals)).await {
+            result.merge_into(&mut results);
+        }
+    }
+    results
+}
+
+/// Returns the unfit replicas of all `results`.
+pub(crate) fn unfit_of(results: &[Admission]) -> Unfit {
+    let mut unfit = Unfit::default();
+    for result in results {
+        unfit.add(&result.unfit);
+    }
+    unfit
+}

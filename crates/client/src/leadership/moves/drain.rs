@@ -1,0 +1,265 @@
+//! Plans a drain. Every command that drains a broker does so through [`Drain`].
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use klamm_plan::policy::Evidence;
+use klamm_plan::{
+    Cluster, KnownSuccessors, Plan, PlanError, Refusals, Unfit, View, drain_at_deadline,
+    drain_selected,
+};
+use tokio::time::Instant;
+
+use crate::leadership::admission::Policy;
+use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
+use crate::leadership::{Admission, ExecuteOptions};
+use crate::{Admin, BrokerId};
+
+/// The most time that a drain leaves its caller for the report.
+const MAX_MARGIN: Duration = Duration::from_secs(1);
+
+type Selection<'a> = Box<dyn Fn(&str, i32) -> bool + Send + Sync + 'a>;
+
+/// The request to move all leadership off some brokers, and what its planning has found.
+pub struct Drain<'a> {
+    brokers: BTreeSet<BrokerId>,
+    is_selected: Selection<'a>,
+    /// The brokers that take over only as a last resort.
+    pub avoided: BTreeSet<BrokerId>,
+    /// When the brokers will stop anyway. After half of that time, the run ends its waits and
+    /// trials, and moves the remaining leaders at once. Evidence that it has still refuses.
+    pub deadline: Option<DrainDeadline>,
+    /// The results of the brokers that have unfit replicas.
+    followers: Vec<Admission>,
+    unfit: Unfit,
+    /// The brokers whose comparison has finished.
+    compared: BTreeSet<BrokerId>,
+}
+
+/// The time limit of a [`Drain`].
+#[derive(Clone, Copy, Debug)]
+pub struct DrainDeadline {
+    pub(super) half: Instant,
+    end: Instant,
+}
+
+impl DrainDeadline {
+    /// Returns the deadline that is `total` from now.
+    pub fn after(total: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            half: now + total / 2,
+            end: now + total - MAX_MARGIN.min(total / 10),
+        }
+    }
+
+    /// Returns when the run ends at the latest, which is shortly before the deadline.
+    pub fn end(self) -> Instant {
+        self.end
+    }
+}
+
+impl<'a> Drain<'a> {
+    /// Creates a drain of all partitions of `brokers`.
+    pub fn new(brokers: BTreeSet<BrokerId>) -> Self {
+        Self::of_selected(brokers, |_, _| true)
+    }
+
+    /// Creates a drain of the partitions whose topic name and index satisfy `is_selected`.
+    pub fn of_selected(
+        brokers: BTreeSet<BrokerId>,
+        is_selected: impl Fn(&str, i32) -> bool + Send + Sync + 'a,
+    ) -> Self {
+        Self {
+            brokers,
+            is_selected: Box::new(is_selected),
+            avoided: BTreeSet::new(),
+            deadline: None,
+            followers: Vec::new(),
+            unfit: Unfit::default(),
+            compared: BTreeSet::new(),
+        }
+    }
+
+    /// Compares the followers of the brokers' partitions, and plans the drain. This changes nothing.
+    /// `view` must be [for moves](View::for_moves), and `previous` is the plan that the result will
+    /// [supersede](Plan::supersede).
+    ///
+    /// Each partition gets a fit successor if one is in sync, and its unfit replicas go last. The
+    /// run refuses the successor of any other partition, which so keeps its order and its leader.
+    pub async fn plan(
+        &mut self,
+        admin: &Admin,
+        view: &View,
+        previous: Option<&Plan>,
+        options: &ExecuteOptions,
+    ) -> Result<Plan, PlanError> {
+        let refusals = previous.map(Plan::refusals).cloned().unwrap_or_default();
+        self.plan_with(admin, view, previous, options.policy(), refusals)
+            .await
+    }
+
+    /// Returns the results of the brokers that the planning has found to have unfit replicas.
+    pub fn followers(&self) -> &[Admission] {
+        &self.followers
+    }
+
+    /// Like [`Self::plan`], for a caller that has its own `policy` and `refusals`. The plan has the
+    /// updated refusals.
+    pub(crate) async fn plan_with(
+        &mut self,
+        admin: &Admin,
+        view: &View,
+        previous: Option<&Plan>,
+        mut policy: Policy,
+        mut refusals: Refusals,
+    ) -> Result<Plan, PlanError> {
+        let followers = followers(view, |topic, partition| {
+            let is_hosted = partition
+                .replicas
+                .iter()
+                .any(|id| self.brokers.contains(id));
+            is_hosted && self.is_selected(topic, partition.index)
+        });
+        policy.until = policy.until.or(self.deadline.map(|deadline| deadline.half));
+        let mut results = compare_followers(admin, view, &followers, &policy, &mut refusals).await;
+
+        self.compared = followers.keys().copied().collect();
+        for result in results.iter().filter(|result| result.may_pass_later()) {
+            self.compared.remove(&result.broker);
+        }
+
+        // An unfinished comparison does not refute the one of an earlier pass.
+        for earlier in std::mem::take(&mut self.followers) {
+            if !self.compared.contains(&earlier.broker) {
+                results.push(earlier);
+            }
+        }
+        for result in &mut results {
+            excuse_intact_follower(result, &view.cluster, &refusals);
+        }
+        results.retain(|result| !result.unfit.is_empty());
+        self.unfit = unfit_of(&results);
+        self.followers = results;
+
+        // The comparison reads only the default files.
+        let mut failed = previous.map(Plan::failed_leaders).unwrap_or_default();
+        failed.retain(|&id| policy.rules.refuses(Evidence::FailedTrial, id));
+        for broker in failed {
+            for name in followers.get(&broker).into_iter().flatten() {
+                let partition = (name.topic.clone(), name.partition.0);
+                self.unfit.insert(partition, broker, Evidence::FailedTrial);
+            }
+        }
+
+        let cluster = self.mark(&view.cluster);
+        let avoided = self.last_resorts(&cluster, previous);
+        let mut plan = drain_selected(
+            &cluster,
+            &self.brokers,
+            &avoided,
+            previous,
+            &self.is_selected,
+        )?;
+        plan.set_refusals(refusals);
+        Ok(plan)
+    }
+
+    /// Plans the rest of the drain from what is known, without any request. `admissions` are those
+    /// of the run.
+    pub(super) fn plan_at_deadline(
+        &self,
+        cluster: &Cluster,
+        previous: &Plan,
+        proven: BTreeSet<BrokerId>,
+        admissions: &[Admission],
+    ) -> Result<Plan, PlanError> {
+        let refusals = admissions
+            .iter()
+            .filter(|admission| !admission.is_admitted());
+        let known = KnownSuccessors {
+            compared: self.compared.clone(),
+            proven,
+            refused: refusals.map(|refusal| refusal.broker).collect(),
+        };
+
+        let mut cluster = self.mark(cluster);
+        cluster.unfit.add(&unfit_of(admissions));
+        let avoided = self.last_resorts(&cluster, Some(previous));
+        drain_at_deadline(
+            &cluster,
+            &self.brokers,
+            &avoided,
+            Some(previous),
+            &known,
+            &self.is_selected,
+        )
+    }
+
+    pub(super) fn brokers(&self) -> &BTreeSet<BrokerId> {
+        &self.brokers
+    }
+
+    pub(super) fn is_selected(&self, topic: &str, index: i32) -> bool {
+        (self.is_selected)(topic, index)
+    }
+
+    pub(super) fn is_compared(&self, broker: BrokerId) -> bool {
+        self.compared.contains(&broker)
+    }
+
+    pub(super) fn unfit(&self) -> &Unfit {
+        &self.unfit
+    }
+
+    fn mark(&self, cluster: &Cluster) -> Cluster {
+        let mut cluster = cluster.clone();
+        cluster.unfit.add(&self.unfit);
+        cluster
+    }
+
+    /// Adds the other brokers that `previous` drains to the avoided ones. So it does with a broker
+    /// whose settings harm one of the moving partitions, because it may be refused for all of them.
+    fn last_resorts(&self, cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
+        let drained = previous.map(Plan::drained_in_full).unwrap_or_default();
+        let mut avoided = &drained & &cluster.broker_ids();
+
+        for ((topic, index), broker, evidence) in cluster.unfit.iter() {
+            let leader = cluster
+                .partition(topic, *index)
+                .and_then(|found| found.leader);
+            let is_moving = leader.is_some_and(|id| self.brokers.contains(&id));
+            if is_moving && evidence == Evidence::HarmfulSetting {
+                avoided.insert(broker);
+            }
+        }
+        &(&avoided - &self.brokers) | &self.avoided
+    }
+}
+
+/// A leader with a recorded compaction has the wrong cleanup policy itself. A follower that differs
+/// only in that setting has the records, and must take over before any replica is copied again.
+fn excuse_intact_follower(result: &mut Admission, cluster: &Cluster, refusals: &Refusals) {
+    if *result.settings != ["log.cleanup.policy"] || refusals.may_be_compacted(result.broker) {
+        return;
+    }
+
+    result.unfit.retain(|(topic, index), evidence| {
+        let leader = cluster
+            .partition(topic, *index)
+            .and_then(|found| found.leader);
+        let has_compacted_leader = leader.is_some_and(|id| refusals.may_be_compacted(id));
+        evidence != Evidence::HarmfulSetting || !has_compacted_leader
+    });
+}
+
+impl fmt::Debug for Drain<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Drain")
+            .field("brokers", &self.brokers)
+            .field("avoided", &self.avoided)
+            .field("deadline", &self.deadline)
+            .finish_non_exhaustive()
+    }
+}

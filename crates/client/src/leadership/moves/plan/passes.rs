@@ -1,0 +1,278 @@
+//! The whole run of a plan: its passes, and the demotion of the brokers that it has refused.
+//!
+//! Kafka has no compare-and-set for replica lists, so two drains or restores can overwrite each
+//! other's changes. Each therefore makes a few further *passes* over the partitions that someone
+//! else has changed. Every other plan makes one pass, and skips those partitions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_plan::{Move, Obstacle, Operation, Plan, Step};
+use tokio::time::timeout_at;
+
+use super::{ExecuteOptions, Executor, id};
+use crate::leadership::admission::Terms;
+use crate::leadership::moves::demotion::Demoter;
+use crate::leadership::{AdmissionResult, Event, LeadershipError, Outcome, PlanFile, boxed};
+use crate::{BrokerId, TopicPartition};
+
+pub(super) const MAX_PASSES: usize = 4;
+
+impl Executor<'_> {
+    /// Like [`Self::run`], but saves the plan in `file` before the first change, and whenever the
+    /// run has planned further ones.
+    pub async fn run_saving(
+        &mut self,
+        options: ExecuteOptions,
+        mut file: Option<&mut PlanFile>,
+        mut notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        self.admissions.clear();
+
+        let Some(deadline) = self.deadline() else {
+            let result = Box::pin(self.run_passes(&options, &mut file, &mut notify)).await;
+            self.demote_refused(&options).await;
+            return result;
+        };
+
+        let passes = Box::pin(self.run_passes(&options, &mut file, &mut notify));
+        let result = timeout_at(deadline.half, passes).await.ok();
+        notify(Event::TrialEnded);
+
+        let result = Box::pin(self.meet_deadline(result, deadline, &options, &mut file)).await;
+        // A refusal that is not demoted in time is reported with the drain that does so.
+        let _ = timeout_at(deadline.end(), self.demote_refused(&options)).await;
+        result
+    }
+
+    async fn run_passes(
+        &mut self,
+        options: &ExecuteOptions,
+        file: &mut Option<&mut PlanFile>,
+        notify: &mut impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let mut options = options.clone();
+        for pass in 1..=MAX_PASSES {
+            let terms = Terms {
+                policy: Some(options.policy()),
+                admitted: self.tested(),
+                is_sorted: self.drain.is_some(),
+                ..Default::default()
+            };
+            let start = Box::pin(self.begin_run(options.clone(), terms, notify)).await?;
+            self.save(file)?;
+            self.make_changes(start, &mut *notify).await?;
+
+            if pass == MAX_PASSES || !(self.is_overtaken() || self.must_replace_refused()) {
+                break;
+            }
+            Box::pin(self.plan_again(&options)).await?;
+            options.wait = Duration::ZERO;
+        }
+        self.conclude(options.strict).await
+    }
+
+    /// Returns the brokers that this run has admitted after a trial, or without the need for one.
+    pub(super) fn tested(&self) -> BTreeSet<BrokerId> {
+        let is_tested =
+            |result| matches!(result, AdmissionResult::Passed | AdmissionResult::Untested);
+        self.admissions
+            .iter()
+            .filter(|admission| is_tested(admission.result))
+            .map(|admission| admission.broker)
+            .collect()
+    }
+
+    pub(super) fn save(&self, file: &mut Option<&mut PlanFile>) -> Result<(), LeadershipError> {
+        let Some(file) = file else {
+            return Ok(());
+        };
+
+        let mut plan = Plan::clone(&self.plan);
+        plan.set_refusals(self.refusals.clone());
+        if file.plan() == Some(&plan) {
+            return Ok(());
+        }
+        file.save(&plan).map_err(LeadershipError::Journal)
+    }
+
+    /// Whether someone else has undone or prevented a change of a drain or its restore.
+    fn is_overtaken(&self) -> bool {
+        let cluster = &self.view.cluster;
+        let has_own_cause = |name: &TopicPartition| match self.requested.get(name) {
+            Some(Outcome::Skipped(obstacle)) => *obstacle != Obstacle::Reordered,
+            outcome => matches!(outcome, Some(Outcome::Failed(_))),
+        };
+
+        let Some(drain) = &self.drain else {
+            let is_overwritten = |change: &Move| {
+                let Step::Change { reorder, .. } = self.step(change) else {
+                    return false;
+                };
+                let name = id(change);
+                (reorder && self.was_accepted(&name))
+                    || (change.reordered(cluster).is_some() && !has_own_cause(&name))
+            };
+            let is_drain = matches!(self.plan.operation(), Operation::Drain(_));
+            return is_drain
+                && self.plan.is_restore()
+                && self.plan.moves().iter().any(is_overwritten);
+        };
+
+        let is_undrained = cluster.partitions().any(|(topic, _, partition)| {
+            partition.replicas.len() > 1
+                && !partition.reassigning
+                && drain.is_selected(topic, partition.index)
+                && !self.plan.drains_only_followers(partition, cluster)
+                && !has_own_cause(&TopicPartition::new(topic.clone(), partition.index))
+        });
+        is_undrained || !self.rivals.is_subset(&drain.avoided)
+    }
+
+    /// Whether a drain with a deadline has just refused a successor. It must find another one
+    /// anyway, and can still test that.
+    fn must_replace_refused(&self) -> bool {
+        let Some(drain) = self.drain.as_ref().filter(|drain| drain.deadline.is_some()) else {
+            return false;
+        };
+        self.admissions
+            .iter()
+            .any(|found| !found.is_admitted() && !drain.avoided.contains(&found.broker))
+    }
+
+    /// Plans a drain again from the present lists. A restore derives its changes from them anyway.
+    async fn plan_again(&mut self, options: &ExecuteOptions) -> Result<(), LeadershipError> {
+        let previous = self.previous_plan()?;
+        let Some(drain) = &mut self.drain else {
+            return Ok(());
+        };
+
+        let refusals = self
+            .admissions
+            .iter()
+            .filter(|admission| !admission.is_admitted());
+        drain.avoided.extend(refusals.map(|refusal| refusal.broker));
+        drain.avoided.extend(&self.rivals);
+
+        let refusals = self.refusals.clone();
+        let policy = options.policy();
+        let planning = drain.plan_with(self.admin, &self.view, Some(&previous), policy, refusals);
+        let plan = boxed(planning).await?;
+
+        self.followers = drain.followers().to_vec();
+        self.refusals = plan.refusals().clone();
+        self.replace_plan(plan, &previous)
+    }
+
+    /// Returns the plan that the next pass supersedes.
+    pub(super) fn previous_plan(&self) -> Result<Plan, LeadershipError> {
+        let cluster = &self.view.cluster;
+        let mut previous = Plan::clone(&self.plan);
+        previous.record(cluster);
+        previous.begin_apply(cluster)?;
+
+        // Another drain has recorded the same original order. If this one kept it too, its restore
+        // would return leadership to the other broker.
+        let is_recorded_by_rival = |change: &Move| {
+            let before = self.before.partition(&change.topic, change.partition);
+            let is_new = before.is_some_and(|partition| partition.replicas == change.original);
+            let is_open = change
+                .reordered(cluster)
+                .is_some_and(|now| !self.plan.drains_only_followers(now, cluster));
+            is_new && is_open && self.rivals.contains(&change.original[0])
+        };
+        previous.retain_moves(|change| !is_recorded_by_rival(change));
+        Ok(previous)
+    }
+
+    pub(super) fn replace_plan(
+        &mut self,
+        mut plan: Plan,
+        previous: &Plan,
+    ) -> Result<(), LeadershipError> {
+        plan.supersede(previous, &self.view.cluster)?;
+        plan.begin_apply(&self.view.cluster)?;
+        self.plan = Arc::new(plan);
+        Ok(())
+    }
+
+    /// Draws the conclusions from the orders that someone else has set in the latest view.
+    pub(super) fn note_foreign_orders(&mut self) {
+        let overtaken = self.plan.overtaken(&self.view.cluster);
+        if !overtaken.is_empty() {
+            Arc::make_mut(&mut self.plan).yield_first_place(overtaken);
+        }
+
+        let Some(drain) = &self.drain else {
+            return;
+        };
+
+        for change in self.plan.moves() {
+            let before = self.before.partition(&change.topic, change.partition);
+            if let Some(now) = change.reordered(&self.view.cluster)
+                && let Some(last) = now.replicas.last()
+                && before.is_some_and(|before| before.replicas.last() != Some(last))
+                && !drain.brokers().contains(last)
+            {
+                self.rivals.insert(*last);
+            }
+        }
+    }
+
+    /// Whether `change` elects a broker whose drain has begun since the plan was made.
+    pub(super) fn promotes_rival(&self, change: &Move) -> bool {
+        let successor = change.target[0];
+        let is_new_rival = self.rivals.contains(&successor)
+            && self
+                .drain
+                .as_ref()
+                .is_some_and(|drain| !drain.avoided.contains(&successor));
+        is_new_rival && matches!(self.step(change), Step::Change { elect: true, .. })
+    }
+
+    /// Keeps Kafka from electing the brokers that this run has refused.
+    async fn demote_refused(&mut self, options: &ExecuteOptions) {
+        let policy = options.policy();
+        let demoter = Demoter {
+            admin: self.admin,
+            latest: &self.view,
+            policy: &policy,
+            refusals: &self.refusals,
+        };
+
+        for refusal in self
+            .admissions
+            .iter_mut()
+            .filter(|found| found.has_objection())
+        {
+            let broker = refusal.broker;
+
+            // The broker of a refused restore stays drained by this plan.
+            if self.plan.drained().contains(&broker) {
+                if refusal.result == AdmissionResult::Failed {
+                    Arc::make_mut(&mut self.plan).record_failed_trial(broker);
+                }
+                continue;
+            }
+
+            let is_refused = |change: &&Move| {
+                let is_skipped = matches!(
+                    self.requested.get(&id(change)),
+                    Some(Outcome::Skipped(
+                        Obstacle::NotAdmitted(_) | Obstacle::Gap(_)
+                    ))
+                );
+                is_skipped && self.plan.preferred(change, &self.view.cluster) == broker
+            };
+            let refused = self
+                .plan
+                .moves()
+                .iter()
+                .filter(is_refused)
+                .map(Move::id)
+                .collect();
+            demoter.demote(refusal, &refused, None).await;
+        }
+    }
+}
