@@ -120,6 +120,8 @@ def test_archive_has_completions_manual_and_unit(target: Target) -> None:
         "lib/systemd/system/klamm-controller.service": "ExecStart=/usr/local/bin/klamm controller",
         "lib/systemd/system/klamm-check.service": "/usr/local/bin/klamm check",
         "lib/systemd/system/klamm-check.timer": "[Timer]",
+        "lib/systemd/system/klamm-drain@.service": "/usr/local/bin/klamm drain",
+        "lib/systemd/system/klamm-restore@.service": "ExecStart=/usr/local/bin/klamm restore",
         "lib/systemd/system/klamm-elect.service": "ExecStart=/usr/local/bin/klamm elect",
         "lib/systemd/system/klamm-elect.timer": "[Timer]",
         "lib/systemd/system/klamm-guard.service": "ExecStart=/usr/local/bin/klamm guard",
