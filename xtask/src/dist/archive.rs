@@ -15,7 +15,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 const MANUAL: &str = "share/man/man1";
 /// The manual, its examples and the alert rules. They keep their paths, so that links work.
-const DOCUMENTS: [&str; 16] = [
+const DOCUMENTS: [&str; 18] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -30,16 +30,20 @@ const DOCUMENTS: [&str; 16] = [
     "monitoring",
     "release/klamm-check.service",
     "release/klamm-controller.service",
+    "release/klamm-drain@.service",
     "release/klamm-elect.service",
     "release/klamm-guard.service",
+    "release/klamm-restore@.service",
 ];
-const UNITS: [&str; 6] = [
+const UNITS: [&str; 8] = [
     "klamm-check.service",
     "klamm-check.timer",
     "klamm-controller.service",
+    "klamm-drain@.service",
     "klamm-elect.service",
     "klamm-elect.timer",
     "klamm-guard.service",
+    "klamm-restore@.service",
 ];
 
 /// The sources of an archive's files.
