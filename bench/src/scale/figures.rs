@@ -33,7 +33,12 @@ impl Comparison {
             it.traffic.megabytes() / it.state.megabytes()
         });
         states.notes = self.notes(|it| Unit::Megabytes.format(it.state.megabytes()) + " of state");
-        let cpu = self.row(self.cpu_name(), Unit::Milliseconds, limits.cpu, cpu_milliseconds);
+        let cpu = self.row(
+            self.cpu_name(),
+            Unit::Milliseconds,
+            limits.cpu,
+            cpu_milliseconds,
+        );
         let memory = self.row("peak memory", Unit::MiB, limits.memory, |it| {
             it.process.mebibytes
         });
@@ -59,7 +64,10 @@ impl Comparison {
             )
             .row(name, Unit::Factor, limits.growth)
         };
-        [row("responses", megabytes), row(self.cpu_name(), cpu_milliseconds)]
+        [
+            row("responses", megabytes),
+            row(self.cpu_name(), cpu_milliseconds),
+        ]
     }
 
     fn cpu_name(&self) -> &'static str {

@@ -50,8 +50,8 @@ pub enum PlanError {
     /// reverted. Overwriting it would lose the original replica orders.
     #[error("the file holds an unrestored plan ({0}); restore it first, or choose another file")]
     Unrestored(Operation),
-    /// A stored plan other than a drain cannot be resumed, because another plan or tool has reordered a partition's
-    /// replicas. The string names the partition as `topic-index`.
+    /// A stored plan other than a drain cannot be resumed, because another plan or tool has
+    /// reordered a partition's replicas. The string names the partition as `topic-index`.
     #[error(
         "partition {0} was reordered outside this plan; restore the later plan first, or choose another file"
     )]

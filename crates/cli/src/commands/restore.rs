@@ -17,7 +17,8 @@ use crate::ui::output::Output;
 ///
 /// Waits for the brokers to be in sync (up to 5m, unless --wait is given), then restores the replica
 /// order and elects the preferred leaders. In a list that was reordered since a drain, only the
-/// drained brokers move. Other changed partitions are reported and left alone. If a balance or another tool has already ended a drain, nothing changes.
+/// drained brokers move. Other changed partitions are reported and left alone. If a balance or
+/// another tool has already ended a drain, nothing changes.
 ///
 /// An explicit --wait also covers the first connection, because the bootstrap server may be the
 /// broker that is starting.

@@ -223,6 +223,38 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
     }
 }
 
+impl Plan {
+    /// Returns a move to another fit replica for each partition that this drain has given to one of
+    /// the `rivals`, which are being drained too.
+    pub fn moves_off_rivals(&self, rivals: &BTreeSet<BrokerId>, cluster: &Cluster) -> Vec<Move> {
+        let mut moves = Vec::new();
+        for old in self.moves.iter().filter(|old| old.elect) {
+            let Ok(partition) = old.locate(cluster) else {
+                continue;
+            };
+            if !rivals.contains(&partition.replicas[0]) {
+                continue;
+            }
+
+            let successor = partition.in_sync().find(|&id| {
+                !rivals.contains(&id)
+                    && !self.drains(id)
+                    && !cluster.unfit.contains(&old.topic, old.partition, id)
+            });
+            let change = Move::new(&old.topic, &cluster.topics[&old.topic], partition);
+            moves.extend(successor.map(|id| change.led_by(id)));
+        }
+        moves
+    }
+
+    /// Adds those of `moves` whose partitions this plan does not change yet.
+    pub fn add_moves(&mut self, mut moves: Vec<Move>) {
+        let planned: BTreeSet<_> = self.moves.iter().map(Move::id).collect();
+        moves.retain(|change| !planned.contains(&change.id()));
+        self.moves.extend(moves);
+    }
+}
+
 /// Returns `cluster` with only the topics that have a selected partition.
 fn selected_topics(
     cluster: &Cluster,

@@ -250,3 +250,21 @@ fn other_plans_keep_the_rule_of_exact_orders() {
     assert_eq!(restore(&mut plan, &now), now);
     assert_eq!(plan.state(), State::Restoring);
 }
+
+#[test]
+fn drain_takes_back_what_it_has_given_to_a_rival() {
+    let before = cluster(4, &[&[3, 2, 4]]);
+    let drain = |cluster| klamm_plan::drain(cluster, &ids(&[3]), &ids(&[4]), None);
+    let mut first = drain(&before).unwrap();
+    let now = apply(&mut first, &before);
+
+    let mut second = drain(&now).unwrap();
+    second.add_moves(first.moves_off_rivals(&ids(&[2]), &now));
+    second.supersede(&first, &now).unwrap();
+    let now = apply(&mut second, &now);
+
+    let partition = now.partition("t", 0).unwrap();
+    assert_eq!(partition.replicas[..], [4, 2, 3].map(BrokerId));
+    assert_eq!(partition.leader, Some(BrokerId(4)));
+    assert_eq!(restore(&mut second, &now), before);
+}

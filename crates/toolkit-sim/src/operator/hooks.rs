@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, Partition};
 use crate::scenario::{Command, Scenario};
 
 /// The hooks start within this many milliseconds of each other.
-const MAX_OFFSET_MS: u64 = 300;
+const MAX_OFFSET_MS: u64 = 600;
 
 impl Operator {
     pub(super) async fn run_hooks(&self) {

@@ -380,9 +380,12 @@ impl<C: Command> Examination<'_, C> {
             TrialResult::Failed(step, evidence) => {
                 Admission::new(broker, AdmissionResult::Failed, evidence).at(*step)
             }
-            TrialResult::Undecided(evidence)
-            | TrialResult::NotLeading(evidence)
-            | TrialResult::PartlyStalled(_, evidence) => {
+            TrialResult::Undecided(evidence) | TrialResult::NotLeading(evidence) => {
+                let mut undecided = Admission::new(broker, AdmissionResult::Deferred, evidence);
+                undecided.deferral = Some(super::Deferral::Disturbed);
+                undecided
+            }
+            TrialResult::PartlyStalled(_, evidence) => {
                 Admission::new(broker, AdmissionResult::Deferred, evidence)
             }
         }
@@ -424,6 +427,7 @@ async fn reconsider(
 
     admission.result = AdmissionResult::Failed;
     admission.step = Some(step);
+    admission.deferral = None;
 }
 
 /// Notes in `admission` that the refused broker still leads `name`, if `take_back` says so.

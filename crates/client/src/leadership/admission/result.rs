@@ -10,7 +10,8 @@ use super::find;
 use crate::leadership::DrainFile;
 use crate::{BrokerId, TopicPartition};
 
-/// What a comparison or a trial has found out about a broker. A proven broker without a finding has none.
+/// What a comparison or a trial has found out about a broker. A proven broker without a finding
+/// has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Admission {
@@ -66,6 +67,8 @@ pub enum Deferral {
     Interrupted,
     /// The run was cancelled during the broker's trial.
     Unfinished,
+    /// Something other than the broker may have disturbed its trial.
+    Disturbed,
 }
 
 /// A step of an [`Admission`].

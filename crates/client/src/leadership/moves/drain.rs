@@ -213,7 +213,7 @@ impl<'a> Drain<'a> {
         &self.unfit
     }
 
-    fn mark(&self, cluster: &Cluster) -> Cluster {
+    pub(super) fn mark(&self, cluster: &Cluster) -> Cluster {
         let mut cluster = cluster.clone();
         cluster.unfit.add(&self.unfit);
         cluster

@@ -13,7 +13,8 @@
 //! all leads nothing that applications wait for: last in a drain, and otherwise first.
 //!
 //! Every new leader is screened, and one that is not known to work as a leader must also be
-//! admitted (`admit`). A drain first elects the successors that need no trial. The caller ends the run with the [`postcondition`].
+//! admitted (`admit`). A drain first elects the successors that need no trial. The caller ends the
+//! run with the [`postcondition`].
 
 mod admit;
 mod elected;

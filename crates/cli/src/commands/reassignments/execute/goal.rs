@@ -149,7 +149,7 @@ fn show_emptied(id: BrokerId, path: &str, dir: &LogDir, out: &Output) {
         "# stop the broker, and make sure that no new partition is in the directory".to_owned(),
     ];
     if dir.is_cordoned {
-        steps.push("# uncordon the directory with kafka-configs.sh --bootstrap-controller".into());
+        steps.push("# uncordon the directory with kafka-configs.sh, through a controller".into());
     }
     steps.push("# remove the directory from log.dirs, and start the broker".to_owned());
     out.commands(&steps);

@@ -143,8 +143,9 @@ impl Election<'_> {
         let refused = self
             .outcomes
             .iter()
-            .filter(|(_, outcome)| {
-                matches!(outcome, Outcome::Skipped(Obstacle::NotAdmitted(id) | Obstacle::Gap(id)) if *id == broker)
+            .filter(|(_, outcome)| match outcome {
+                Outcome::Skipped(Obstacle::NotAdmitted(id) | Obstacle::Gap(id)) => *id == broker,
+                _ => false,
             })
             .map(|(name, _)| Self::partition(name))
             .collect();

@@ -123,7 +123,7 @@ impl Executor<'_> {
 
     /// Reads the metadata. A new sample of the replication would take time, so the view keeps the
     /// lags and the stalled links that the run has seen.
-    async fn read_without_waiting(&mut self) -> Result<(), LeadershipError> {
+    pub(super) async fn read_without_waiting(&mut self) -> Result<(), LeadershipError> {
         let earlier = self.view.clone();
         self.observe(Stage::Final, &Scope::Everything.into())
             .await?;

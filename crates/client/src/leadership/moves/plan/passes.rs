@@ -8,16 +8,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{Move, Obstacle, Operation, Plan, Step};
-use tokio::time::timeout_at;
+use klamm_plan::{Move, Obstacle, Operation, PartitionId, Plan, Step};
+use tokio::time::{sleep, timeout_at};
 
 use super::{ExecuteOptions, Executor, id};
 use crate::leadership::admission::Terms;
 use crate::leadership::moves::demotion::Demoter;
-use crate::leadership::{AdmissionResult, Event, LeadershipError, Outcome, PlanFile, boxed};
+use crate::leadership::{
+    AdmissionResult, Deferral, Event, LeadershipError, Outcome, PlanFile, boxed,
+};
 use crate::{BrokerId, TopicPartition};
 
 pub(super) const MAX_PASSES: usize = 4;
+
+/// A rival that is still running makes its next pass within this time. If both drains moved the same
+/// partition, their restores could not tell whose it was.
+const RIVAL_WAIT: Duration = Duration::from_secs(4);
 
 impl Executor<'_> {
     /// Like [`Self::run`], but saves the plan in `file` before the first change, and whenever the
@@ -64,10 +70,18 @@ impl Executor<'_> {
             self.save(file)?;
             self.make_changes(start, &mut *notify).await?;
 
-            if pass == MAX_PASSES || !(self.is_overtaken() || self.must_replace_refused()) {
+            if pass == MAX_PASSES {
                 break;
             }
-            Box::pin(self.plan_again(&options)).await?;
+            let repeats_trial = self.forget_disturbed_trials();
+            let mut repairs = Vec::new();
+            if !repeats_trial && !self.is_overtaken() && !self.must_replace_refused() {
+                repairs = Box::pin(self.wait_for_rivals()).await?;
+                if repairs.is_empty() {
+                    break;
+                }
+            }
+            Box::pin(self.plan_again(&options, repairs)).await?;
             options.wait = Duration::ZERO;
         }
         self.conclude(options.strict).await
@@ -110,9 +124,7 @@ impl Executor<'_> {
                 let Step::Change { reorder, .. } = self.step(change) else {
                     return false;
                 };
-                let name = id(change);
-                (reorder && self.was_accepted(&name))
-                    || (change.reordered(cluster).is_some() && !has_own_cause(&name))
+                (reorder || change.reordered(cluster).is_some()) && !has_own_cause(&id(change))
             };
             let is_drain = matches!(self.plan.operation(), Operation::Drain(_));
             return is_drain
@@ -130,6 +142,31 @@ impl Executor<'_> {
         is_undrained || !self.rivals.is_subset(&drain.avoided)
     }
 
+    /// Forgets the trials of a drain or its restore that someone else's changes may have disturbed.
+    /// Returns whether there were any.
+    fn forget_disturbed_trials(&mut self) -> bool {
+        let has_foreign_order = |change: &Move| {
+            let [before, now] = [&self.before, &self.view.cluster].map(|cluster| {
+                cluster
+                    .partition(&change.topic, change.partition)
+                    .map(|found| &found.replicas)
+            });
+            let is_own =
+                self.was_accepted(&id(change)) && change.reordered(&self.view.cluster).is_none();
+            before != now && !is_own
+        };
+        let is_drain = matches!(self.plan.operation(), Operation::Drain(_));
+        if !is_drain || !self.plan.moves().iter().any(has_foreign_order) {
+            return false;
+        }
+
+        let count = self.admissions.len();
+        self.admissions.retain(|found| {
+            found.deferral != Some(Deferral::Disturbed) || found.stranded.is_some()
+        });
+        self.admissions.len() < count
+    }
+
     /// Whether a drain with a deadline has just refused a successor. It must find another one
     /// anyway, and can still test that.
     fn must_replace_refused(&self) -> bool {
@@ -141,8 +178,32 @@ impl Executor<'_> {
             .any(|found| !found.is_admitted() && !drain.avoided.contains(&found.broker))
     }
 
-    /// Plans a drain again from the present lists. A restore derives its changes from them anyway.
-    async fn plan_again(&mut self, options: &ExecuteOptions) -> Result<(), LeadershipError> {
+    /// Waits for the rivals to move the partitions that this drain has given them. Returns the moves
+    /// of the others: this drain may have overwritten the change of a rival that has ended since.
+    async fn wait_for_rivals(&mut self) -> Result<Vec<Move>, LeadershipError> {
+        let repairs = |run: &Self| match &run.drain {
+            Some(drain) if !run.rivals.is_empty() => {
+                let cluster = drain.mark(&run.view.cluster);
+                run.plan.moves_off_rivals(&run.rivals, &cluster)
+            }
+            _ => Vec::new(),
+        };
+        if repairs(self).is_empty() {
+            return Ok(Vec::new());
+        }
+
+        sleep(RIVAL_WAIT).await;
+        self.read_without_waiting().await?;
+        Ok(repairs(self))
+    }
+
+    /// Plans a drain again from the present lists, and adds the `repairs`. A restore derives its
+    /// changes from those lists anyway.
+    async fn plan_again(
+        &mut self,
+        options: &ExecuteOptions,
+        repairs: Vec<Move>,
+    ) -> Result<(), LeadershipError> {
         let previous = self.previous_plan()?;
         let Some(drain) = &mut self.drain else {
             return Ok(());
@@ -158,7 +219,8 @@ impl Executor<'_> {
         let refusals = self.refusals.clone();
         let policy = options.policy();
         let planning = drain.plan_with(self.admin, &self.view, Some(&previous), policy, refusals);
-        let plan = boxed(planning).await?;
+        let mut plan = boxed(planning).await?;
+        plan.add_moves(repairs);
 
         self.followers = drain.followers().to_vec();
         self.refusals = plan.refusals().clone();
@@ -199,7 +261,8 @@ impl Executor<'_> {
 
     /// Draws the conclusions from the orders that someone else has set in the latest view.
     pub(super) fn note_foreign_orders(&mut self) {
-        let overtaken = self.plan.overtaken(&self.view.cluster);
+        let mut overtaken = self.plan.overtaken(&self.view.cluster);
+        overtaken.extend(self.find_displaced());
         if !overtaken.is_empty() {
             Arc::make_mut(&mut self.plan).yield_first_place(overtaken);
         }
@@ -218,6 +281,27 @@ impl Executor<'_> {
                 self.rivals.insert(*last);
             }
         }
+    }
+
+    /// Returns the partitions that this restore has changed, and to which someone else has since
+    /// given another preferred leader. That is the restore of an earlier drain, which has the right.
+    fn find_displaced(&self) -> Vec<PartitionId> {
+        if !self.plan.is_restore() {
+            return Vec::new();
+        }
+
+        let is_displaced = |change: &&Move| {
+            let now = change.reordered(&self.view.cluster);
+            let before = self.before.partition(&change.topic, change.partition);
+            let Some((now, before)) = now.zip(before) else {
+                return false;
+            };
+            now.replicas[0] != before.replicas[0]
+                && now.replicas[0] != self.preferred(change)
+                && self.was_accepted(&id(change))
+        };
+        let displaced = self.plan.moves().iter().filter(is_displaced);
+        displaced.map(Move::id).collect()
     }
 
     /// Whether `change` elects a broker whose drain has begun since the plan was made.

@@ -1,5 +1,6 @@
 //! What the execution of a plan does before its first change: it verifies the plan, waits for its
-//! replicas, puts the unfit followers last, and compares the brokers that it promotes. A refusal thus leaves nothing to undo.
+//! replicas, puts the unfit followers last, and compares the brokers that it promotes. A refusal thus
+//! leaves nothing to undo.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
