@@ -428,11 +428,9 @@ async fn gap_refuses_only_the_replica_that_is_to_lead() {
 #[tokio::test(start_paused = true)]
 async fn stored_refusal_does_not_compare_the_replicas_that_only_follow() {
     let cluster = two_topics(|id, topic, timestamp| offset(id == 2 && topic == "u", timestamp));
-    assert_eq!(preview(&cluster, false).await, []);
-
-    let admission = &preview(&cluster, true).await[0];
-    assert!(!admission.has_objection(), "{admission}");
-    assert!(admission.gaps.is_empty(), "{admission}");
+    for has_refusal in [false, true] {
+        assert_eq!(preview(&cluster, has_refusal).await, []);
+    }
 }
 
 #[tokio::test(start_paused = true)]
