@@ -96,7 +96,8 @@ pub(crate) enum Limit {
     /// A broker that finishes its start just as its repair begins appears to crash after that repair.
     StartingBroker,
     /// Without its journal, klamm takes its throttles for another tool's, and the length of a
-    /// uniformly lengthened topic for its replication factor.
+    /// uniformly lengthened topic for its replication factor. A back-out can leave a failed broker
+    /// preferred.
     LostJournal,
 }
 
