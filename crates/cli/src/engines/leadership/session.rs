@@ -171,12 +171,13 @@ impl<'a> Session<'a> {
     }
 
     /// Connects to the cluster, calls `planner` to plan the leadership changes, and executes them.
-    /// `planner` receives the verified view, any plan that is saved in the plan file, and the options
-    /// of the run.
-    pub(crate) fn run<P: Into<Planned>>(
-        mut self,
-        planner: impl AsyncFnOnce(&Admin, &View, Option<&Plan>, &ExecuteOptions) -> Result<P, Problem>,
-    ) -> Result<Exit, Problem> {
+    /// `planner` receives the verified view, any plan that is saved in the plan file, and the
+    /// options of the run.
+    pub(crate) fn run<P, F>(mut self, planner: F) -> Result<Exit, Problem>
+    where
+        P: Into<Planned>,
+        F: AsyncFnOnce(&Admin, &View, Option<&Plan>, &ExecuteOptions) -> Result<P, Problem>,
+    {
         crate::connect::block_on(async {
             let mut interrupt = Interrupt::new();
             let interrupted = |by| Problem::interrupted(by, UNCHANGED);
