@@ -39,11 +39,7 @@ fn trials_of_two_successors_end_in_time() {
     // Only one trial ends in the first half.
     scenario.cluster.discovery_time = Duration::from_secs(18);
     let report = succeed_in_time(scenario);
-    assert!(
-        report
-            .time_of("skipped the pacing of the last elections, the trial of")
-            .is_some()
-    );
+    assert!(report.time_of("to meet its deadline").is_some());
 }
 
 #[test]
