@@ -21,11 +21,16 @@ async fn leaders(case: &Case) -> Vec<Option<i32>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn roll_finishes_beside_a_gap_and_restores_its_partition_later() {
-    let mut case = with_complete_successor(ROLL).await;
-    // The drain of another broker would put the incomplete replica last.
-    case.keep("2", 1, UNRESTORED).await;
+    let mut case = Case::with_brokers(4, ROLL, true).await;
+    case.set_retention(7).await;
+    case.f.reassign(1, &[1, 2, 3]).await;
+
+    // Broker 3 leads `t-0`. If broker 1 had a replica, its drain would put the incomplete one last.
+    case.f.reassign(0, &[3, 2, 4]).await;
+    case.f.reassign(0, &[2, 3, 4]).await;
+
     let ended = case.keep("", 1, UNRESTORED).await;
-    assert!(ended.stdout.contains("3 of 3 nodes restarted"), "{ended}");
+    assert!(ended.stdout.contains("4 of 4 nodes restarted"), "{ended}");
     assert!(ended.stderr.contains("kafka-delete-records.sh"), "{ended}");
 
     let partitions = case.f.partitions().await;
@@ -39,9 +44,9 @@ async fn roll_finishes_beside_a_gap_and_restores_its_partition_later() {
 
     case.keep("", 1, UNRESTORED).await;
     case.recopy().await;
-    case.keep("", 0, "3 of them by an earlier run").await;
+    case.keep("", 0, "4 of them by an earlier run").await;
     assert_eq!(leaders(&case).await, [Some(2), Some(1)]);
-    assert_eq!(case.f.partitions().await[0].replicas, ids(&[2, 1, 3]));
+    assert_eq!(case.f.partitions().await[0].replicas, ids(&[2, 3, 4]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
