@@ -251,6 +251,23 @@ async fn silent_replica_outside_the_isr_needs_no_verification() {
     assert_eq!(recover(&cluster, true, |_| {}).await, (String::new(), true));
 }
 
+/// Returns the outcome of an unclean election of `t-0`, and what it has not verified.
+async fn elect_uncleanly(
+    cluster: &Cluster,
+    forced: Option<BrokerId>,
+) -> (Outcome, Vec<klamm_client::leadership::plan::Unverified>) {
+    let admin = cluster.admin().await;
+    let mut options = WaveOptions::default();
+    options.overrides.brokers.extend(forced);
+
+    let name = partition("t", 0);
+    let mut election = Election::new(&admin, ElectionType::Unclean);
+    let names = std::slice::from_ref(&name);
+    election.run(names, options, drop).await.unwrap();
+    let unverified = election.unverified();
+    (election.finish()[&name].clone(), unverified)
+}
+
 #[tokio::test(start_paused = true)]
 async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
     let still_serving = Outcome::Skipped(Obstacle::StillServing {
@@ -259,16 +276,9 @@ async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
     });
     for (forced, expected) in [(None, still_serving), (Some(BrokerId(1)), Outcome::Changed)] {
         let cluster = offline(&modern());
-        let admin = cluster.admin().await;
-        let mut options = WaveOptions::default();
-        options.overrides.brokers.extend(forced);
-
-        let name = partition("t", 0);
-        let mut election = Election::new(&admin, ElectionType::Unclean);
-        let names = std::slice::from_ref(&name);
-        election.run(names, options, drop).await.unwrap();
-        assert_eq!(election.unverified(), []);
-        assert_eq!(election.finish()[&name], expected);
+        let (outcome, unverified) = elect_uncleanly(&cluster, forced).await;
+        assert_eq!(unverified, []);
+        assert_eq!(outcome, expected);
     }
 }
 
@@ -283,14 +293,7 @@ async fn unclean_election_skips_a_partition_whose_old_leader_is_starting() {
         set_quorum(&cluster, &[]);
         cluster.network.remove(&broker(2));
 
-        let admin = cluster.admin().await;
-        let mut options = WaveOptions::default();
-        options.overrides.brokers.extend(forced);
-
-        let name = partition("t", 0);
-        let mut election = Election::new(&admin, ElectionType::Unclean);
-        let names = std::slice::from_ref(&name);
-        election.run(names, options, drop).await.unwrap();
-        assert_eq!(election.finish()[&name], expected);
+        let (outcome, _) = elect_uncleanly(&cluster, forced).await;
+        assert_eq!(outcome, expected);
     }
 }
