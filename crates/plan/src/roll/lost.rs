@@ -14,7 +14,7 @@ impl RollPlan {
         self.lost_brokers.iter().copied().map(BrokerId).collect()
     }
 
-    /// Updates [`Self::lost_brokers`]. A broker that has returned can be planned anew.
+    /// Updates [`Self::lost_brokers`]. A broker that has returned can be planned again.
     pub(super) fn remove_lost_brokers(&mut self, view: &View) {
         // A finished plan must stay recognizable as the leftover of an earlier roll.
         if self.finished_at_ms().is_some() {

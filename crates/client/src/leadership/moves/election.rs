@@ -200,7 +200,7 @@ impl<'a> Election<'a> {
         let is_strict = options.strict;
         let counts_all = is_strict && !options.checks_only_selected;
 
-        // A demoted broker is compared anew for its other partitions, but a drained one is refused.
+        // A demoted broker is compared again for its other partitions. A drained one is refused.
         let EarlierRefusals { drained, demoted } = self.read_refusals(&options).await?;
         self.admissions = drained;
 

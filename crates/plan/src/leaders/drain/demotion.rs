@@ -150,7 +150,7 @@ impl Plan {
     }
 
     /// Returns the reorder that undoes the demotion of `broker` by `change`, if it is still in
-    /// effect, and nobody else has chosen a preferred leader since.
+    /// effect, and no other plan or tool has chosen a preferred leader since.
     fn return_move(&self, change: &Move, broker: BrokerId, cluster: &Cluster) -> Option<Move> {
         let partition = change.locate(cluster).ok().or(change.reordered(cluster))?;
         if !change.needs_restore() || partition.replicas[0] == broker {
