@@ -4,6 +4,9 @@
 //! A drained broker that has stopped fetching counts against a new leader only if it is the only
 //! follower. `drain` and `balance` choose a lagging broker, or one with a bad address, only as a
 //! last resort.
+//!
+//! If all followers of a partition lag, the leader may be the cause. A sole follower counts only if
+//! another broker lags behind that leader too, or if the leader has no other follower.
 
 mod leadership;
 mod regression;

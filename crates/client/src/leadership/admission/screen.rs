@@ -1,5 +1,8 @@
 //! Screens each new leader, whether it is proven or not. The [policy](klamm_plan::policy) decides
 //! what the evidence leads to.
+//!
+//! If the present leader is hung or silent, its successor is compared with another in-sync
+//! follower. Without one, it is not compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

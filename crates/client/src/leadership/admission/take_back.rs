@@ -1,6 +1,10 @@
 //! Takes the partition of a trial back from the candidate.
 //!
 //! A new view of a large cluster could outlast the partition's ISR, so this reads only its topic.
+//!
+//! If a command is killed during a trial, the next run of a reassignment takes those partitions
+//! back. That of a roll does so only from a broker that it has restarted. Neither can once the
+//! followers have left the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;

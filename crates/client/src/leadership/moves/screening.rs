@@ -2,6 +2,9 @@
 //!
 //! [`screen_run`] precedes the first change of every plan. Every run also
 //! screens the new leaders of each wave, unless that first result still holds.
+//!
+//! A trial takes long enough for another broker to restart, so the run then screens the remaining
+//! new leaders again. A refusal at that point does not undo the earlier changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! Kafka's rebalancer would elect that replica within five minutes. A demotion therefore puts it
 //! last, and the present leader first. It is recorded as a drain of the refused partitions, so a
 //! restore undoes it. Unlike a drain, it can also be undone by a later election.
+//!
+//! It skips a partition that is being reassigned, or that has changed since the comparison.
 
 use std::collections::BTreeSet;
 

@@ -10,6 +10,11 @@
 //! Later timestamps reach beyond such a segment. Those with a result and those without can
 //! alternate, so a plain bisection could skip the records between two such segments. The search
 //! also probes the earlier timestamps, and more densely near the first known result.
+//!
+//! Under a time limit, no lookup returns a record without a timestamp (-1), or one that is older
+//! than an earlier segment that was emptied or awaits its deletion. The search can also miss a
+//! segment that precedes an emptied one of over twice its time span, or before Kafka 3.0 such an
+//! idle period.
 
 use std::collections::BTreeSet;
 
