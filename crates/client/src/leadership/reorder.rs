@@ -1,4 +1,8 @@
 //! Reorders replica lists, and predicts which lists the controller will reject.
+//!
+//! A list overwrites whatever another tool has changed since the read. With
+//! AlterPartitionReassignments version 1, it at least cannot change the replication factor. A
+//! broker that fails between the read and the request can still be elected, and the run then fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 

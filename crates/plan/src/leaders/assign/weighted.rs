@@ -3,6 +3,12 @@
 //! Sampled weights are noisy, so the search finds some gain in almost every sample. A sampled
 //! balance therefore undoes the moves that the highest load does not depend on. It makes the others
 //! only if they clearly lower the highest load in both halves of the sample.
+//!
+//! The gain is tested before the number of moves is capped. A repeated command takes a new sample,
+//! and finishes an interrupted plan if its result is still even.
+//!
+//! A preferred replica that can lead, but does not, is replaced only if its election would overload
+//! a broker. Idle partitions return with the next preferred election.
 
 use super::search::Search;
 use super::{Problem, Solution};

@@ -2,6 +2,9 @@
 //!
 //! A restore judges each partition alone. After a balance has returned leaders to the broker, it
 //! would add the broker's original leaders to those, and overload it.
+//!
+//! The drain has ended if its brokers have regained 80% of their preferred leaders, or of their
+//! share if that is less, and a restore would leave them over 10% more than they had.
 
 use std::collections::{BTreeMap, BTreeSet};
 

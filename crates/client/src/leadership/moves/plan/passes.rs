@@ -3,6 +3,9 @@
 //! Kafka has no compare-and-set for replica lists, so two drains or restores can overwrite each
 //! other's changes. Each therefore makes a few further *passes* over the partitions that someone
 //! else has changed. Every other plan makes one pass, and skips those partitions.
+//!
+//! A drain then avoids a successor that has just been put last, because that broker is being
+//! drained too. It fails if its last read shows that its broker still leads a partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
