@@ -1,4 +1,7 @@
 //! Tracks the address, host and rack of each node, and the active controller.
+//!
+//! If a restarted broker advertises a new host and does not respond there, a correction or a revert
+//! passes the old host to the restart command.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

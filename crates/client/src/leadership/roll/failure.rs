@@ -4,6 +4,9 @@
 //!
 //! The drain is part of the roll's plan, so a later run restores it only after the same checks. It
 //! also keeps scheduled elections and Kafka's automatic rebalancer from electing the broker.
+//!
+//! The unverified brokers of the failed one's step are drained too. So are the restarted brokers of
+//! a later step that await their trial, unless a partition needs one as its successor.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,8 @@
 //! A step can stop once the check of `klamm check --stop` accepts it, also after the drain, and no
 //! partition below its min ISR waits for one of its nodes. [`Run::wait_for_safe_stop`] has the
 //! order of the checks, and [`Roll::check_step`] the rules that a single view decides.
+//!
+//! The first step of a parallel roll prefers a broker with leaders, because it can have a trial.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -6,6 +6,9 @@
 //! while the broker is alone in an ISR whose other replicas are running. A deferred trial is
 //! repeated. A trial without a result admits the broker, unless it is drained for a failed one,
 //! and has not restarted since its last failure.
+//!
+//! A broker that another plan has drained cannot be tested as a leader. If it led partitions before
+//! this roll, that is a warning, and stops a strict roll.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

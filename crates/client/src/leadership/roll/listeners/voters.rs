@@ -1,5 +1,7 @@
 //! Compares each voter's controller listeners before and after its restart. Firewalls often hide
 //! these listeners from clients, so only those that responded before the roll must respond again.
+//!
+//! A certificate that changes from one untrusted CA to another causes only a note.
 
 use std::collections::{BTreeMap, BTreeSet};
 
