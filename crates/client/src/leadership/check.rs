@@ -1,4 +1,10 @@
 //! Decides whether a cluster is healthy, or whether nodes can stop, and can wait until that is so.
+//!
+//! Missing evidence is only a note, on which no verdict depends, if it concerns a coordinator that
+//! is denied or still loading, the agreement of settings that the user may not read, or a listener
+//! that this client cannot reach on the present leader either. So are a successor's settings and
+//! logs if the broker is unverified anyway, if it is forced, or if the stop is the repair of a
+//! leader that does not work.
 
 mod racks;
 mod successors;

@@ -2,6 +2,9 @@
 //!
 //! Kafka does not record why a broker was drained or a setting was changed, so any of these risks
 //! may be intended. A correction is a proposal for the operator, never an automatic action.
+//!
+//! An idle broker and an imbalance are judged by the leaders of all topics, whichever the check
+//! selects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

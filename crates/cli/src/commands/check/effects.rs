@@ -1,5 +1,7 @@
 //! The table of what applications notice. It names the topics that fail worst, and counts the
 //! others by their effect. A row with one topic always has its name.
+//!
+//! Requests "may fail" if the min ISR is assumed, or a failed broker or link is still in the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,10 @@
 //!
 //! A partition can lose as many replicas as it has above its min ISR, so no rack may hold more of
 //! them. Whether a placement can meet that limit follows from the sizes of the racks alone.
+//!
+//! Cordoned brokers do not count as places. There is no risk for a cluster with one rack, for a
+//! topic that the loss of one broker already blocks or whose min ISR is unknown, or for a partition
+//! that is being reassigned or has a replica with an unknown rack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
