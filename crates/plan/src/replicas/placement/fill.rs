@@ -2,6 +2,8 @@
 //!
 //! The [search](super::search) chooses the replicas, with only the new brokers as takers. They then
 //! move to the front of enough lists.
+//!
+//! The replicas come from the other brokers, so a fill fails if those have none.
 
 use std::collections::{BTreeMap, BTreeSet};
 

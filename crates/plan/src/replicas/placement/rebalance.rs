@@ -6,6 +6,13 @@
 //! 4. If the result exceeds the budget, the search starts again within it. The tolerance has judged
 //!    the whole plan, so a small budget does not make it empty.
 //! 5. `leaders` reorders replicas, so that no broker newly appears to be drained.
+//!
+//! The levelling exceeds the tolerance if it relieves a broker by 10% of its share and by a third
+//! of its largest replica, or corrects a count by 10% and by two. The budget counts the present
+//! sizes, and omits the partitions of an interrupted run. The findings describe the whole plan.
+//!
+//! A broker that an unfinished reassignment may be retiring gets no replica. Without the journal,
+//! those are the leader and the first two replicas of each partition with a surplus replica.
 
 mod leaders;
 

@@ -1,4 +1,7 @@
 //! The disk space that is available to new replicas.
+//!
+//! The limit of 90% does not apply if all logs of the broker take at most 1% of the volume's free
+//! space.
 
 mod volumes;
 

@@ -1,4 +1,7 @@
 //! Reports the min ISRs that a run with another journal may have left lowered.
+//!
+//! The run fails after its copy if a min ISR is still lowered. If that cannot be determined, it
+//! warns, and a strict run starts nothing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
