@@ -10,6 +10,10 @@
 //!
 //! A connection counts as open until it is reset, or until each captured direction has sent a FIN.
 //! The summary lists up to 100,000 connections. Further closed ones are only decoded and counted.
+//!
+//! A packet that was captured both inside and outside a tunnel counts once. A connection whose
+//! first request has a removed version and no client ID looks like another protocol, and is listed
+//! as one.
 
 mod connection;
 mod connections;

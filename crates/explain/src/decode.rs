@@ -1,4 +1,11 @@
 //! Decodes frames, messages and record batches into [`Tree`]s.
+//!
+//! A frame that has the form of a raw SASL token is masked even if the input lacks its
+//! SaslHandshake.
+//!
+//! Decoding stops after 2,000,000 nodes of one message or batch. An ElectLeaders response has 5
+//! nodes per partition and 5 per topic. At that limit, text output takes about 900 MiB in a debug
+//! build on 64-bit Linux.
 
 use bytes::Bytes;
 use klamm_protocol::ApiVersion;
