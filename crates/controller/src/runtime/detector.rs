@@ -10,6 +10,9 @@
 //!   likely cause, and early fencing is suspended.
 //! - Brokers that share an ISR are fenced in the order of their last heartbeats, as in Kafka.
 //! - Evidence is used immediately or discarded, so that it cannot outlive a network problem.
+//!
+//! The registration of a restarted broker can also wait while another member of its ISRs seems to
+//! be down.
 
 mod suspicion;
 #[cfg(test)]
