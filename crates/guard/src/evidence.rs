@@ -8,6 +8,9 @@
 //! A controller syncs that log, so a combined node stalls at the next no-op record even though it
 //! serves every request. Its stall counts only once it holds up a metadata change, or the
 //! broker stops responding.
+//!
+//! A freeze also needs a silence of `broker.heartbeat.interval.ms` plus 500 ms, and that no request
+//! thread waits for a CPU.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -14,6 +14,8 @@
 //!
 //! Pausing a combined node also stops a voter. The other voters must be a caught-up majority before
 //! the pause, again after it, and for as long as it lasts.
+//!
+//! The guard sends at most two heartbeats for one fault.
 
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;

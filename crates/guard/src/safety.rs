@@ -1,4 +1,6 @@
 //! Decides whether the cluster can spare the broker.
+//!
+//! After 30 s of a hung disk, the healthy followers that are waiting to join the ISR count too.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
