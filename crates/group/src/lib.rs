@@ -11,6 +11,12 @@
 //! request does not name.
 //!
 //! This crate is pure: no clock, socket, file or randomness.
+//!
+//! A stable group continues under a new coordinator without a rebalance. Moving a consumer group
+//! between an Apache Kafka and a klamm coordinator bumps its epoch once. Unlike in Apache Kafka, a
+//! static member may restart when its group is full, and may rejoin a consumer group under its
+//! current member id. Loading a partition also deletes the offsets of topics that were deleted
+//! while it had no coordinator.
 
 mod admin;
 mod assignor;

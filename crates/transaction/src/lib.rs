@@ -12,6 +12,8 @@
 //! match Apache Kafka's.
 //!
 //! This crate is pure; a [`klamm_coordinator::Runtime`] drives it.
+//!
+//! In versions 0 and 1, as in Apache Kafka, a late marker can end the producer's next transaction.
 
 mod coordinator;
 mod invariants;

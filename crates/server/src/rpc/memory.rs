@@ -3,6 +3,8 @@
 //! A large request reserves its whole size before its body is read, so partly read requests never
 //! wait for each other. Reservations are granted in order of arrival and held until the response is
 //! ready.
+//!
+//! Requests of up to 32 KiB are exempt, and replication has an additional quarter of the limit.
 
 use std::sync::Arc;
 use std::time::Duration;
