@@ -1,7 +1,25 @@
-//! The plan file format, specified in `docs/reference/plan-commands.md`.
+//! The plan file format. `docs/reference/plan-commands.md` specifies its main keys.
 //!
 //! Every later release must read version 1. The checksum covers the serialization of the types
 //! below, so their field names and field order are part of the format.
+//!
+//! The checksum is `crc32c:` and eight hex digits, computed over the document without that key or
+//! whitespace. These further keys are omitted if they are false, empty or 0:
+//!
+//! | Key | Value |
+//! | --- | --- |
+//! | `needs_trial` | Whether a broker was drained because it had failed |
+//! | `drain_reasons` | `failed_trial` or `failed_check` for each such broker, by id |
+//! | `refused_brokers` | By id: `may_be_compacted`, and an unused `incomplete_replicas` |
+//! | `demoted_brokers` | By id: the harmful `settings`, and whether the broker is `drained` too |
+//! | `unselected_leaders` | How many partitions of its topics a drain has left to its brokers |
+//!
+//! | Key of a partition | Value |
+//! | --- | --- |
+//! | `earlier_targets` | The targets of earlier runs, which the partition may still have |
+//! | `restored` | Whether a restore has finished with it |
+//! | `was_down` | Whether its first replica was down before the drain, and so is not awaited |
+//! | `yields` | Whether a restore has found a preferred leader that someone else chose |
 
 use std::collections::{BTreeMap, BTreeSet};
 
