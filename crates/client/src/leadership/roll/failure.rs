@@ -7,6 +7,8 @@
 //!
 //! The unverified brokers of the failed one's step are drained too. So are the restarted brokers of
 //! a later step that await their trial, unless a partition needs one as its successor.
+//!
+//! A failed restart command, or a group coordinator that is still loading, causes no drain.
 
 use std::collections::BTreeSet;
 
