@@ -1,4 +1,7 @@
 //! Decides whether one broker is back in its ISRs, and can wait until it is.
+//!
+//! If the `process.roles` of a controller cannot be read, the check first uses up its wait, because
+//! a new combined node looks like a dedicated controller until it registers as a broker.
 
 use std::fmt;
 use std::time::Duration;
