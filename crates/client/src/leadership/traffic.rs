@@ -7,6 +7,11 @@
 //! A partition is read on the broker that led it when the sample began. That log keeps growing if
 //! the broker becomes a follower, so a leader change does not interrupt the measurement. The
 //! readings are discarded only if the broker has left the ISR, because its log then lacks records.
+//!
+//! A partition is not measured if its leader is stale or does not respond, if its log directory has
+//! failed, or if its log shrinks in every interval. Neither is one that has no leader when the
+//! sample begins, or that does not exist yet, but only that case causes no warning. A log that
+//! shrinks in every interval of one half of the sample counts with the rate of the other.
 
 mod meter;
 
