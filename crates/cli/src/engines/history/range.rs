@@ -1,4 +1,7 @@
 //! Compares the requested time range with the part of the log that was read.
+//!
+//! A log from offset 0 covers all earlier time. A live read covers the present, and so does a
+//! directory whose last record is at most 5 seconds old.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
