@@ -16,6 +16,9 @@
 //! the pause, again after it, and for as long as it lasts.
 //!
 //! The guard sends at most two heartbeats for one fault.
+//!
+//! A paused broker is resumed early if the guard itself stalls. It is also resumed after 5 s
+//! without a confirmed fencing, or on a combined node without a majority of other voters.
 
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;

@@ -1,6 +1,11 @@
 //! Decides whether the cluster can spare the broker.
 //!
 //! After 30 s of a hung disk, the healthy followers that are waiting to join the ISR count too.
+//!
+//! Another broker's hung disk shows only when that broker stops fetching the metadata log. It
+//! therefore counts as healthy if `metadata.log.dir` is on a separate disk, or in an idle cluster
+//! with `metadata.max.idle.interval.ms=0`. That setting can also delay this broker's failover until
+//! a request thread blocks.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

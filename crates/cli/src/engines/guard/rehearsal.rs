@@ -3,6 +3,8 @@
 //! The guard connects to other brokers only during a fault, and keeps its connection to the active
 //! controller for months. Without a rehearsal, it would notice an expired certificate, a revoked
 //! password or a new firewall rule only when it has to act.
+//!
+//! The rehearsal is repeated once a minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
