@@ -2,6 +2,8 @@
 //!
 //! A broker that is still copying some partitions serves the others slowly (KIP-1358), and every
 //! election briefly stalls its partition.
+//!
+//! A wave has 2% of the cluster's partitions, but at least 50 and at most 1,000.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! A voter fetches from the quorum leader, so it catches up even if its advertised address is wrong.
 //! The fault shows only in the next election: it receives no Vote request, and if it wins, no other
 //! node can reach it.
+//!
+//! A shared or a loopback address does not count against a leader from which other voters fetch.
+//! With several controller listeners, an address is shared only if all of a voter's endpoints are
+//! the other's.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
