@@ -17,6 +17,9 @@
 //! static member may restart when its group is full, and may rejoin a consumer group under its
 //! current member id. Loading a partition also deletes the offsets of topics that were deleted
 //! while it had no coordinator.
+//!
+//! While the group's partition is below its min ISR, offset changes, group deletions and classic
+//! rebalances get COORDINATOR_NOT_AVAILABLE at once. Heartbeats still renew sessions.
 
 mod admin;
 mod assignor;

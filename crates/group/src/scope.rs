@@ -3,6 +3,9 @@
 //! A batch must fit in `max.message.bytes`. An oversized offset commit or classic assignment fails
 //! only its own request, and an oversized downgrade leaves the group a consumer group. Any other
 //! oversized write reloads the partition, which Apache Kafka does not do.
+//!
+//! The error is INVALID_COMMIT_OFFSET_SIZE for an offset commit, and UNKNOWN_SERVER_ERROR for a
+//! subscription or an assignment.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

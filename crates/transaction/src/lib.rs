@@ -14,6 +14,12 @@
 //! This crate is pure; a [`klamm_coordinator::Runtime`] drives it.
 //!
 //! In versions 0 and 1, as in Apache Kafka, a late marker can end the producer's next transaction.
+//!
+//! Below `transaction.state.log.min.isr`, a request that would change a transaction gets
+//! COORDINATOR_NOT_AVAILABLE at once and has no effect. Requests that were already waiting get the
+//! same error, and may still take effect. A transaction whose state would exceed
+//! `max.message.bytes` of `__transaction_state` gets UNKNOWN_SERVER_ERROR. Commits and aborts are
+//! exempt from that limit, but not from `segment.bytes`, so keep that setting larger.
 
 mod coordinator;
 mod invariants;

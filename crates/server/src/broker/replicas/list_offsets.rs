@@ -1,4 +1,6 @@
 //! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
+//!
+//! ListOffsets with replica id -2 reads any replica, even if the partition has no leader.
 
 use std::collections::HashMap;
 
