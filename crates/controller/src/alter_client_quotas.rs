@@ -2,6 +2,8 @@
 //!
 //! A repeated entity or a NaN quota gets INVALID_REQUEST, and changes nothing. Apache Kafka applies
 //! the first entry of a repeated entity despite its error, and stores NaN.
+//!
+//! An IP quota that names a host gets INVALID_REQUEST too. Apache Kafka resolves the name.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,6 +5,10 @@
 //!
 //! If a cancellation removes the last known leader, only the remaining replicas can be elected.
 //! Kafka may elect the removed one.
+//!
+//! A reassignment that replaces another follows the second request, whereas Kafka merges their
+//! changes. A cancellation leaves an empty ISR empty. Kafka refuses it, or with unclean elections
+//! enabled adds the first replica to the ISR, even if that is offline.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,9 @@
 //! at the given endpoint. A removed leader commits its removal, and then resigns. The last voter
 //! cannot be removed. An UpdateRaftVoter from the leader itself is applied, which Apache Kafka
 //! fails to do.
+//!
+//! AddRaftVoter gets INVALID_REQUEST for the endpoint of another controller, and REQUEST_TIMED_OUT
+//! for an observer that has stopped fetching. Apache Kafka adds both, the latter for up to an hour.
 
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use klamm_protocol::messages::remove_raft_voter::{

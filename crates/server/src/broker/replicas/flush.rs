@@ -1,4 +1,6 @@
 //! Background fsyncs for segment rolls and for topics with `flush.ms`.
+//!
+//! Apache Kafka applies `flush.ms` only if `log.flush.scheduler.interval.ms` is set too.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
