@@ -1,4 +1,6 @@
 //! Reads only the partitions that are underway or next, in a large cluster without a fault.
+//!
+//! Everything is read before a hand-over, in an unpaced run, and during a back-out.
 
 use klamm_plan::TemporaryConfig;
 
