@@ -1,7 +1,4 @@
 //! The disk space that is available to new replicas.
-//!
-//! The limit of 90% does not apply if all logs of the broker take at most 1% of the volume's free
-//! space.
 
 mod volumes;
 
