@@ -21,6 +21,8 @@
 //!
 //! The generated code is tested against an independent encoder, `klamm_schema::value`, and both are
 //! tested against Apache Kafka's serializers.
+//!
+//! A string that is not UTF-8 fails to decode. Apache Kafka uses replacement characters.
 
 #![no_std]
 

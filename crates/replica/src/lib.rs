@@ -20,6 +20,9 @@
 //! This crate is pure: it uses no clock, socket, file, thread or randomness, and stores no records.
 //! `tests/model` runs three replicas and a controller under random schedules. It checks that clean
 //! elections lose no acknowledged record and that the logs match below the high watermark.
+//!
+//! After an unclean election, the leader can have new records below a follower's log start offset.
+//! The follower fetches them, whereas Apache Kafka's can join the ISR without them.
 
 mod error;
 mod fetch;

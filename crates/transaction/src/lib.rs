@@ -20,6 +20,9 @@
 //! same error, and may still take effect. A transaction whose state would exceed
 //! `max.message.bytes` of `__transaction_state` gets UNKNOWN_SERVER_ERROR. Commits and aborts are
 //! exempt from that limit, but not from `segment.bytes`, so keep that setting larger.
+//!
+//! If a fenced producer sends InitProducerId during its successor's transaction, it gets
+//! PRODUCER_FENCED, and the transaction continues. Apache Kafka aborts that transaction.
 
 mod coordinator;
 mod invariants;

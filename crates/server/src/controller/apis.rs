@@ -3,6 +3,9 @@
 //! To add an API, implement [`queued::Handler`] for its request type, give it an
 //! [`ErrorResponse`](crate::rpc::ErrorResponse) and a row in [`error_counts`], and add it to
 //! [`ROUTES`] with its authorization.
+//!
+//! Unlike Apache Kafka's, this controller serves DescribeDelegationToken and
+//! DescribeUserScramCredentials, as a broker does.
 
 mod brokers;
 mod call;
