@@ -1,10 +1,10 @@
 //! The options of a roll, and the plan that they select.
 //!
 //! A run that continues a plan applies its own options. If they do not accept a finished node's
-//! risky change or missing listener, it checks that node again before it restarts another. The
-//! first half of a step does not.
+//! risky change or missing listener, it checks that node again before it restarts another.
+//! `RollPart::Before` does not.
 //!
-//! That half fails while another node is unfinished. If its own node has failed, only a restart in
+//! That part fails while another node is unfinished. If its own node has failed, only a restart in
 //! progress prevents it, so that two failed nodes do not block each other.
 
 use std::collections::BTreeSet;
