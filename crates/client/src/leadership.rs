@@ -96,8 +96,8 @@ pub use read::view::{
 pub use read::voters::{unreachable_voters, voter_faults};
 pub use readiness::{Readiness, ReadinessCheck};
 pub use reassign::{
-    CancelResult, Cancellation, ReassignError, ReassignEvent, ReassignOptions, ReassignReport,
-    Reassigner,
+    CancelOptions, CancelResult, Cancellation, ReassignError, ReassignEvent, ReassignOptions,
+    ReassignReport, Reassigner,
 };
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,

@@ -362,8 +362,8 @@ async fn observe(
     let mut cancellation = None;
     if args.cancel {
         let selected = BTreeSet::from_iter(rows.iter().map(Progress::key));
-        let overrides = args.overrides.overrides();
-        let prepared = Cancellation::new(admin, &mut view, &selected, &overrides).await;
+        let options = cancel::options(args);
+        let prepared = Cancellation::new(admin, &mut view, &selected, &options).await;
         cancel::record(&mut rows, cancellation.insert(prepared));
     }
     args.strict.enforce(&view.unverified, out)?;

@@ -34,6 +34,7 @@ use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Output, show};
+use crate::ui::saved_drains;
 
 const UNCHANGED: &str = "no node was restarted";
 
@@ -72,7 +73,8 @@ async fn roll(
     let planned = planning::plan(&advisor, file.as_ref(), &mut retries, out);
     let mut roll = interrupt.run(UNCHANGED, planned).await?;
     warnings::print(args, &roll, out);
-    warnings::print_needless_copies(args, file.as_ref().and_then(RollFile::plan), out);
+    let stored = file.as_ref().and_then(RollFile::plan);
+    warnings::print_needless_copies(args, stored, &roll.view().cluster, out);
 
     // Any broker may be down when a printed command is pasted.
     for &id in roll.view().brokers.keys() {
@@ -100,6 +102,8 @@ async fn roll(
     let confirmed = preview::confirm(args, &roll, out);
     interrupt.run(UNCHANGED, confirmed).await?;
 
+    let options = args.options();
+    saved_drains::confirm_copies(options.drain_files, &options.recopied, &roll.view().cluster)?;
     execute::run(&advisor, &mut roll, path, file, &mut interrupt, out).await
 }
 

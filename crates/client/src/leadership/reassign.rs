@@ -36,7 +36,7 @@ use klamm_plan::{
 use thiserror::Error;
 use tokio::time::Instant;
 
-pub use cancel::{CancelResult, Cancellation};
+pub use cancel::{CancelOptions, CancelResult, Cancellation};
 pub use report::ReassignReport;
 
 use super::admission::Replicas;

@@ -7,7 +7,6 @@ use super::changes::interferes;
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::BadChange;
-use crate::report::Limit;
 use crate::scenario::Access;
 
 impl Checker {
@@ -88,12 +87,8 @@ impl Checker {
                     .replica(id)
                     .is_some_and(|one| one.unavailable_at >= since);
                 let is_reassigning = partition.state.is_reassigning();
-                let has_no_original = cluster.has_lost_journal && self.failed_leaders.contains(&id);
-                findings.push(
-                    finding
-                        .explained(has_other_cause || was_unavailable || is_reassigning)
-                        .within(has_no_original.then_some(Limit::LostJournal)),
-                );
+                let is_explained = has_other_cause || was_unavailable || is_reassigning;
+                findings.push(finding.explained(is_explained));
             }
         }
         self.judge(cluster, Check::Order, findings);

@@ -49,6 +49,7 @@ impl Operator {
         let mut options = CheckOptions::default();
         options.stop = nodes.clone();
         options.wait = wait;
+        options.drain_files = self.drain_files();
         options.strict = self.scenario.strict;
         let excluded = self.excluded_topics();
         let check = Check::new(options).with_topics(|name| !excluded.contains(name));

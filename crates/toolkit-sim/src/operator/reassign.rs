@@ -10,7 +10,7 @@ use klamm_client::leadership::plan::{
     PlacementObstacle, ReassignmentGoal, ReassignmentState, ReplicaDirs,
 };
 use klamm_client::leadership::{
-    ReassignError, ReassignEvent, ReassignOptions, ReassignReport, Reassigner,
+    CancelOptions, ReassignError, ReassignEvent, ReassignOptions, ReassignReport, Reassigner,
     ReassignmentJournalFile,
 };
 use tokio::time::{sleep, timeout};
@@ -176,6 +176,7 @@ impl Operator {
     ) -> Exit {
         let mut options = ReassignOptions::default();
         options.log_dirs.clone_from(log_dirs);
+        options.drain_files = self.drain_files();
         options.throttle = self.world.cluster().spec.disks.and_then(|it| it.throttle);
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
         options.batch_size = Some(self.scenario.batch_size).filter(|&it| it < NonZeroUsize::MAX);
@@ -261,7 +262,9 @@ impl Operator {
         let mut reassigner = self.open_journal(admin).await?;
         let moves: Vec<_> = reassigner.view().dir_moves().collect();
         reassigner.cancel_dir_moves(&moves).await?;
-        reassigner.back_out(|_| true, &Default::default()).await?;
+        let mut options = CancelOptions::default();
+        options.drain_files = self.drain_files();
+        reassigner.back_out(|_| true, options).await?;
         let (mut report, cordoned) = (reassigner.report(), self.scenario.cluster.cordoned);
         // Only the rollback file returns a replica to the broker that was cordoned.
         report.partitions.retain(|_, state| {

@@ -53,6 +53,7 @@ impl Operator {
         options.settle = spec.settle;
         options.parallel = NonZeroUsize::new(spec.parallel).expect("a step has a node");
         options.drain = spec.drain;
+        options.drain_files = self.drain_files();
         if spec.expects {
             let (key, value) = NEW_SETTING;
             let expectation = match self.scenario.cluster.change {

@@ -1,14 +1,18 @@
 //! `klamm reassignments --cancel`: shows the results of the library's cancellation.
 
-use klamm_client::leadership::{CancelResult, Cancellation, LeadershipError, ReassignReport};
+use klamm_client::leadership::{
+    CancelOptions, CancelResult, Cancellation, LeadershipError, ReassignReport,
+};
 use klamm_client::{ClientError, ErrorCode};
 use klamm_plan::ReassignmentState;
 use serde::Serialize;
 
+use super::ReassignmentsArgs;
 use super::progress::Progress;
 use crate::connect::client_problem;
 use crate::engines::leadership::not_authorized;
 use crate::ui::errors::Problem;
+use crate::ui::saved_drains;
 
 pub(super) const LIST_AGAIN: &str = "run 'klamm reassignments' to see which are still running";
 
@@ -36,6 +40,13 @@ impl From<&CancelResult> for CancelStatus {
             _ => Self::Unknown,
         }
     }
+}
+
+pub(super) fn options(args: &ReassignmentsArgs) -> CancelOptions {
+    let mut options = CancelOptions::default();
+    options.overrides = args.overrides.overrides();
+    options.drain_files = saved_drains::files();
+    options
 }
 
 /// Copies the results of `cancellation`. A partition for which Kafka lists no reassignment stays

@@ -155,8 +155,9 @@ pub(super) async fn back_out<'a>(
         None => report.unstarted.contains(id.0.as_str()),
     };
     let mut reassigner = open(admin, &path, out).await?;
-    let overrides = args.overrides.overrides();
-    let result = reassigner.back_out(is_selected, &overrides).await;
+    let result = reassigner
+        .back_out(is_selected, cancel::options(args))
+        .await;
     cancel::record_back_out(&mut report.rows, &reassigner.report());
     for warning in reassigner.warnings() {
         out.warn(warning);

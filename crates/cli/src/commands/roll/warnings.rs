@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use klamm_client::leadership::{Roll, RollOptions, RollPart};
-use klamm_plan::{BrokerStatus, Controllers, RollNode, RollPlan, RollState};
+use klamm_plan::{BrokerStatus, Cluster, Controllers, RollNode, RollPlan, RollState};
 
 use super::advice::named;
 use super::args::RollArgs;
@@ -12,6 +12,7 @@ use super::waiver::UNDRAINED_RISK;
 use crate::engines::leadership::warn_if_unmatched;
 use crate::ui::duration::Shown;
 use crate::ui::output::Output;
+use crate::ui::saved_drains;
 use crate::ui::table::plural;
 
 pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
@@ -39,12 +40,23 @@ pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     }
 }
 
-/// Warns of a `--recopied` for which the `stored` plan has recorded no compaction.
-pub(super) fn print_needless_copies(args: &RollArgs, stored: Option<&RollPlan>, out: &Output) {
+/// Warns of a `--recopied` for which neither the `stored` plan nor a default file has recorded a
+/// compaction.
+pub(super) fn print_needless_copies(
+    args: &RollArgs,
+    stored: Option<&RollPlan>,
+    cluster: &Cluster,
+    out: &Output,
+) {
+    let mut refusals = stored.map(|plan| plan.refusals.clone()).unwrap_or_default();
+    for (_, plan) in saved_drains::files().list(cluster) {
+        refusals.add(plan.refusals());
+    }
+
     for &id in &args.recopied {
-        if !stored.is_some_and(|plan| plan.refusals.may_be_compacted(id)) {
+        if !refusals.may_be_compacted(id) {
             out.warn(&format!(
-                "--recopied {id} has no effect: the plan records no compaction of that node"
+                "--recopied {id} has no effect: no plan records a compaction of that node"
             ));
         }
     }

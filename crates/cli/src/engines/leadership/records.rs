@@ -120,7 +120,16 @@ impl<'a> Procedure<'a> {
     pub(crate) fn add_to(&self, problem: Problem) -> Problem {
         let mut lines = self.lines();
         lines.push("# see docs/guides/refused-broker.md".to_owned());
-        problem.next(self.advice()).commands(lines)
+
+        let mut next = self.advice();
+        if self.saved_in.is_some() {
+            next = format!(
+                "klamm has put broker {} last in the refused replica lists, so that Kafka does not \
+                 elect it there; {next}",
+                self.broker
+            );
+        }
+        problem.next(next).commands(lines)
     }
 
     /// Returns the sentence that introduces the steps.

@@ -6,8 +6,7 @@
 //!   records;
 //! - it is offline, so that a new replica may have the best surviving log;
 //! - the cancellation would elect a faulty broker, or leave only faulty brokers in the ISR;
-//! - the leader or the preferred leader would become a replica that has a gap or a shorter
-//!   retention, or that cannot be read;
+//! - the leader or the preferred leader would become an unfit replica, or one that cannot be read;
 //! - it needs a new replica to reach its min ISR. If that cannot be read, this is not verified;
 //! - the user may not describe the topic, so that its ISR is unknown.
 //!
@@ -17,17 +16,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::policy::{Overrides, Rules};
 use klamm_plan::{DirMove, Partition, PartitionId, Unverified, View};
 
 use super::alter_dirs;
-use klamm_plan::policy::{Overrides, Rules};
-
 use super::originals::{Originals, compare_originals, describe};
 use super::prepare::read_min_isrs;
-use crate::leadership::Admission;
 use crate::leadership::admission::Policy;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{LeadershipError, Poller, observe, topic_partition};
+use crate::leadership::{Admission, DrainFiles, LeadershipError, Poller, observe, topic_partition};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicSelection,
@@ -46,6 +43,17 @@ pub struct Cancellation {
     originals: BTreeMap<PartitionId, BTreeSet<BrokerId>>,
     /// The moves between log directories of the replicas that are deleted, and their view.
     dir_moves: Option<(Vec<DirMove>, View)>,
+}
+
+/// Options of a [`Cancellation`], and of [`Reassigner::back_out`](super::Reassigner::back_out).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct CancelOptions {
+    /// What may be accepted about the original replicas.
+    pub overrides: Overrides,
+    /// The default files of drains, in which earlier commands have recorded compactions and failed
+    /// trials.
+    pub drain_files: DrainFiles,
 }
 
 /// The result of cancelling one reassignment.
@@ -71,7 +79,7 @@ impl Cancellation {
         admin: &Admin,
         view: &mut View,
         partitions: &BTreeSet<PartitionId>,
-        overrides: &Overrides,
+        options: &CancelOptions,
     ) -> Self {
         let shrinking_topics: BTreeSet<_> = partitions
             .iter()
@@ -85,7 +93,7 @@ impl Cancellation {
             view.unverified.push(Unverified::new(None, subject, error));
         }
 
-        let mut harmful = harmful_successors(admin, view, partitions, overrides).await;
+        let mut harmful = harmful_successors(admin, view, partitions, options).await;
         let mut results = BTreeMap::new();
         let mut originals = BTreeMap::new();
         for (id, running) in &view.reassignments {
@@ -263,7 +271,7 @@ async fn harmful_successors(
     admin: &Admin,
     view: &mut View,
     partitions: &BTreeSet<PartitionId>,
-    overrides: &Overrides,
+    options: &CancelOptions,
 ) -> BTreeMap<PartitionId, String> {
     let mut promotions = Vec::new();
     let mut originals = Originals::new();
@@ -282,10 +290,10 @@ async fn harmful_successors(
     }
 
     let rules = Rules {
-        overrides: overrides.clone(),
+        overrides: options.overrides.clone(),
         ..Rules::default()
     };
-    let policy = Policy::new(rules, TopicConfigs::AfterProbe);
+    let policy = Policy::new(rules, TopicConfigs::AfterProbe).with_files(&options.drain_files);
     let results = compare_originals(admin, view, &originals, &policy).await;
     for item in results.iter().flat_map(|result| &result.unverified) {
         if !view.unverified.contains(item) {

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::policy::Overrides;
 use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, View};
 use tokio::time::{Instant, sleep};
 
-use super::{Cancellation, ReassignError, ReassignEvent, Reassigner};
+use super::{CancelOptions, Cancellation, ReassignError, ReassignEvent, Reassigner};
 use crate::ClientError;
 use crate::leadership::pending;
 use crate::leadership::read::view::{Refresher, evidence_timeout, reread_view};
@@ -108,9 +107,10 @@ impl Reassigner<'_> {
     pub async fn back_out(
         &mut self,
         is_selected: impl Fn(&PartitionId) -> bool,
-        overrides: &Overrides,
+        options: CancelOptions,
     ) -> Result<(), ReassignError> {
-        self.options.overrides = overrides.clone();
+        self.options.overrides = options.overrides;
+        self.options.drain_files = options.drain_files;
         let mut journal = self.file.journal().clone();
         let options = self.schedule_options();
 
@@ -242,9 +242,12 @@ impl Reassigner<'_> {
 
         let cancellations = self.schedule.cancellations();
         if !cancellations.is_empty() {
-            let overrides = &self.options.overrides;
+            let options = CancelOptions {
+                overrides: self.options.overrides.clone(),
+                drain_files: self.options.drain_files.clone(),
+            };
             let mut cancellation =
-                Cancellation::new(self.admin, &mut self.view, &cancellations, overrides).await;
+                Cancellation::new(self.admin, &mut self.view, &cancellations, &options).await;
             cancellation.run().await?;
             for (id, result) in cancellation.results() {
                 if let Some(cause) = result.lasting_failure() {

@@ -21,6 +21,18 @@ impl Case {
         fs::write(self.f.expand("@file"), file.to_string()).unwrap();
     }
 
+    /// Starts a reassignment to the dead broker 3, whose cancellation would prefer broker 2.
+    async fn start_stuck_reassignment(&mut self) {
+        self.f.kill(3).await;
+        let change = [(TopicPartition::new("t", 0), Some(ids(&[3, 2])))].into();
+        let admin = &self.f.admin;
+        let started = admin.alter_partition_reassignments(&change, Default::default());
+        started.await.unwrap();
+        self.f
+            .wait(|it| it.partition("t", 0).unwrap().replicas == ids(&[3, 2, 1]))
+            .await;
+    }
+
     /// Requires that the command warns and succeeds, and that records are lost.
     async fn lose(&mut self, flags: &str, text: &str) {
         let finished = self.run(flags, 0, text).await;
@@ -381,17 +393,9 @@ async fn cancellation_elects_no_incomplete_replica() {
     assert_eq!(case.f.partitions().await[0].leader, Some(BrokerId(3)));
 }
 
-/// Starts a reassignment to the dead broker 3, whose cancellation would prefer broker 2.
 async fn stuck_reassignment() -> Case {
     let mut case = Case::new("reassignments --cancel --all", true).await;
-    case.f.kill(3).await;
-    let change = [(TopicPartition::new("t", 0), Some(ids(&[3, 2])))].into();
-    let admin = &case.f.admin;
-    let started = admin.alter_partition_reassignments(&change, Default::default());
-    started.await.unwrap();
-    case.f
-        .wait(|it| it.partition("t", 0).unwrap().replicas == ids(&[3, 2, 1]))
-        .await;
+    case.start_stuck_reassignment().await;
     case
 }
 
@@ -447,4 +451,38 @@ async fn back_out_returns_no_partition_to_an_incomplete_replica() {
     let partitions = case.f.partitions().await;
     assert_eq!(partitions[0].replicas, ids(&[1, 2]));
     assert_eq!(partitions[0].leader, Some(BrokerId(1)));
+}
+
+/// Broker 2 is drained, and only its default file still shows that it may have compacted its logs.
+async fn with_recorded_compaction(command: &'static str) -> Case {
+    let mut case = Case::new(command, true).await;
+    case.set_retention(7).await;
+    case.recopy().await;
+
+    let broker = || ConfigResource::broker(BrokerId(2));
+    let f = &case.f;
+    f.run("drain 2").await;
+    f.set_config(broker(), "log.cleanup.policy", "compact")
+        .await;
+    f.expect("restore 2", 1, "its log.cleanup.policy").await;
+    f.set_config(broker(), "log.cleanup.policy", "delete").await;
+    case
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancellation_reads_the_default_files() {
+    let mut case = with_recorded_compaction("reassignments --cancel --all").await;
+    case.start_stuck_reassignment().await;
+
+    case.keep("", 1, "broker 2 would become the leader").await;
+    assert_eq!(case.f.partitions().await[0].replicas, ids(&[3, 2, 1]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roll_confirms_a_copy_in_the_default_files() {
+    let mut case = with_recorded_compaction("roll 3 --plan @p --restart @hook --settle 0s").await;
+
+    let finished = case.keep("--recopied 2", 0, "").await;
+    assert!(!finished.stderr.contains("has no effect"), "{finished}");
+    case.f.run("restore 2").await;
 }

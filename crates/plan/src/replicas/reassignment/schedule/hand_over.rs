@@ -110,8 +110,8 @@ impl ReassignmentSchedule {
         returning
     }
 
-    /// Restores no order that begins with an [unfit](crate::Unfit) replica,
-    /// and gives up a partition whose working leader only such a replica could replace.
+    /// Puts the [unfit](crate::Unfit) replicas last in the orders that are restored, and gives up a
+    /// partition whose working leader only such a replica could replace.
     pub fn avoid_gaps(&mut self, view: &View) {
         let (back, _) = self.new_leaders(view);
         let back: BTreeMap<_, _> = back.into_iter().map(|(id, to)| (id.clone(), to)).collect();
@@ -121,12 +121,11 @@ impl ReassignmentSchedule {
                 continue;
             };
 
-            let is_incomplete =
-                |broker: &BrokerId| view.cluster.unfit.contains(&id.0, id.1, *broker);
-            if relocation.is_undo && is_incomplete(&relocation.target[0]) {
-                relocation.target.sort_by_key(is_incomplete);
+            let is_unfit = |broker: &BrokerId| view.cluster.unfit.contains(&id.0, id.1, *broker);
+            if relocation.is_undo {
+                relocation.target.sort_by_key(is_unfit);
             }
-            if let Some(broker) = back.get(id).copied().filter(is_incomplete)
+            if let Some(broker) = back.get(id).copied().filter(is_unfit)
                 && !view.needs_new_leader(now)
             {
                 relocation.stage = Stage::Failed(Obstacle::Gap(broker).to_string());
