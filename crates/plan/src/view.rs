@@ -12,6 +12,7 @@ pub(crate) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
@@ -178,6 +179,13 @@ pub struct LogDir {
     pub total_bytes: Option<u64>,
     /// The free space on the directory's volume, which Kafka 3.3 and later report.
     pub usable_bytes: Option<u64>,
+}
+
+impl LogDir {
+    /// Whether `path` names this directory. A trailing slash makes no difference.
+    pub fn has_path(&self, path: &str) -> bool {
+        Path::new(&self.path) == Path::new(path)
+    }
 }
 
 /// A running reassignment.

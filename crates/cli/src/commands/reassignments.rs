@@ -359,6 +359,9 @@ async fn observe(
         .map(|dir_move| DirMoveRow::new(dir_move, args.cancel))
         .filter(|row| !args.stuck || row.stuck.is_some())
         .collect();
+    let unknown = view.unknown_dir_moves(&journal, |name, index| args.selects(name, index));
+    view.unverified.extend(unknown);
+
     let mut cancellation = None;
     if args.cancel {
         let selected = BTreeSet::from_iter(rows.iter().map(Progress::key));

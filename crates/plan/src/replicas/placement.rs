@@ -22,6 +22,7 @@ pub use self::fill::{Filling, fill_brokers};
 pub(crate) use self::rebalance::{Avoided, rebalance_around};
 pub use self::rebalance::{BrokerUsage, Rebalance, Remainder};
 pub use self::space::DiskSpace;
+pub(crate) use self::space::volumes_by_figures;
 use self::spread::{Draft, Spreader};
 use self::trim::Trimmer;
 use crate::replicas::reassignment::{require_min_isr, require_successors};

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::Args;
 use klamm_client::Admin;
-use klamm_client::leadership::{ReassignOptions, ReassignReport, Reassigner};
+use klamm_client::leadership::{ReassignEvent, ReassignOptions, ReassignReport, Reassigner};
 use klamm_plan::DirMove;
 
 use self::problems::{CONTINUE, UNFINISHED, require_reassigned};
@@ -141,14 +141,22 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         }
         let wait = args.wait.unwrap_or(DEFAULT_WAIT);
         let known = [reassigner.unverified(), reassigner.inconclusive()].concat();
-        let warned = reassigner.warnings().len();
+        let mut warned = reassigner.warnings().len();
         let prepared = reassigner.report();
         let before = reassigner.view().cluster.clone();
         let trials = Trials::new(out);
         let run = async {
             let mut status = Status::new(out, &trials);
             reassigner.start().await?;
-            reassigner.run(wait, |event| status.update(event)).await
+            let notify = |event| {
+                // A warning can call for a restart, and the run can take hours.
+                if let ReassignEvent::Progress(report) = &event {
+                    status.warn_once(&report.warnings[warned..]);
+                    warned = report.warnings.len();
+                }
+                status.update(event);
+            };
+            reassigner.run(wait, notify).await
         };
         let executed = trials.race(&admin, &mut interrupt, Box::pin(run)).await;
         let executed = match executed {
@@ -273,7 +281,9 @@ async fn confirm<'a>(
     }
     warn_of_deleted(&reassigner.report(), &ReassignReport::default(), out);
     let plan = reassigner.plan();
-    if args.dry_run || args.yes || (plan.pending.is_empty() && plan.dir_moves.is_empty()) {
+    let only_continues =
+        plan.pending.is_empty() && plan.dir_moves.is_empty() && plan.cancelled_dir_moves.is_empty();
+    if args.dry_run || args.yes || only_continues {
         return Ok(reassigner);
     }
     if !out.confirm("Start the reassignment?").await {

@@ -187,7 +187,7 @@ impl Watch {
         }
         for (replica, path) in &self.dirs {
             let dir = view.replica_dir(replica);
-            if dir.is_some_and(|dir| Path::new(&dir.path) != Path::new(path)) {
+            if dir.is_some_and(|dir| !dir.has_path(path)) {
                 self.unreached.insert(replica.0.clone());
             }
         }

@@ -15,8 +15,11 @@ use crate::BrokerId;
 pub struct ReassignReport {
     /// The state of each partition of the plan.
     pub partitions: BTreeMap<PartitionId, ReassignmentState>,
-    /// The [hazards](klamm_plan::Assignment::hazard) of the running reassignments.
+    /// The [hazards](klamm_plan::Assignment::hazard) of the running reassignments, and the causes
+    /// of the failed moves between log directories.
     pub hazards: BTreeMap<PartitionId, String>,
+    /// The [warnings](Reassigner::warnings) so far.
+    pub warnings: Vec<String>,
     /// The bytes that the new replicas have yet to copy, as far as the brokers report their sizes.
     pub remaining_bytes: u64,
     /// The bytes that they have copied.
@@ -76,6 +79,7 @@ impl Reassigner<'_> {
         let mut report = ReassignReport {
             partitions: schedule.states(&self.view),
             hazards: schedule.hazards(&self.view),
+            warnings: self.warnings.clone(),
             remaining_bytes,
             copied_bytes,
             is_stalled: schedule.is_stalled(),

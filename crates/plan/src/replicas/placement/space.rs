@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use klamm_protocol::BrokerId;
 
-pub(crate) use self::volumes::{Volume, log_bytes};
+pub(crate) use self::volumes::{Volume, log_bytes, volumes_by_figures};
 use crate::health::risks::NEARLY_FULL_PERCENT;
 use crate::{BrokerState, PartitionId, View};
 

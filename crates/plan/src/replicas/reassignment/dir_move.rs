@@ -3,11 +3,12 @@
 //! The broker copies the replica into a *future* log, and then replaces the current one. The
 //! controller lists no reassignment for that, and only DescribeLogDirs shows it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use crate::{LogDir, PartitionId, View};
+use crate::TemporaryConfig::DirRate;
+use crate::{LogDir, PartitionId, ReassignmentJournal, Unverified, View};
 
 /// One broker's replica of a partition.
 pub type ReplicaId = (PartitionId, BrokerId);
@@ -82,6 +83,37 @@ impl View {
     pub fn dir_moves(&self) -> impl Iterator<Item = DirMove> {
         let brokers = self.brokers.keys();
         brokers.flat_map(|&id| DirMove::running(id, self.reported_dirs(id)))
+    }
+
+    /// Returns an item for each stopped broker that may resume the move of a selected replica. Only
+    /// the `journal` and the disks of the other brokers show that it may have several directories.
+    pub fn unknown_dir_moves(
+        &self,
+        journal: &ReassignmentJournal,
+        is_selected: impl Fn(&str, i32) -> bool,
+    ) -> Vec<Unverified> {
+        let mut stopped = BTreeSet::new();
+        for (name, _, partition) in self.cluster.partitions() {
+            let down = partition
+                .replicas
+                .iter()
+                .filter(|id| !self.brokers.contains_key(id));
+            stopped.extend(down.filter(|_| is_selected(name, partition.index)));
+        }
+
+        let has_several_dirs = self
+            .brokers
+            .keys()
+            .any(|&id| self.reported_dirs(id).len() > 1);
+        stopped.retain(|id: &BrokerId| {
+            has_several_dirs || journal.configs().any(|config| *config == DirRate(id.0))
+        });
+
+        let item = |id| {
+            let subject = format!("that broker {id} has no move between its log directories");
+            Unverified::new(Some(id), subject, "it is down, and would resume one")
+        };
+        stopped.into_iter().map(item).collect()
     }
 
     /// Returns a broker's log directories, or none if it has not reported them.

@@ -28,6 +28,8 @@ pub struct ReassignmentPlan {
     pub started: Vec<Assignment>,
     /// The moves between log directories to start or to continue.
     pub dir_moves: Vec<DirMove>,
+    /// The running moves that the run cancels first, because they contradict its targets.
+    pub cancelled_dir_moves: Vec<DirMove>,
     /// The min ISR during the copy, for the topics that would otherwise reject writes.
     ///
     /// Kafka caps the min ISR at the number of assigned replicas, including those that are being

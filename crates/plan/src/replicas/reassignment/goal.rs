@@ -145,7 +145,9 @@ impl ReassignmentGoal {
         }
 
         for (id, _, dir) in self.removed_log_dirs(view) {
-            let logs = dir.into_iter().flat_map(|dir| dir.replicas.keys());
+            let logs = dir
+                .into_iter()
+                .flat_map(|dir| dir.replicas.keys().chain(dir.future_replicas.keys()));
             for log in logs.filter(|(name, index)| self.selects(name, *index)) {
                 remaining.entry(id).or_default().insert(log.clone());
             }

@@ -47,7 +47,7 @@ pub(super) struct Mover {
     /// The reserve of each directory when the running moves began. It must not shrink with the
     /// free space.
     reserves: BTreeMap<String, u64>,
-    /// The number of running moves, and the fewest bytes that they have lacked together.
+    /// The number of running moves of any tool, and the fewest bytes that they have lacked together.
     best_progress: Option<(usize, u64)>,
     gained_at: Duration,
     /// When the broker will have deleted the logs that the moves have replaced or abandoned.
@@ -100,8 +100,10 @@ impl Mover {
             if dirs.is_empty() {
                 let cause = format!("broker {} does not report its log directories", self.broker);
                 target.obstacle = Some(cause);
+                // The write rate must span the outage, or the catch-up would look like writes.
+                continue;
             }
-            if dirs.is_empty() || !is_current(id) {
+            if !is_current(id) {
                 target.write_rate = WriteRate::default();
                 continue;
             }
@@ -246,6 +248,11 @@ impl Mover {
             && !matches!(target.stage, Stage::Cancelling(_))
         {
             target.stage = Stage::Waiting;
+            target.obstacle = Some(
+                "the move between log directories was cancelled at the end of the run, and will \
+                 start from the beginning; allow a longer --wait, or a higher --throttle"
+                    .to_owned(),
+            );
         }
     }
 
@@ -396,7 +403,7 @@ impl Mover {
     }
 
     fn record_progress(&mut self, forecast: &Forecast) {
-        let count = forecast.own_count();
+        let count = forecast.count;
         let remaining = forecast.remaining_bytes;
         let has_gained = self
             .best_progress

@@ -6,13 +6,12 @@
 use klamm_protocol::BrokerId;
 
 use super::dir_move::DirMove;
+use crate::replicas::placement::volumes_by_figures;
 use crate::{LogDir, View};
 
 /// The part of a volume that copies leave free, because the logs keep growing meanwhile.
 const HEADROOM_PERCENT: u64 = 5;
 const MAX_HEADROOM_BYTES: u64 = 10 << 30;
-/// Kafka measures the directories in turn, so their free space can differ by a part of the size.
-const TOLERANCE_DIVISOR: u64 = 1_000;
 
 /// The log directories of one broker, with the bytes that they have yet to receive.
 #[derive(Clone)]
@@ -36,19 +35,24 @@ pub(super) struct Disk<'v> {
 impl<'v> Room<'v> {
     /// Lists a broker's online directories, without anything incoming.
     pub(super) fn new(view: &'v View, broker: BrokerId) -> Self {
-        let online: Vec<_> = view
-            .reported_dirs(broker)
-            .iter()
-            .filter(|dir| dir.error.is_none())
-            .collect();
+        let dirs = view.reported_dirs(broker);
+        let volumes = volumes_by_figures(dirs);
+        let neighbours = |index| {
+            let volume = volumes.iter().find(|volume| volume.dirs.contains(&index));
+            let indexes = volume.map_or(vec![index], |volume| volume.dirs.clone());
+            indexes
+                .into_iter()
+                .map(|index| dirs[index].path.as_str())
+                .collect()
+        };
 
-        let disks = online.iter().map(|&dir| Disk {
+        let online = dirs
+            .iter()
+            .enumerate()
+            .filter(|(_, dir)| dir.error.is_none());
+        let disks = online.map(|(index, dir)| Disk {
             dir,
-            neighbours: online
-                .iter()
-                .filter(|other| may_share_volume(dir, other))
-                .map(|other| other.path.as_str())
-                .collect(),
+            neighbours: neighbours(index),
             own_incoming: 0,
             incoming: 0,
             arrivals: 0,
@@ -152,28 +156,4 @@ impl Disk<'_> {
         let future_use = u128::from(used) + u128::from(self.own_incoming) + u128::from(bytes);
         (future_use * 100).checked_div(total.into())
     }
-}
-
-/// Kafka reports no volume id. Two directories are on separate volumes if their figures differ, or
-/// if their logs together exceed the used space.
-fn may_share_volume(a: &LogDir, b: &LogDir) -> bool {
-    if a.path == b.path {
-        return true;
-    }
-    let (Some(total), Some(free), Some(other_free)) =
-        (a.total_bytes, a.usable_bytes, b.usable_bytes)
-    else {
-        return false;
-    };
-
-    let tolerance = total / TOLERANCE_DIVISOR;
-    if b.total_bytes != Some(total) || free.abs_diff(other_free) > tolerance {
-        return false;
-    }
-
-    let logs = [a, b]
-        .into_iter()
-        .flat_map(|dir| dir.replicas.values().chain(dir.future_replicas.values()));
-    let log_bytes = logs.copied().fold(0, u64::saturating_add);
-    log_bytes <= total.saturating_sub(free).saturating_add(tolerance)
 }

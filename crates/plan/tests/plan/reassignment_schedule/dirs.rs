@@ -149,6 +149,76 @@ fn failed_destination_needs_a_restart() {
     run.dirs(1)[2].error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
     run.observe(1);
     assert!(run.failure(1).contains("restart"));
+    assert_eq!(run.schedule.hazards(&run.view)[&id(1)], run.failure(1));
+}
+
+#[test]
+fn catch_up_after_a_restart_does_not_cancel_a_move() {
+    let mut run = three_disks();
+    run.options.throttle = 1_000;
+    run = run.to(&[1]);
+    run.name(1, &[(2, "/b")]).unwrap();
+    assert_eq!(run.move_after(3), [2]);
+    run.observe(1);
+
+    let dirs = std::mem::take(run.dirs(1));
+    run.observe(300);
+    *run.dirs(1) = dirs;
+
+    // The follower fetches 15 bytes for each second of the outage, faster than the throttle.
+    for _ in 0..4 {
+        run.observe(1);
+        assert!(run.schedule.dir_cancellations(&run.view).is_empty());
+        *run.dirs(1)[2].replicas.get_mut(&id(2)).unwrap() += 1_500;
+    }
+}
+
+#[test]
+fn move_of_another_tool_is_no_stall() {
+    let mut run = three_disks();
+    run.name(1, &[(2, "/b")]).unwrap();
+    assert_eq!(run.move_after(3), [2]);
+    run.observe(1);
+
+    for copied in [100, 200, 300, 400] {
+        run.dirs(1)[2].future_replicas.insert(id(0), copied);
+        run.dirs(1)[1].future_replicas.insert(id(2), copied);
+        run.observe(30);
+        assert!(run.schedule.dir_cancellations(&run.view).is_empty());
+    }
+}
+
+#[test]
+fn move_that_outlasts_its_run_says_that_it_was_cancelled() {
+    let mut run = three_disks();
+    run.name(1, &[(2, "/b")]).unwrap();
+    assert_eq!(run.move_after(3), [2]);
+    run.observe(1);
+
+    run.dirs(1)[1].future_replicas.clear();
+    run.schedule.requeue_dir_move(&(id(2), BrokerId(1)));
+    run.observe(1);
+    let state = run.state(2);
+    assert!(
+        matches!(&state, ReassignmentState::Stuck(cause) if cause.contains("longer --wait")),
+        "{state:?}"
+    );
+}
+
+#[test]
+fn stopped_broker_may_have_a_move_only_beside_brokers_with_several_directories() {
+    for (paths, is_selected, count) in [
+        (&["/a"][..], true, 0),
+        (&["/a", "/b"], true, 1),
+        (&["/a", "/b"], false, 0),
+    ] {
+        let mut run = three_disks();
+        *run.dirs(2) = paths.iter().map(|path| dir(path, &[])).collect();
+        run.view.brokers.retain(|id, _| id.0 == 2);
+
+        let unknown = run.view.unknown_dir_moves(&run.journal, |_, _| is_selected);
+        assert_eq!(unknown.len(), count, "{unknown:?}");
+    }
 }
 
 #[test]

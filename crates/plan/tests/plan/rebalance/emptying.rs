@@ -23,13 +23,18 @@ fn all_replicas_move_to_the_emptiest_disks() {
     let goal = removing(&["/data/0/"]);
     assert_eq!(goal.require_log_dirs(&view), Ok(()));
 
-    let (after, _) = execute(&view, &place(&view, &goal));
+    let (mut after, _) = execute(&view, &place(&view, &goal));
     assert!(dirs(&after, 1).iter().map(log_bytes).eq([0, 500, 500, 10]));
     assert!(dirs(&after, 1)[0].replicas.is_empty());
     assert_eq!(after.cluster, view.cluster);
     assert_eq!(goal.remaining_replicas(&view)[&BROKER].len(), 4);
     assert_eq!(goal.remaining_replicas(&after), [].into());
     assert_eq!(place(&after, &goal).assignments, []);
+
+    // Another tool begins to move a replica back.
+    let returning = dirs(&after, 1)[1].replicas.clone();
+    dirs_mut(&mut after, 1)[0].future_replicas = returning;
+    assert!(goal.remaining_replicas(&after).contains_key(&BROKER));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use klamm_client::leadership::Reassigner;
-use klamm_plan::{Assignment, View};
+use klamm_plan::{Assignment, TemporaryConfig, View};
 
 use crate::commands::reassignments::report::list;
 use crate::commands::reassignments::volume::Volume;
@@ -46,7 +46,7 @@ pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) ->
     if !moving.is_empty() {
         line(effort::describe_dir_moves(
             &plan.dir_moves,
-            reassigner.throttle(),
+            slowest_dir_rate(reassigner),
         ));
     }
 
@@ -68,6 +68,18 @@ pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) ->
     text
 }
 
+/// A rate that another tool has set on a broker applies instead of the throttle.
+fn slowest_dir_rate(reassigner: &Reassigner<'_>) -> u64 {
+    let rates = reassigner.plan().dir_moves.iter().map(|dir_move| {
+        let config = TemporaryConfig::DirRate(dir_move.broker.0);
+        let foreign = reassigner.foreign_rates().get(&config);
+        foreign
+            .and_then(|rate| rate.parse().ok())
+            .unwrap_or(reassigner.throttle())
+    });
+    rates.min().unwrap_or(reassigner.throttle())
+}
+
 /// Warns of whatever weakens durability, overrides the throttle, or misplaces the leaders.
 pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
     let view = reassigner.view();
@@ -77,6 +89,15 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
             out.warn(&format!("{text}: {}", abridged(subjects, MAX_NAMED)));
         }
     };
+    let cancelled = plan.cancelled_dir_moves.iter().map(|dir_move| {
+        let (name, index) = &dir_move.partition;
+        format!("{name}-{index} on broker {}", dir_move.broker)
+    });
+    warn(
+        "the file cancels these running moves between log directories",
+        cancelled.collect(),
+    );
+
     let lowered = (plan.min_isrs.iter()).map(|(name, min_isr)| {
         format!(
             "{name} from {} to {min_isr}",

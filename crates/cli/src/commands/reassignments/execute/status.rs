@@ -60,10 +60,22 @@ impl<'a> Status<'a> {
         }
     }
 
-    pub(super) fn update(&mut self, event: ReassignEvent) {
+    /// Prints `warnings` above the bar.
+    pub(super) fn warn_once(&mut self, warnings: &[String]) {
+        for warning in warnings {
+            self.erase_bar();
+            self.out.warn(warning);
+        }
+    }
+
+    fn erase_bar(&mut self) {
         if let Some(area) = self.area.take() {
             self.out.draw(&area.anew(&[]));
         }
+    }
+
+    pub(super) fn update(&mut self, event: ReassignEvent) {
+        self.erase_bar();
         if let ReassignEvent::HandOver(event) = event {
             let progress = self
                 .hand_over

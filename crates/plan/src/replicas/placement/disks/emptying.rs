@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use klamm_protocol::BrokerId;
 use thiserror::Error;
@@ -47,7 +46,7 @@ impl ReassignmentGoal {
     /// Whether the goal empties this directory.
     pub fn removes_log_dir(&self, broker: BrokerId, dir: &LogDir) -> bool {
         let mut removed = self.remove_log_dirs.iter();
-        removed.any(|(id, path)| *id == broker && has_path(dir, path))
+        removed.any(|(id, path)| *id == broker && dir.has_path(path))
     }
 
     /// Fails unless each directory to empty exists, and its broker can move replicas to another.
@@ -59,7 +58,7 @@ impl ReassignmentGoal {
                 .filter(|state| state.status == BrokerStatus::Responding)
                 .and_then(|state| state.log_dirs.as_ref())
                 .ok_or(LogDirError::Unread(broker))?;
-            if !dirs.iter().any(|dir| has_path(dir, path)) {
+            if !dirs.iter().any(|dir| dir.has_path(path)) {
                 return Err(LogDirError::Unknown {
                     broker,
                     path: path.clone(),
@@ -93,7 +92,7 @@ impl ReassignmentGoal {
     ) -> impl Iterator<Item = (BrokerId, &'a str, Option<&'a LogDir>)> {
         self.remove_log_dirs.iter().map(|(id, path)| {
             let mut dirs = view.reported_dirs(*id).iter();
-            let dir = dirs.find(|dir| has_path(dir, path) && dir.error.is_none());
+            let dir = dirs.find(|dir| dir.has_path(path) && dir.error.is_none());
             (*id, path.as_str(), dir)
         })
     }
@@ -174,9 +173,4 @@ impl Disks<'_> {
             disk.open_dirs.retain(|&dir| !is_closed(&self.dirs[dir]));
         }
     }
-}
-
-/// A trailing slash makes no difference.
-fn has_path(dir: &LogDir, path: &str) -> bool {
-    Path::new(&dir.path) == Path::new(path)
 }

@@ -62,7 +62,7 @@ impl View {
         let mut brokers = BTreeMap::new();
         for (&id, broker) in &self.brokers {
             if let Some(dirs) = &broker.log_dirs {
-                brokers.insert(id, (dirs, by_figures(dirs)));
+                brokers.insert(id, (dirs, volumes_by_figures(dirs)));
             }
         }
 
@@ -85,7 +85,8 @@ pub(crate) fn log_bytes(dir: &LogDir) -> u64 {
     dir.replicas.values().copied().fold(0, u64::saturating_add)
 }
 
-fn by_figures(dirs: &[LogDir]) -> Vec<Volume> {
+/// Returns the volumes of one broker. Directories share one unless their figures rule that out.
+pub(crate) fn volumes_by_figures(dirs: &[LogDir]) -> Vec<Volume> {
     let mut groups: Vec<Vec<Volume>> = Vec::new();
     for volume in (0..dirs.len()).filter_map(|index| own_volume(dirs, index)) {
         match groups

@@ -30,6 +30,8 @@ pub(super) struct Forecast {
     own: Vec<(DirMove, f64)>,
     /// The bytes that all moves have yet to copy, including those of other tools.
     pub(super) remaining_bytes: u64,
+    /// The number of those moves.
+    pub(super) count: usize,
 }
 
 /// What keeps the moves of a broker from filling a directory.
@@ -75,6 +77,7 @@ impl Forecast {
     pub(super) fn add_foreign(&mut self, dir_move: &DirMove) {
         let bytes = dir_move.remaining_bytes();
         self.remaining_bytes = self.remaining_bytes.saturating_add(bytes);
+        self.count += 1;
     }
 
     /// Returns the bytes that the moves would have to copy if this run's started again.

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
-use std::path::Path;
 
 use klamm_protocol::BrokerId;
 use thiserror::Error;
@@ -294,10 +293,7 @@ fn resolve(view: &View, replica: &ReplicaId, path: &str) -> Result<String, DirOb
     if dirs.is_empty() {
         return Err(DirObstacle::Unreported(broker));
     }
-    let Some(dir) = dirs
-        .iter()
-        .find(|dir| Path::new(&dir.path) == Path::new(path))
-    else {
+    let Some(dir) = dirs.iter().find(|dir| dir.has_path(path)) else {
         return Err(DirObstacle::Unknown(broker, path.to_owned()));
     };
 

@@ -106,14 +106,26 @@ impl ReassignmentSchedule {
         states
     }
 
-    /// Returns the [hazards](crate::Assignment::hazard) of the running copies.
+    /// Returns the [hazards](crate::Assignment::hazard) of the running copies, and why moves
+    /// between log directories have failed. Their replicas may get no retention from then on.
     pub fn hazards(&self, view: &View) -> BTreeMap<PartitionId, String> {
         let hazards = self.in_stage(&Stage::Copying).filter_map(|relocation| {
             let mut assignment = relocation.assignment(view);
             assignment.replicas = view.target_replicas(&relocation.id)?;
             Some((relocation.id.clone(), assignment.hazard(view)?))
         });
-        hazards.collect()
+        let mut hazards: BTreeMap<_, _> = hazards.collect();
+
+        for (id, state) in self.movers.values().flat_map(Mover::states) {
+            let has_its_replicas = self.relocations[id].stage == Stage::Finished;
+            if let ReassignmentState::Failed(cause) = state
+                && has_its_replicas
+                && !self.is_backing_out
+            {
+                hazards.insert(id.clone(), cause);
+            }
+        }
+        hazards
     }
 
     /// Returns the bytes that the new replicas have copied, and those that they have yet to copy.
