@@ -66,16 +66,21 @@ fn topic_flags(matches: &ArgMatches) -> Option<TopicFlags> {
         values.into_iter().flatten().cloned().collect()
     };
 
+    let partitions = flags.try_get_raw("partition").unwrap_or_default();
+    let partitions = partitions.and_then(|mut values| values.next());
+
     let purpose = match name {
         "check" if !flags.contains_id("stop") => Purpose::Health,
         "check" | "drain" | "roll" => Purpose::Stop,
         "balance" => Purpose::Balance,
+        "elect" => Purpose::Election,
         _ => Purpose::Other,
     };
     Some(TopicFlags {
         purpose,
         selected: patterns("topic"),
         excluded: patterns("exclude_topic"),
+        partitions: partitions.map(|text| text.to_string_lossy().into_owned()),
     })
 }
 

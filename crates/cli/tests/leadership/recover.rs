@@ -261,7 +261,7 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
     f.expect(elect, 0, "broker 3 has a better log than broker 2")
         .await;
     let elect = "elect --election-type unclean --topic t --partition 0,1";
-    f.expect(elect, 1, "Run 'klamm recover --bootstrap-server")
+    f.expect(elect, 1, "'klamm recover --topic t --partition 0,1 ")
         .await;
 
     for (flags, status, text) in [

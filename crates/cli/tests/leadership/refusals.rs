@@ -112,11 +112,12 @@ async fn election_demotes_a_refused_broker_and_fails_until_its_restore() {
     let f = with_refused_preferred_leader().await;
     let leader = f.partitions().await[1].leader;
 
-    let refusal = f.expect("elect --all", 1, "klamm restore 2 ").await;
-    assert!(
-        refusal.stderr.contains("has put broker 2 last"),
-        "{refusal}"
-    );
+    let refusal = klamm(&f.line("elect --all")).await;
+    assert_eq!(refusal.code, Some(1), "{refusal}");
+    for text in ["has put broker 2 last", "klamm restore 2 "] {
+        assert!(refusal.stderr.contains(text), "{refusal}");
+    }
+
     let demoted = &f.partitions().await[1];
     assert_eq!(demoted.replicas.last(), Some(&BrokerId(2)));
     assert_eq!(

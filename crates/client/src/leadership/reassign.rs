@@ -39,7 +39,6 @@ use tokio::time::Instant;
 pub use cancel::{CancelOptions, CancelResult, Cancellation};
 pub use report::ReassignReport;
 
-use super::admission::Replicas;
 use super::{Admission, DrainFiles, Event, LeadershipError, ReassignmentJournalFile, read_view};
 use crate::leadership::read::view::Refresher;
 use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartition};
@@ -87,8 +86,6 @@ pub struct Reassigner<'a> {
     unverified: Vec<Unverified>,
     inconclusive: Vec<Unverified>,
     admissions: Vec<Admission>,
-    /// The replicas whose logs have passed the latest comparison.
-    compared: Replicas,
     warnings: Vec<String>,
     differences: BTreeMap<BrokerId, Vec<Change>>,
     /// The cordoned brokers whose stand-ins have been compared.
@@ -255,7 +252,6 @@ impl<'a> Reassigner<'a> {
             unverified: Vec::new(),
             inconclusive: Vec::new(),
             admissions: Vec::new(),
-            compared: Replicas::new(),
             warnings: Vec::new(),
             differences: BTreeMap::new(),
             cordoned: BTreeSet::new(),

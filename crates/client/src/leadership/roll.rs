@@ -175,7 +175,7 @@ impl<'a> Roll<'a> {
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners(|_| true).await?;
         roll.record_baselines().await?;
-        roll.record_forecast();
+        roll.plan.record_forecast(&roll.forecast());
         Ok(roll)
     }
 
@@ -261,12 +261,8 @@ impl<'a> Roll<'a> {
 
         let mut view = self.view.clone();
         view.retain_topics(&self.is_checked);
-        self.plan.forecast(&view, self.active_controller, parallel)
-    }
-
-    fn record_forecast(&mut self) {
-        let steps = self.forecast();
-        self.plan.record_forecast(&steps);
+        self.plan
+            .forecast(&view, &self.view.cluster, self.active_controller, parallel)
     }
 
     /// Restarts the remaining nodes. `restart` may return before the node has stopped, and its

@@ -6,15 +6,23 @@ use super::{Purpose, RollNode, RollPlan, RollState};
 use crate::View;
 
 impl RollPlan {
-    /// Whether a broker has passed all its checks with the change, in its latest correction.
-    pub(super) fn has_passed_canary(&self) -> bool {
-        self.in_state(RollState::Finished).any(|node| {
+    /// Whether a broker has passed all its checks with the change, in its latest correction. A
+    /// broker that led nothing has had no trial, so it counts only if no other can have one.
+    pub(super) fn has_passed_canary(&self, view: &View) -> bool {
+        let mut passed = self.in_state(RollState::Finished).filter(|node| {
             let is_after_correction = self
                 .corrected_after_step
                 .is_none_or(|last| node.step > Some(last));
 
             node.is_broker && node.purpose != Purpose::Revert && is_after_correction
-        })
+        });
+
+        let drained = self.drained();
+        let awaits_trial = |node: &RollNode| {
+            node.state != RollState::Finished
+                && (drained.contains(&node.id) || view.cluster.prefers(node.id))
+        };
+        passed.any(|node| !node.led_nothing || !self.nodes.iter().any(awaits_trial))
     }
 
     /// Returns the first of the `candidates` that can have a trial. A broker without partitions to

@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use klamm_protocol::BrokerId;
 
 use super::{RollNode, RollPhase, RollPlan, RollState};
-use crate::{BrokerStatus, View};
+use crate::{BrokerStatus, Cluster, View};
 
 /// The in-sync replicas that must keep running if a step stops several replicas of a partition.
 /// With Kafka's default min ISR of 1, the check of a stop alone would accept a single copy.
@@ -33,9 +33,13 @@ impl RollPlan {
     /// correction. It then has up to `parallel` brokers of one rack that can stop together, and
     /// leave two in-sync replicas of each partition that they share. An unreachable broker restarts
     /// alone: the client may depend on it to see the others restart.
+    ///
+    /// `whole` also has the topics that `view` omits because they may become unavailable. They keep
+    /// their two replicas too.
     pub fn next_step(
         &self,
         view: &View,
+        whole: &Cluster,
         active: Option<BrokerId>,
         parallel: NonZeroUsize,
     ) -> BTreeSet<BrokerId> {
@@ -43,15 +47,11 @@ impl RollPlan {
             return [node.id].into();
         }
 
-        let has_passed_canary = self.has_passed_canary();
-        let limit = if has_passed_canary { usize::MAX } else { 1 };
-
-        // An earlier run has requested these restarts together, and has not confirmed them.
-        let interrupted: BTreeSet<_> = self
-            .in_state(RollState::Restarting)
-            .map(|node| node.id)
-            .take(limit)
-            .collect();
+        let has_passed_canary = self.has_passed_canary(view);
+        let mut interrupted = self.interrupted_step(view, whole, parallel);
+        if !has_passed_canary {
+            interrupted = interrupted.into_iter().take(1).collect();
+        }
         if !interrupted.is_empty() {
             return interrupted;
         }
@@ -94,7 +94,9 @@ impl RollPlan {
 
             let mut larger = step.clone();
             larger.insert(node.id);
-            if leaves_two_copies(&larger, view) && view.check_stop(&larger).problems.is_empty() {
+            if leaves_two_copies(&larger, whole, view)
+                && view.check_stop(&larger).problems.is_empty()
+            {
                 step = larger;
             }
         }
@@ -102,10 +104,33 @@ impl RollPlan {
         step
     }
 
+    /// Returns the restarts that an earlier run has requested, and has not confirmed. That run may
+    /// have had other limits, which matter only for the nodes that are still running.
+    fn interrupted_step(
+        &self,
+        view: &View,
+        whole: &Cluster,
+        parallel: NonZeroUsize,
+    ) -> BTreeSet<BrokerId> {
+        let (down, running): (Vec<_>, Vec<_>) = self
+            .in_state(RollState::Restarting)
+            .partition(|node| node.is_down(view));
+
+        let mut step: BTreeSet<_> = down.iter().map(|node| node.id).collect();
+        for node in running {
+            let larger = &step | &[node.id].into();
+            if larger.len() <= parallel.get() && leaves_two_copies(&larger, whole, view) {
+                step = larger;
+            }
+        }
+        step
+    }
+
     /// Predicts the results of [`Self::next_step`], if every node passes and `view` stays the same.
     pub fn forecast(
         &self,
         view: &View,
+        whole: &Cluster,
         active: Option<BrokerId>,
         parallel: NonZeroUsize,
     ) -> Vec<BTreeSet<BrokerId>> {
@@ -119,7 +144,7 @@ impl RollPlan {
 
         let mut steps = Vec::new();
         loop {
-            let step = plan.next_step(view, active, parallel);
+            let step = plan.next_step(view, whole, active, parallel);
             if step.is_empty() {
                 return steps;
             }
@@ -156,6 +181,15 @@ impl RollPlan {
             }
         }
 
+        // A topic may have been created or reassigned since the step was chosen.
+        if let Some(&id) = step
+            .last()
+            .filter(|_| !leaves_two_copies(step, &view.cluster, view))
+        {
+            let reason = "its step would leave a partition fewer than two in-sync replicas";
+            return Some((id, reason.to_owned()));
+        }
+
         if let Some(id) = self.awaiting_copy().find(|id| !step.contains(id)) {
             let reason = format!("a failover could elect the incomplete replicas of broker {id}");
             return Some((id, reason));
@@ -174,16 +208,19 @@ impl RollPlan {
     }
 }
 
-/// Whether each partition with several replicas in `step` keeps [`MIN_COPIES`] outside it.
-fn leaves_two_copies(step: &BTreeSet<BrokerId>, view: &View) -> bool {
-    view.cluster.partitions().all(|(.., partition)| {
-        let stopping = partition.replicas.iter().filter(|id| step.contains(id));
+/// Whether each partition with several replicas in `step` keeps [`MIN_COPIES`] outside it, or loses
+/// none because those brokers are already down.
+fn leaves_two_copies(step: &BTreeSet<BrokerId>, cluster: &Cluster, view: &View) -> bool {
+    cluster.partitions().all(|(.., partition)| {
+        let stopping = || partition.replicas.iter().filter(|id| step.contains(id));
         let remaining = partition
             .isr
             .iter()
             .filter(|&&id| !step.contains(&id) && view.is_usable(id));
 
-        stopping.count() < 2 || remaining.count() >= MIN_COPIES
+        stopping().count() < 2
+            || remaining.count() >= MIN_COPIES
+            || !stopping().any(|id| view.brokers.contains_key(id))
     })
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use klamm_plan::{BalanceOptions, BrokerId, Cluster, Gap, LogLimits, Plan, TimedOffset};
+use klamm_plan::{
+    BalanceOptions, BrokerId, Cluster, Gap, LogLimits, Plan, RecordSearch, TimedOffset,
+};
 
 use crate::{cluster, ids};
 
@@ -162,4 +164,26 @@ fn balance_does_not_wait_for_an_incomplete_preferred_replica() {
     cluster.partition_mut("t", 0).unwrap().replicas.reverse();
     let plan = crate::balance(&cluster, &BalanceOptions::default()).unwrap();
     assert_eq!(targets(&plan), [[1, 2]]);
+}
+
+/// The cleaner keeps a producer's last batch even without records, and Kafka then finds no newest one.
+#[test]
+fn empty_newest_batch_hides_no_record() {
+    let (now_ms, emptied_ms) = (100 * DAY, 90 * DAY);
+    let record = TimedOffset {
+        offset: 7,
+        timestamp_ms: 95 * DAY,
+    };
+    let limits = LogLimits::of_topic(|key| match key {
+        "cleanup.policy" => Some("compact,delete"),
+        "retention.ms" => Some("2592000000"),
+        _ => None,
+    });
+
+    let mut search = RecordSearch::new(limits, 0, now_ms);
+    while let Some(timestamp) = search.next_lookup() {
+        let is_found = (emptied_ms..=record.timestamp_ms).contains(&timestamp);
+        search.record(is_found.then_some(record));
+    }
+    assert_eq!(search.result().record, Some(record));
 }

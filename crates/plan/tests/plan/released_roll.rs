@@ -17,7 +17,7 @@ fn remaining_restarts(text: &str) -> Vec<i32> {
     let mut plan = RollPlan::new(&view, &[].into(), false, Some(&stored)).unwrap();
     assert_eq!(plan, stored);
     Vec::from_iter(std::iter::from_fn(|| {
-        let step = plan.next_step(&view, None, NonZeroUsize::MIN);
+        let step = plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN);
         assert_eq!(plan.obstacle(&step, &view, &view), None);
         let node = plan.nodes.iter_mut().find(|it| step.contains(&it.id))?;
         node.state = RollState::Finished;

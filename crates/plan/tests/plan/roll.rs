@@ -25,7 +25,7 @@ pub(crate) fn view() -> View {
 
 pub(crate) fn steps(plan: RollPlan, view: &View, active: i32, parallel: usize) -> String {
     let (active, parallel) = (Some(BrokerId(active)), NonZeroUsize::new(parallel).unwrap());
-    let forecast = plan.forecast(view, active, parallel);
+    let forecast = plan.forecast(view, &view.cluster, active, parallel);
     let steps = forecast.iter().map(|step| {
         assert_eq!(view.check_stop(step).problems, []);
         Vec::from_iter(step.iter().map(ToString::to_string)).join(",")
@@ -135,9 +135,15 @@ fn broker_that_is_out_of_sync_restarts_first_only_if_it_runs() {
     let mut view = view();
     let plan = plan(&view, &[], false, None);
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
-    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[3]));
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[3])
+    );
     view.brokers.remove(&BrokerId(3));
-    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[1]));
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[1])
+    );
 }
 
 #[test]
@@ -339,7 +345,10 @@ fn correction_begins_with_the_node_that_is_out_of_sync() {
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 3]);
     let mut plan = finished(&view);
     (1..=2).for_each(|id| plan.repeat(BrokerId(id)).unwrap());
-    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[2]));
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[2])
+    );
 }
 
 #[test]
@@ -347,11 +356,17 @@ fn correction_begins_with_a_node_that_can_stop() {
     let mut view = view();
     let mut plan = finished(&view);
     (1..=2).for_each(|id| plan.repeat(BrokerId(id)).unwrap());
-    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[1]));
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[1])
+    );
 
     // Only broker 1 is needed for the min ISR of this partition.
     view.cluster.partition_mut("t", 3).unwrap().isr = ids(&[1, 5]);
-    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[2]));
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[2])
+    );
 }
 
 #[test]
@@ -367,7 +382,10 @@ fn correction_begins_with_the_leader_of_a_link_that_blocks_another_stop() {
     let link = StalledLink::new(BrokerId(2), Some(BrokerId(3)), "it stays outside the ISR");
     view.stalled_links.push(link);
 
-    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[2]));
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[2])
+    );
 }
 
 #[test]

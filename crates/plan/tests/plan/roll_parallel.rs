@@ -1,5 +1,6 @@
 //! Steps of several brokers: the canary, the remaining copies, a lost broker and the estimate.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -76,7 +77,11 @@ fn step_has_one_broker_until_a_broker_has_passed_all_its_checks() {
     ] {
         let mut roll = plan(&view, &[], true, None);
         restart(&mut roll, &[id], phase);
-        assert_eq!(roll.next_step(&view, None, THREE).len(), size, "node {id}");
+        assert_eq!(
+            roll.next_step(&view, &view.cluster, None, THREE).len(),
+            size,
+            "node {id}"
+        );
     }
 }
 
@@ -90,12 +95,72 @@ fn canary_is_a_broker_that_can_have_a_trial() {
     // Broker 1 is first in the order, but leads only once broker 4 is drained.
     let mut view = without_racks(4, &[4, 1, 2]);
     roll = plan(&view, &[], false, None);
-    assert_eq!(roll.next_step(&view, None, NonZeroUsize::MIN), ids(&[1]));
-    assert_eq!(roll.next_step(&view, None, THREE), ids(&[4]));
+    assert_eq!(
+        roll.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[1])
+    );
+    assert_eq!(roll.next_step(&view, &view.cluster, None, THREE), ids(&[4]));
 
     let drain = begin_drain(&mut roll, &view.cluster, &[4], DrainReason::Maintenance);
     view.cluster = drain.forecast(&view.cluster);
-    assert_eq!(roll.next_step(&view, None, THREE), ids(&[4]));
+    assert_eq!(roll.next_step(&view, &view.cluster, None, THREE), ids(&[4]));
+}
+
+#[test]
+fn broker_without_a_trial_is_a_canary_only_if_no_other_can_have_one() {
+    let view = without_racks(4, &[4, 1]);
+    for (named, expected) in [(&[1, 2, 3, 4][..], "4 2,3"), (&[1, 2, 3], "2,3")] {
+        let mut roll = plan(&view, named, false, None);
+        node(&mut roll, 1).led_nothing = true;
+        restart(&mut roll, &[1], RollPhase::Verified);
+
+        let forecast = roll.forecast(&view, &view.cluster, None, THREE);
+        let names = |step: &BTreeSet<BrokerId>| {
+            Vec::from_iter(step.iter().map(ToString::to_string)).join(",")
+        };
+        assert_eq!(
+            Vec::from_iter(forecast.iter().map(names)).join(" "),
+            expected
+        );
+    }
+}
+
+#[test]
+fn interrupted_step_stops_running_brokers_only_within_the_present_limits() {
+    for (replicas, down, parallel, expected) in [
+        (&[1, 2, 5][..], &[][..], THREE, &[2, 3, 4][..]),
+        (&[1, 2, 5], &[], NonZeroUsize::MIN, &[2]),
+        (&[1, 2, 3], &[], THREE, &[2, 4]),
+        (&[1, 2, 3], &[3], THREE, &[3, 4]),
+        (&[1, 2, 3], &[2, 3], NonZeroUsize::MIN, &[2, 3]),
+    ] {
+        let mut view = without_racks(5, replicas);
+        let mut roll = plan(&view, &[], false, None);
+        restart(&mut roll, &[1], RollPhase::Verified);
+        restart(&mut roll, &[2, 3, 4], RollPhase::Stopping);
+        view.brokers.retain(|id, _| !down.contains(&id.0));
+
+        let step = roll.next_step(&view, &view.cluster, None, parallel);
+        assert_eq!(step, ids(expected), "{replicas:?} without {down:?}");
+    }
+}
+
+#[test]
+fn excluded_or_new_topic_keeps_two_copies_too() {
+    let whole = without_racks(4, &[2, 3]);
+    let mut checked = whole.clone();
+    checked.retain_topics(|_| false);
+    let mut roll = plan(&whole, &[], false, None);
+    restart(&mut roll, &[1], RollPhase::Verified);
+
+    assert_eq!(
+        roll.next_step(&checked, &whole.cluster, None, THREE),
+        ids(&[2, 4])
+    );
+
+    let step = roll.next_step(&checked, &checked.cluster, None, THREE);
+    assert_eq!(step, ids(&[2, 3, 4]));
+    assert!(roll.obstacle(&step, &whole, &whole).is_some());
 }
 
 #[test]
@@ -151,7 +216,7 @@ fn shared_partition_keeps_two_in_sync_replicas_outside_a_step() {
 
         let mut roll = plan(&view, &[1, 2, 3, 4], false, None);
         restart(&mut roll, &[1], RollPhase::Verified);
-        let step = roll.next_step(&view, None, THREE);
+        let step = roll.next_step(&view, &view.cluster, None, THREE);
         assert_eq!(step, ids(expected), "{replicas:?} with ISR {isr:?}");
     }
 }
@@ -236,7 +301,7 @@ fn finished_plan_keeps_a_broker_that_was_removed_later() {
 fn remaining_time_counts_steps() {
     let view = view();
     let remaining = |roll: &mut RollPlan| {
-        roll.record_forecast(&roll.forecast(&view, None, THREE));
+        roll.record_forecast(&roll.forecast(&view, &view.cluster, None, THREE));
         let stored = RollPlan::from_json(&roll.to_json()).unwrap();
         stored.progress().remaining
     };

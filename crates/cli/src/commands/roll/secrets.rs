@@ -7,7 +7,7 @@ use crate::ui::command::{flag, word_on_one_line};
 /// A name that contains one of these suggests a secret.
 const SECRET_PARTS: [&str; 5] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "CREDENTIAL"];
 /// So does a name with a word that ends in one of these. They also begin harmless words.
-const SECRET_ENDINGS: [&str; 4] = ["PASS", "PWD", "TOKEN", "KEY"];
+const SECRET_ENDINGS: [&str; 5] = ["PASS", "PW", "PWD", "TOKEN", "KEY"];
 
 /// The environment variables whose names suggest a secret.
 pub(super) struct Secrets {
@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn only_names_that_suggest_a_secret_count() {
-        let secret = "PGPASSWORD SSHPASS db_pass MYSQL_PWD AWS_SECRET_ACCESS_KEY apiKey KEY2 \
+        let secret = "PGPASSWORD SSHPASS db_pass MYSQL_PWD KAFKA_PW \
+                      AWS_SECRET_ACCESS_KEY apiKey KEY2 \
                       CI_JOB_TOKEN TOKEN_A API_KEYS KAFKA_SSL_KEYSTORE_CREDENTIALS";
         for name in secret.split(' ') {
             assert!(is_secret(name), "{name}");

@@ -13,6 +13,8 @@ pub(crate) struct TopicFlags {
     pub(crate) purpose: Purpose,
     pub(crate) selected: Vec<TopicArg>,
     pub(crate) excluded: Vec<TopicArg>,
+    /// The value of `--partition`.
+    pub(crate) partitions: Option<String>,
 }
 
 /// What a run selects its topics for.
@@ -24,6 +26,8 @@ pub(crate) enum Purpose {
     Health,
     /// Their leaders are to be balanced.
     Balance,
+    /// They are to get new leaders.
+    Election,
     /// They are to be changed or shown.
     #[default]
     Other,
@@ -36,6 +40,8 @@ impl TopicFlags {
             ("check", purpose) if args.contains(" --stop") => (false, purpose == Purpose::Stop),
             ("check", Purpose::Health) | ("balance", Purpose::Balance) => (true, true),
             ("check" | "drain", Purpose::Stop) | ("elect" | "balance", _) => (false, true),
+            // A recovery of other partitions would accept a loss that the operator has not chosen.
+            ("recover", Purpose::Election) => (true, false),
             _ => (false, false),
         };
 
@@ -47,6 +53,11 @@ impl TopicFlags {
             for pattern in patterns.iter().filter(|_| is_kept) {
                 flags.extend([" ", &flag(name, &pattern.to_string())]);
             }
+        }
+
+        let is_recovery = first_word(args) == "recover" && !flags.is_empty();
+        if let Some(partitions) = self.partitions.as_ref().filter(|_| is_recovery) {
+            flags.extend([" ", &flag("partition", partitions)]);
         }
         flags
     }
@@ -75,6 +86,7 @@ mod tests {
                     purpose,
                     selected: vec!["-a".parse().unwrap()],
                     excluded: vec!["tmp*".parse().unwrap()],
+                    partitions: Some("0".to_owned()),
                 };
                 topics.for_command(args)
             });

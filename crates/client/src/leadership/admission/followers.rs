@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use klamm_plan::{BrokerStatus, Partition, Refusals, Unfit, View};
 use klamm_protocol::SmallString;
-use tokio::time::Instant;
 
 use super::{Admission, Incoming, Policy, incoming, screen, split_by_urgency};
-use crate::leadership::{boxed, session};
+use crate::leadership::boxed;
 use crate::{Admin, TopicPartition};
 
 /// How long the comparison of other logs may delay the replacement of a leader that does not work.
@@ -57,17 +56,10 @@ pub(crate) async fn compare_followers(
         let mut policy = policy.clone();
         policy.rules.strict = false;
         if has_failing_leader && !is_urgent {
-            let until = Instant::now() + MAX_DELAY;
-            policy.until = Some(policy.until.map_or(until, |limit| limit.min(until)));
+            policy.limit_to(MAX_DELAY);
         }
 
-        // Responses are ordered, so an abandoned lookup must not share the command's connections.
-        let client = match policy.until {
-            Some(_) => session::with_own_pool(&admin.client),
-            None => admin.client.clone(),
-        };
-        let admin = Admin { client };
-        for result in boxed(screen(&admin, view, &group, &policy, refusals)).await {
+        for result in boxed(screen(admin, view, &group, &policy, refusals)).await {
             result.merge_into(&mut results);
         }
     }

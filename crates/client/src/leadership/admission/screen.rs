@@ -16,6 +16,9 @@ use crate::{Admin, BrokerId, TopicPartition};
 /// The pause after a comparison without a result. Its lookups are too costly for every poll.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
+/// How long the lookups of an aged cluster may prolong the outage of the compared partitions.
+const URGENT_LIMIT: Duration = Duration::from_secs(3);
+
 /// The partitions that each broker is to receive.
 pub(crate) type Incoming = BTreeMap<BrokerId, Vec<TopicPartition>>;
 
@@ -33,6 +36,9 @@ pub(crate) async fn screen(
     for (incoming, is_urgent) in split_by_urgency(view, incoming) {
         let mut policy = policy.clone();
         policy.rules.is_urgent = is_urgent;
+        if is_urgent {
+            policy.limit_to(URGENT_LIMIT);
+        }
 
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
         comparison

@@ -1,6 +1,7 @@
 //! The terms on which a command gives brokers leadership.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use klamm_plan::View;
 use klamm_plan::policy::Rules;
@@ -44,8 +45,6 @@ pub(crate) struct Policy {
     pub(crate) rules: Rules,
     /// When topic configs are read in ZooKeeper mode.
     pub(crate) zookeeper_topic_configs: TopicConfigs,
-    /// The replicas whose logs this step has compared already, so that a retry reads no segment.
-    pub(crate) compared: Replicas,
     /// The files in which earlier commands have recorded their refusals.
     pub(crate) files: DrainFiles,
     /// When an unfinished comparison of logs is abandoned, and counts as a failed read.
@@ -89,7 +88,6 @@ impl Policy {
         Self {
             rules,
             zookeeper_topic_configs,
-            compared: Replicas::new(),
             files: DrainFiles::default(),
             until: None,
         }
@@ -100,6 +98,12 @@ impl Policy {
             files: files.clone(),
             ..self
         }
+    }
+
+    /// Abandons the comparisons of logs after `limit`, at the latest.
+    pub(super) fn limit_to(&mut self, limit: Duration) {
+        let until = Instant::now() + limit;
+        self.until = Some(self.until.map_or(until, |earlier| earlier.min(until)));
     }
 
     pub(super) fn now_ms(&self) -> i64 {

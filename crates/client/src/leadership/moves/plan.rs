@@ -213,7 +213,7 @@ impl<'a> Executor<'a> {
         let mut policy = options.policy();
         policy.until = self.deadline().map(|deadline| deadline.half);
         if self.drain.is_none() {
-            policy.compared = Box::pin(self.sort_unfit(&policy)).await;
+            Box::pin(self.sort_unfit(&policy)).await;
         }
 
         let refusals = &mut self.refusals;

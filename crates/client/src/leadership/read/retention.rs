@@ -184,10 +184,11 @@ impl LogQuery {
 
         let mut limited = gaps.clone();
         limited.retain(|name, _| replicas[name].limits.has_size_limit());
-        let sizes = follower.sizes(&limited, &mut report.unreadable).await?;
+        let sizes = follower.sizes(&limited, &mut report.unreadable).await;
+        let sizes = report.keep(sizes).unwrap_or_default();
         gaps.retain(|name, _| {
-            let size = sizes.get(name);
-            size.is_none_or(|&size| !replicas[name].limits.is_full(size))
+            let has_room = |&size: &i64| !replicas[name].limits.is_full(size);
+            !limited.contains_key(name) || sizes.get(name).is_some_and(has_room)
         });
 
         // The missing records precede the follower's first one, so they expire no later. Only the

@@ -39,7 +39,6 @@ impl Reassigner<'_> {
         let topics = targets.keys().map(|(name, _)| name).collect();
         read_min_isrs(self.admin, &mut self.view, &topics).await?;
 
-        self.compared.clear();
         self.warnings.clear();
         self.unverified.clear();
         Box::pin(self.sort_unfit(&mut targets)).await?;
@@ -55,6 +54,7 @@ impl Reassigner<'_> {
             .add_dirs(&self.view, journal, &self.options.log_dirs)
             .map_err(ReassignError::LogDirs)?;
         plan.dir_moves = schedule.unfinished_dir_moves(&self.view);
+        plan.cancelled_dir_moves = schedule.dir_cancellations(&self.view);
 
         let rack_losses = plan.rack_losses(&self.view);
         if !rack_losses.is_empty() && !self.options.overrides.keys.covers_key(Self::RACK_KEY) {
@@ -80,8 +80,6 @@ impl Reassigner<'_> {
 
         self.compare_brokers(&plan, schedule.incoming(&self.view))
             .await?;
-        // The copies can take hours, so each hand-over compares the logs again.
-        self.compared.clear();
         self.cordoned = cordoned_brokers(&self.view);
 
         let new_brokers = &schedule.new_brokers(&self.view) | &self.options.goal.add_brokers;

@@ -11,8 +11,7 @@ use super::{ReassignError, Reassigner};
 use crate::BrokerId;
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
 use crate::leadership::admission::{
-    Comparison, Finding, Incoming, Policy, Replicas, Role, compare, passed_replicas,
-    split_by_urgency,
+    Comparison, Finding, Incoming, Policy, Role, compare, split_by_urgency,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{Admission, AdmissionResult, Deferral, topic_partition};
@@ -138,7 +137,6 @@ impl Reassigner<'_> {
             .collect();
 
         let mut refusals = Vec::new();
-        let mut compared = Replicas::new();
         for (group, is_urgent) in split_by_urgency(&self.view, &incoming) {
             let mut policy = self.policy();
             policy.rules.is_urgent = is_urgent;
@@ -159,7 +157,6 @@ impl Reassigner<'_> {
                 comparison.add_logs(self.admin, view, &hosts, &policy, &mut journal.refusals);
             Box::pin(logs).await;
             self.save(journal)?;
-            compared.extend(passed_replicas(&hosts, &[]));
 
             let needs_broker_configs = self.options.strict && comparison.needs_broker_configs();
             self.take_missing_evidence(&mut comparison);
@@ -182,7 +179,6 @@ impl Reassigner<'_> {
         if !unread.is_empty() {
             return Err(ReassignError::Uncompared(unread));
         }
-        self.compared = compared;
         Ok(())
     }
 
@@ -194,10 +190,7 @@ impl Reassigner<'_> {
             return;
         }
 
-        let policy = Policy {
-            compared: Replicas::new(),
-            ..self.policy()
-        };
+        let policy = self.policy();
         for result in compare_originals(self.admin, &self.view, &returning, &policy).await {
             for item in &result.unverified {
                 self.warn(format!("not verified: {item}"));
@@ -266,9 +259,6 @@ impl Reassigner<'_> {
             overrides: self.options.overrides.clone(),
             is_urgent: false,
         };
-        let mut policy =
-            Policy::new(rules, TopicConfigs::Always).with_files(&self.options.drain_files);
-        policy.compared.clone_from(&self.compared);
-        policy
+        Policy::new(rules, TopicConfigs::Always).with_files(&self.options.drain_files)
     }
 }

@@ -17,8 +17,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         step: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
-        self.compared.clear();
-
         for &id in step {
             match self.await_profile(id).await? {
                 Ok(profile) => {

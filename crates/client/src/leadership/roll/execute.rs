@@ -142,7 +142,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
         let terms = Terms {
             // The partitions of a trial were screened before it began.
-            policy: (purpose == Purpose::Move).then(|| self.policy()),
+            policy: (purpose == Purpose::Move).then(|| self.roll.policy()),
             is_sorted: drained.is_some(),
             ..self.roll.terms(purpose, drained)
         };

@@ -229,7 +229,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             is_urgent: is_not_replicating,
             lagging: self.failed_with(StopCause::Expired(WaitReason::NotInSync)),
             unverified: self.roll.select(|node| node.state == RollState::Restarted),
-            policy: self.policy(),
+            policy: self.roll.policy(),
         }
     }
 

@@ -37,7 +37,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             self.roll.admin,
             &view,
             earlier.as_ref(),
-            self.policy(),
+            self.roll.policy(),
             refusals,
         );
         let mut plan = boxed(planning).await?;
@@ -191,7 +191,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let demoter = Demoter {
                 admin: self.roll.admin,
                 latest: &latest,
-                policy: &self.policy(),
+                policy: &self.roll.policy(),
                 refusals: &Refusals::default(),
             };
             let demotion = demoter.reorder(broker, &refused, &[], self.drain_record());

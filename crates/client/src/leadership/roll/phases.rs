@@ -275,7 +275,7 @@ mod tests {
     fn trace(mut plan: RollPlan, down: &Nodes) -> String {
         let mut trace = Vec::new();
         while let Some(action) = next_action(&plan, down, RollPart::Whole) {
-            let next_step = plan.next_step(&view(), None, NonZeroUsize::MIN);
+            let next_step = plan.next_step(&view(), &view().cluster, None, NonZeroUsize::MIN);
             let (name, nodes, phase) = match action {
                 Action::Repair(id) => (Some("repair"), [id].into(), Starting),
                 Action::Restart => (Some("restart"), next_step, Starting),

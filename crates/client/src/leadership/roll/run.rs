@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::monitor::Monitor;
 use super::rivals::Rivals;
 use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
-use crate::leadership::admission::{DrainRecord, Replicas, TrafficWatch};
+use crate::leadership::admission::{DrainRecord, TrafficWatch};
 use crate::leadership::pending;
 use crate::leadership::simulation::wall_clock;
 use crate::leadership::{Event, LeadershipError, Poller, RollFile, report_download};
@@ -40,8 +40,9 @@ pub(super) struct Run<'a, 'b, N> {
     /// The starting nodes that have had their [preview](Self::preview), each with whether it found
     /// a new change.
     pub(super) previews: BTreeMap<BrokerId, bool>,
-    /// The replicas whose logs have passed their comparison in this step.
-    pub(super) compared: Replicas,
+    /// The remaining steps, as of the start of this one. A forecast scans the cluster many times,
+    /// which must not delay a stop after its last check.
+    pub(super) forecast: Vec<BTreeSet<BrokerId>>,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     /// The latest view that was no worse than the ones before it. Each action begins with it.
@@ -76,7 +77,6 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         let mut run = Self {
             view: roll.view.clone(),
             down,
-            compared: Replicas::new(),
             failed: BTreeMap::new(),
             advanced_at: Instant::now(),
             roll,
@@ -86,6 +86,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             traffic: BTreeMap::new(),
             has_tested_change: false,
             previews: BTreeMap::new(),
+            forecast: Vec::new(),
             new_addresses: BTreeMap::new(),
             file,
         };
@@ -127,8 +128,8 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             let share_ms = millis(elapsed) / nodes.len() as u64;
             node.spent_ms = node.spent_ms.saturating_add(share_ms);
         }
-        if phase == RollPhase::Stopping {
-            self.roll.record_forecast();
+        if phase == RollPhase::Stopping && !self.forecast.is_empty() {
+            self.roll.plan.record_forecast(&self.forecast);
         }
         self.save()?;
 

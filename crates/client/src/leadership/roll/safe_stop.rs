@@ -84,9 +84,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Waits until the nodes of the next step can stop, and begins to watch them.
     pub(super) async fn wait_for_safe_stop(&mut self) -> Result<Vec<Watch>, LeadershipError> {
         let mut poller = Poller::new(self.roll.options.wait);
-        let first = first(&self.roll.forecast()[0]);
+        self.forecast = self.roll.forecast();
+        let first = first(&self.forecast[0]);
         let mut drained = BTreeSet::new();
-        self.compared.clear();
         self.roll.views.reset();
 
         loop {
@@ -283,9 +283,11 @@ impl Roll<'_> {
     fn safe_step(&self, view: &View) -> Result<Step, RollWait> {
         let nodes = match self.options.part {
             RollPart::Before(id) => [id].into(),
-            _ => self
-                .plan
-                .next_step(view, self.active_controller, self.options.parallel),
+            _ => {
+                let whole = &self.latest_view().cluster;
+                self.plan
+                    .next_step(view, whole, self.active_controller, self.options.parallel)
+            }
         };
 
         let unverified = self.check_step(&nodes, view)?;

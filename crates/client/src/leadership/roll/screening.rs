@@ -29,7 +29,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         incoming: &Incoming,
         stopping: Option<BrokerId>,
     ) -> Result<(), Setback> {
-        let policy = self.policy();
+        let policy = self.roll.policy();
         let mut refusals = self.roll.plan.refusals.clone();
         let screening = screen(self.roll.admin, view, incoming, &policy, &mut refusals);
         let admissions = Box::pin(screening).await;
@@ -39,20 +39,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .await
     }
 
-    /// Returns the roll's policy, for which the logs that this step has compared need no lookup.
-    pub(super) fn policy(&self) -> Policy {
-        Policy {
-            compared: self.compared.clone(),
-            ..self.roll.policy()
-        }
-    }
-
     /// Records the result of screening the `compared` replicas, and fails as [`Self::screen`] does.
     pub(super) async fn conclude_screening(
         &mut self,
         refusals: Refusals,
         admissions: Vec<Admission>,
-        mut compared: Replicas,
+        compared: Replicas,
         stopping: Option<BrokerId>,
     ) -> Result<(), Setback> {
         self.record_screening(refusals, &admissions)?;
@@ -70,15 +62,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         self.record_gaps(&admissions, &compared, stopping).await?;
 
-        // A retry repeats only the lookups of the brokers that are not verified.
-        for admission in admissions {
-            if admission.is_admitted() {
-                self.emit(RollEvent::Screened(admission));
-            } else {
-                compared.retain(|&(id, _)| id != admission.broker);
-            }
+        for admission in admissions.into_iter().filter(Admission::is_admitted) {
+            self.emit(RollEvent::Screened(admission));
         }
-        self.compared.append(&mut compared);
 
         let Some(inconclusive) = refusal else {
             return Ok(());
@@ -233,7 +219,7 @@ impl Roll<'_> {
         forced
     }
 
-    fn policy(&self) -> Policy {
+    pub(super) fn policy(&self) -> Policy {
         let relaxed = self.relaxed_limits().map(Expectation::Key);
 
         let mut overrides = Overrides::default();

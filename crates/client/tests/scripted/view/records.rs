@@ -400,6 +400,42 @@ async fn log_without_a_size_hides_no_other_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn denied_sizes_hide_no_gap_of_a_topic_without_a_size_limit() {
+    let cluster = two_topics(|id, _, timestamp| offset(id == 2, timestamp));
+    cluster.broker(2).on(|_, _: DescribeLogDirsRequest| {
+        Reply::Answer(DescribeLogDirsResponse {
+            error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0,
+            ..Default::default()
+        })
+    });
+    set_described(&cluster, |_, resource| {
+        let limit = if resource.resource_name == "u" {
+            "1000000000"
+        } else {
+            "-1"
+        };
+        Ok(vec![
+            ("cleanup.policy", "delete", 4),
+            ("retention.bytes", limit, 4),
+        ])
+    });
+
+    let outcome = check(&cluster.admin().await, stop).await;
+    assert_eq!(names(&outcome.successors[0].gaps), ["t-0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_lookup_names_the_leader() {
+    let (cluster, _) = emptied(ErrorCode::KAFKA_STORAGE_ERROR);
+    let outcome = check(&cluster.admin().await, stop).await;
+    let detail = &outcome.successors[0].detail;
+    assert!(
+        detail.contains("lookup by timestamp on broker 1"),
+        "{detail}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn unlimited_retention_needs_no_timestamps() {
     let cluster = two_topics(|id, _, timestamp| match timestamp {
         0.. => Ok(-1),

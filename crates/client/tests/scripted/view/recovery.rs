@@ -297,3 +297,14 @@ async fn unclean_election_skips_a_partition_whose_old_leader_is_starting() {
         assert_eq!(outcome, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_names_an_unverified_stop() {
+    let cluster = offline(&modern());
+    cluster.network.swallow(&broker(2));
+
+    let (outcome, unverified) = elect_uncleanly(&cluster, None).await;
+    assert_eq!(outcome, Outcome::Changed);
+    let subjects: Vec<_> = unverified.iter().map(|item| &*item.subject).collect();
+    assert_eq!(subjects, ["that broker 2 has stopped"]);
+}

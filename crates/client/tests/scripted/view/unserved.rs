@@ -52,7 +52,12 @@ async fn lasting_rejection_fails_checks_and_rolls() {
 
         // A roll begins with that broker, even as the controller, and waits until it serves.
         let roll = RollPlan::new(&view, &[].into(), false, None).unwrap();
-        let first = roll.next_step(&view, Some(BrokerId(1)), std::num::NonZeroUsize::MIN);
+        let first = roll.next_step(
+            &view,
+            &view.cluster,
+            Some(BrokerId(1)),
+            std::num::NonZeroUsize::MIN,
+        );
         assert_eq!(first, [BrokerId(1)].into());
         assert!(roll.nodes[0].lag(&view).unwrap().contains("t-0"));
 

@@ -38,6 +38,8 @@ pub struct RecordSearch {
     misses: BTreeSet<i64>,
     /// The earliest timestamp with a result, and that result.
     hit: Option<(i64, TimedOffset)>,
+    /// Whether the lookup of the newest record had no result.
+    seems_empty: bool,
 }
 
 /// The result of a [`RecordSearch`].
@@ -73,6 +75,7 @@ impl RecordSearch {
             stage: Stage::First,
             misses: BTreeSet::new(),
             hit: None,
+            seems_empty: false,
         }
     }
 
@@ -102,6 +105,11 @@ impl RecordSearch {
             (Stage::Newest, Some(newest)) if newest.timestamp_ms >= self.since() => {
                 self.stage = Stage::Probing { newest: found };
             }
+            // The newest batch may be one that compaction has emptied, but kept for its producer.
+            (Stage::Newest, None) if self.limits.compacts() => {
+                self.seems_empty = true;
+                self.skip_newest();
+            }
             // Even the newest record has expired, or there is none, so the first lookup was right.
             (Stage::Newest, _) => self.stage = Stage::Done(None),
             (_, Some(record)) => self.hit = Some((timestamp, record)),
@@ -128,7 +136,7 @@ impl RecordSearch {
                 ((last.offset >= self.start).then_some(last), true)
             }
             // The usual reason is that all records have expired, unless the topic is compacted.
-            (_, None) => (None, compacts),
+            (_, None) => (None, compacts && !self.seems_empty),
         };
         FirstCovered {
             record,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_plan::policy::{Evidence, Rules};
 use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
 
 use super::{Finding, Part};
 use crate::leadership::admission::{Incoming, Policy, find};
@@ -125,15 +125,20 @@ async fn run_queries(
     incoming: &Incoming,
     policy: &Policy,
 ) -> BTreeMap<BrokerId, LogReport> {
+    // Responses are ordered, so an abandoned request must not share the command's connections.
+    let client = match policy.until {
+        Some(_) => session::with_own_pool(&admin.client),
+        None => admin.client.clone(),
+    };
+    let admin = &Admin { client };
+
     let mut reports = BTreeMap::<_, LogReport>::new();
     let mut queries = JoinSet::new();
     let mut pending = BTreeSet::new();
     for (&broker, names) in incoming {
         let mut references = References::new();
         for name in names {
-            if !policy.compared.contains(&(broker, name.clone()))
-                && let Some(id) = reference(view, name, broker)
-            {
+            if let Some(id) = reference(view, name, broker) {
                 references.entry(id).or_default().push(name.clone());
             }
         }
@@ -193,14 +198,14 @@ pub(crate) async fn read_gaps_within(
     incoming: &Incoming,
     limit: Duration,
 ) -> Vec<Gap> {
-    // Responses are ordered, so an abandoned lookup must not share the command's connections.
-    let client = session::with_own_pool(&admin.client);
-    let separate = Admin { client };
-    let policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
+    let mut policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
+    policy.limit_to(limit);
 
-    let reports = timeout(limit, boxed(read_gaps(&separate, view, incoming, &policy))).await;
-    let reports = reports.unwrap_or_default().into_values();
-    reports.flat_map(|report| report.gaps).collect()
+    let reports = boxed(read_gaps(admin, view, incoming, &policy)).await;
+    reports
+        .into_values()
+        .flat_map(|report| report.gaps)
+        .collect()
 }
 
 /// Returns the broker with whose log that of `follower` is compared. Another in-sync follower

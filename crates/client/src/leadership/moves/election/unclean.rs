@@ -74,6 +74,17 @@ impl Election<'_> {
                 continue;
             }
 
+            // Such a broker may still acknowledge writes, which the election would discard.
+            for stop in plan
+                .replicas
+                .iter()
+                .flat_map(|replica| &replica.unverified_stop)
+            {
+                if !comparison.unverified.contains(stop) {
+                    comparison.unverified.push(stop.clone());
+                }
+            }
+
             let mut states = plan.replicas.iter().map(|replica| &replica.state);
             if states.any(|state| *state == ReplicaState::BrokerDown) {
                 comparison.unverified.append(&mut unknown_starts);

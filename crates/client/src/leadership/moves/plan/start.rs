@@ -10,7 +10,7 @@ use klamm_plan::{Move, Obstacle, Refusals, Step};
 
 use super::{ExecuteOptions, Executor};
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
-use crate::leadership::admission::{Policy, Replicas, Terms, passed_replicas};
+use crate::leadership::admission::{Policy, Replicas, Terms};
 use crate::leadership::moves::health::{Gate, HealthCheck, LEADER_WAIT};
 use crate::leadership::moves::screening::screen_run;
 use crate::leadership::read::view::{Focus, Scope};
@@ -64,10 +64,9 @@ impl Executor<'_> {
         let mut gate = Gate::new(Some(health), Some(wait));
         gate.checks_result = terms.checks_result;
 
-        let mut policy = terms.policy.clone();
-        if let Some(policy) = policy.as_mut().filter(|_| !terms.is_sorted) {
-            let mut passed = Box::pin(self.sort_unfit(policy)).await;
-            policy.compared.append(&mut passed);
+        let policy = terms.policy.clone();
+        if let Some(policy) = policy.as_ref().filter(|_| !terms.is_sorted) {
+            Box::pin(self.sort_unfit(policy)).await;
         }
 
         let plan = Arc::clone(&self.plan);
@@ -87,8 +86,8 @@ impl Executor<'_> {
     }
 
     /// Compares the followers in the lists that the plan has yet to set, and puts the unfit ones
-    /// last. Returns the replicas that have no finding.
-    pub(super) async fn sort_unfit(&mut self, policy: &Policy) -> Replicas {
+    /// last.
+    pub(super) async fn sort_unfit(&mut self, policy: &Policy) {
         let cluster = &self.view.cluster;
         let is_open = |change: &&Move| {
             let present = cluster.partition(&change.topic, change.partition);
@@ -110,23 +109,18 @@ impl Executor<'_> {
             .filter(is_open)
             .map(Move::id)
             .collect();
-        let mut followers = followers(&self.view, |topic, partition| {
+        let followers = followers(&self.view, |topic, partition| {
             open.contains(&(topic.clone(), partition.index))
         });
 
         let refusals = &mut self.refusals;
         let mut results =
             compare_followers(self.admin, &self.view, &followers, policy, refusals).await;
-        for result in &results {
-            followers.remove(&result.broker);
-        }
-
         results.retain(|result| !result.unfit.is_empty());
         if !results.is_empty() {
             Arc::make_mut(&mut self.plan).sort_unfit(&unfit_of(&results), cluster);
         }
         self.followers = results;
-        passed_replicas(&followers, &[])
     }
 
     /// Returns the refusals to record, and the decisions that the run has made so far.

@@ -123,7 +123,12 @@ impl Logs {
         for name in lookups.keys() {
             match found_record(responses.get(name)) {
                 Ok(record) => records.extend(record.map(|record| (name.clone(), record))),
-                Err(error) => unreadable.extend([(name.clone(), error)]),
+                Err(mut error) => {
+                    // Otherwise, the follower that is being compared would seem to be at fault.
+                    let place = format!("in a lookup by timestamp on broker {}", self.broker);
+                    error.message = Some(place.into());
+                    unreadable.insert(name.clone(), error);
+                }
             }
         }
         Ok(records)

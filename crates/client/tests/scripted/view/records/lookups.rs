@@ -1,11 +1,11 @@
 //! The queue of lookups, and the reuse of their results. Broker 1 leads all partitions of `t`.
 //! Broker 2 starts later, but has no gap.
 
-use klamm_client::leadership::{Event, GapList, report_download};
+use klamm_client::leadership::{Drain, Event, GapList, report_download};
 
 use super::*;
 
-/// What broker 1 has, and what it has served.
+/// What brokers 1 and 3 have, and what they have served.
 struct Leader {
     log_start: i64,
     /// The result of each lookup.
@@ -106,7 +106,7 @@ fn respond(
                 partition_index: requested.partition_index,
                 offset: match requested.timestamp {
                     -1 => 10,
-                    -2 if broker == 1 => leader.log_start,
+                    -2 if broker != 2 => leader.log_start,
                     -2 => leader.follower_start,
                     _ => leader.first_covered,
                 },
@@ -120,7 +120,7 @@ fn respond(
         });
     }
 
-    if broker == 1 && lookups > 0 {
+    if broker != 2 && lookups > 0 {
         return Reply::After(leader.serve(lookups), response);
     }
     Reply::Answer(response)
@@ -210,4 +210,25 @@ async fn hung_leader_is_named_and_keeps_its_request_handlers() {
         tokio::time::sleep(5 * SECOND).await;
     }
     assert_eq!(site.leader().most_running, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_lookups_do_not_prolong_an_outage() {
+    let site = Site::new(100, SECOND).await;
+    for partition in &mut site.cluster.metadata().topics[0].partitions {
+        partition.replica_nodes = [1, 2, 3].into_iter().collect();
+        partition.isr_nodes = partition.replica_nodes.clone();
+        partition.offline_replicas = [1].into_iter().collect();
+    }
+    let view = read_view(&site.admin, ViewOptions::METADATA).await.unwrap();
+
+    let started = Instant::now();
+    let mut drain = Drain::new([BrokerId(1)].into());
+    let options = ExecuteOptions::default();
+    let plan = drain
+        .plan(&site.admin, &view.for_moves(), None, &options)
+        .await;
+
+    assert_eq!(plan.unwrap().moves().len(), 100);
+    assert!(site.lookups() > 0 && started.elapsed() < 5 * SECOND);
 }

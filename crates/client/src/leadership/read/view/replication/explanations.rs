@@ -7,6 +7,7 @@ use klamm_plan::{LagExplanation, LagTracker, PartitionId, ReplicaLag};
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::Brokers;
+use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::settings::{FOLLOWER_RATE, LEADER_RATE, is_limit};
 use crate::{
     Admin, ClientError, ConfigEntry, ConfigResource, DescribeConfigsOptions, ItemError,
@@ -72,7 +73,7 @@ struct Settings {
 impl Settings {
     async fn read(admin: &Admin, lags: &[&ReplicaLag], topic_configs: bool) -> Self {
         let mut topics = None;
-        if topic_configs {
+        if topic_configs && TopicConfigs::Always.permit(admin).await.is_ok() {
             let names: BTreeSet<_> = lags.iter().map(|lag| &lag.partition.0).collect();
             let resources: Vec<_> = names
                 .into_iter()
