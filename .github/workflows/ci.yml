@@ -120,6 +120,7 @@ jobs:
           - migration detection upgrade racks
           - storage site captures
           - gaps scheduling
+          - orders disks
           - compare
           - fuzz macos
     steps:

@@ -27,7 +27,7 @@ impl Spec {
         dirs.join(",")
     }
 
-    fn data_dirs(&self, id: u32, dir: &Path) -> Vec<PathBuf> {
+    pub(crate) fn data_dirs(&self, id: u32, dir: &Path) -> Vec<PathBuf> {
         let second = self.second_dirs.contains(&id).then_some("data-2");
         let names = std::iter::once("data").chain(second);
         names.map(|name| dir.join(name)).collect()

@@ -17,6 +17,7 @@
 //! - [`Node`] runs one node from a custom properties file, and [`Up`] runs `klamm up`.
 //! - [`create_topics`], [`reassign`] and [`elect_all`] use klamm's client, and return its errors.
 //! - [`Wire`] sends raw requests.
+//! - [`Shell`] runs command lines, such as those that klamm prints.
 //! - [`run`] runs the tests of a suite.
 //!
 //! Processes are killed on drop, and exit if this process is killed. A failure is a panic whose
@@ -42,6 +43,7 @@ mod process;
 mod proxy;
 mod python;
 mod runner;
+mod shell;
 mod spec;
 mod stall;
 mod tls;
@@ -75,6 +77,7 @@ pub use process::Process;
 pub use proxy::Proxy;
 pub use python::{prepared, python};
 pub use runner::{Test, is_full, run};
+pub use shell::{Shell, printed};
 pub use spec::Spec;
 pub use tls::KeyStores;
 pub use topics::Partition;

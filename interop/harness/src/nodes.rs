@@ -95,7 +95,10 @@ impl Nodes {
         let volume = nodes
             .iter_mut()
             .find(|node| Some(node.id) == spec.small_volume)
-            .map(|node| Volume::mount_for(node, dir.path()));
+            .map(|node| {
+                let node_dir = dir.path().join(format!("node-{}", node.id));
+                Volume::mount_for(node, &spec.data_dirs(node.id, &node_dir))
+            });
         let id = spec.cluster_id.clone().unwrap_or_else(random_cluster_id);
         for (node, address) in nodes.iter_mut().zip(&addresses) {
             if !spec.spares.contains(&node.id) {

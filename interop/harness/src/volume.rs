@@ -3,7 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::{Node, Nodes, Process, Spec};
@@ -11,8 +11,9 @@ use crate::{Node, Nodes, Process, Spec};
 const WRITABLE: &str = "the volume is writable";
 const SIZE: usize = 32 << 20;
 
-/// A tmpfs that holds one node's log directory. It is mounted in a private namespace, so it needs no
-/// privileges and disappears with the cluster. Only the node can open its [`Nodes::data_dir`].
+/// A tmpfs that holds one node's first log directory. Any other directory gets one too. They are
+/// mounted in a private namespace, so they need no privileges and disappear with the cluster. Only
+/// the node can open its [`Nodes::data_dirs`].
 #[derive(Debug)]
 pub struct Volume {
     /// Keeps the namespace while the node is stopped.
@@ -42,20 +43,24 @@ impl Nodes {
 }
 
 impl Volume {
-    /// Mounts a volume, and makes `node` start in its namespace.
-    pub(crate) fn mount_for(node: &mut Node, cluster_dir: &Path) -> Self {
-        let node_dir = cluster_dir.join(format!("node-{}", node.id));
-        let mount_point = node_dir.join("volume");
-        fs::create_dir(&mount_point).expect(WRITABLE);
-        symlink("volume/data", node_dir.join("data")).expect(WRITABLE);
+    /// Mounts a volume for each of the `data_dirs`, and makes `node` start in its namespace.
+    pub(crate) fn mount_for(node: &mut Node, data_dirs: &[PathBuf]) -> Self {
+        let mut mount_points = Vec::new();
+        for dir in data_dirs {
+            let mount_point = dir.with_extension("volume");
+            fs::create_dir(&mount_point).expect(WRITABLE);
+            symlink(mount_point.join("data"), dir).expect(WRITABLE);
+            mount_points.push(mount_point);
+        }
 
         let script = format!(
-            r#"mount -t tmpfs -o size={SIZE} volume "$0" && mkdir "$0/data" && echo && exec cat"#
+            r#"for dir; do mount -t tmpfs -o size={SIZE} volume "$dir" && mkdir "$dir/data" || exit
+            done; echo; exec cat"#
         );
         let mut holder = Process::spawn(
             Command::new("unshare")
-                .args(["--map-root-user", "--mount", "sh", "-c", &script])
-                .arg(&mount_point)
+                .args(["--map-root-user", "--mount", "sh", "-c", &script, "sh"])
+                .args(&mount_points)
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped()),
         );
@@ -68,7 +73,7 @@ impl Volume {
         node.launch.wrapper = enter.split(' ').map(String::from).collect();
         Self {
             _holder: holder,
-            filler: format!("/proc/{holder_id}/root{}/filler", mount_point.display()).into(),
+            filler: format!("/proc/{holder_id}/root{}/filler", mount_points[0].display()).into(),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use klamm_harness::Cluster;
+use klamm_harness::{Cluster, printed};
 
 use crate::configs::Entity;
 use crate::operator::{
@@ -134,13 +134,4 @@ fn copy_replicas(cluster: &Cluster) {
             .iter()
             .all(|partition| partition.leader == 2)
     );
-}
-
-/// Returns the first printed command that begins with `start`.
-fn printed<'a>(output: &'a str, start: &str) -> &'a str {
-    let line = output
-        .lines()
-        .map(str::trim)
-        .find(|line| line.starts_with(start));
-    line.unwrap_or_else(|| panic!("no command begins with {start:?}\n{output}"))
 }

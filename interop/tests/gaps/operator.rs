@@ -1,14 +1,8 @@
-//! Runs command lines as an operator does, on a host without earlier files.
+//! The command lines that the tests share.
 
-use std::fs::{self, Permissions};
-use std::io::{BufRead, BufReader};
-use std::os::unix::fs::{PermissionsExt, symlink};
-use std::process::Stdio;
-use std::time::Instant;
+use std::fs;
 
-use klamm_harness::java::Java;
-use klamm_harness::{Cluster, Partition, Process, binary};
-use tempfile::TempDir;
+use klamm_harness::{Cluster, Partition, Shell};
 
 /// The strictest election of all partitions.
 pub(crate) const ELECT: &str =
@@ -23,27 +17,18 @@ until [ -e "restarted-$KLAMM_NODE_ID" ]; do sleep 0.1; done"#;
 
 pub(crate) struct Operator<'a> {
     cluster: &'a Cluster,
-    /// The working directory, which also has the programs.
-    dir: TempDir,
+    shell: Shell,
 }
 
 impl<'a> Operator<'a> {
+    /// Returns an operator on a host without earlier files.
     pub(crate) fn new(cluster: &'a Cluster) -> Self {
-        let dir = TempDir::new().unwrap();
-        symlink(binary().canonicalize().unwrap(), dir.path().join("klamm")).unwrap();
-
-        let script = dir.path().join("kafka-delete-records.sh");
-        let classpath = Java::prepared().classpath();
-        let class = "org.apache.kafka.tools.DeleteRecordsCommand";
-        let text = format!("#!/bin/sh\nexec java -cp '{classpath}' {class} \"$@\"\n");
-        fs::write(&script, text).unwrap();
-        fs::set_permissions(script, Permissions::from_mode(0o755)).unwrap();
-        Self { cluster, dir }
+        let shell = Shell::new(cluster);
+        Self { cluster, shell }
     }
 
-    /// Runs a command line, requires its exit status, and returns its output.
     pub(crate) fn run(&self, line: &str, status: i32) -> String {
-        self.run_with(line, Some(status), |_| {})
+        self.shell.run(line, status)
     }
 
     /// Runs a roll whose restarts write `hours` as the retention into each broker's file.
@@ -59,12 +44,12 @@ impl<'a> Operator<'a> {
     fn roll_with(&self, arguments: &str, hours: i64, status: Option<i32>) -> String {
         let line =
             format!("klamm roll {arguments} --plan roll.json --settle 1s --restart '{RESTART}'");
-        self.run_with(&line, status, |output| {
+        self.shell.run_with(&line, status, |output| {
             let Some(broker) = output.strip_prefix("restart ") else {
                 return;
             };
             restart_with_retention(self.cluster, broker.parse().unwrap(), hours);
-            fs::write(self.dir.path().join(format!("restarted-{broker}")), "").unwrap();
+            fs::write(self.shell.dir().join(format!("restarted-{broker}")), "").unwrap();
         })
     }
 
@@ -82,7 +67,7 @@ impl<'a> Operator<'a> {
 
         // One command lists at most 50 partitions of each broker.
         self.cluster.wait("the deletions", || {
-            let output = self.run_with(list, None, |_| {});
+            let output = self.shell.run_with(list, None, |_| {});
             for line in output.lines().map(str::trim) {
                 if line.starts_with("echo ") || line.starts_with("kafka-delete-records.sh ") {
                     self.run(line, 0);
@@ -91,36 +76,6 @@ impl<'a> Operator<'a> {
             !output.contains("log_start=")
         });
         count
-    }
-
-    fn run_with(&self, line: &str, status: Option<i32>, mut on_output: impl FnMut(&str)) -> String {
-        println!("$ {line}");
-        let path = std::env::var("PATH").unwrap();
-        let mut command = Process::command("sh");
-        command
-            .args(["-c", &format!("exec {line} 2>&1")])
-            .current_dir(self.dir.path())
-            .env("PATH", format!("{}:{path}", self.dir.path().display()))
-            .env("XDG_STATE_HOME", self.dir.path().join("state"))
-            .env("KLAMM_BOOTSTRAP_SERVER", self.cluster.bootstrap())
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped());
-
-        let started = Instant::now();
-        let mut process = Process::spawn(&mut command);
-        let mut text = String::new();
-        for output in BufReader::new(process.0.stdout.take().unwrap()).lines() {
-            let output = output.unwrap();
-            println!("  {output}");
-            on_output(&output);
-            text += &output;
-            text.push('\n');
-        }
-
-        let exit = process.0.wait().unwrap();
-        println!("  ({exit} after {:.1?})", started.elapsed());
-        assert!(status.is_none() || exit.code() == status, "{line}\n{text}");
-        text
     }
 }
 

@@ -2,11 +2,14 @@
 //! stop once the incident is over. It may leave out an alternative.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use crate::site::Site;
 
 const TEXT_INDENT: &str = "     ";
 const COMMAND_INDENT: &str = "       ";
+/// A drain that a check advises must not prolong the outage.
+const DRAIN_LIMIT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Steps<'a> {
     site: &'a Site,
@@ -108,9 +111,15 @@ impl<'a> Steps<'a> {
     #[track_caller]
     fn run_with(&mut self, text: &str, args: &str, flags: &str) {
         for command in self.commands(text, args) {
+            let started = Instant::now();
             let output = self.site.paste(&format!("{command}{flags}"));
-            println!("$ {command}\n{}", String::from_utf8_lossy(&output.stdout));
+            let took = started.elapsed();
+            let text = String::from_utf8_lossy(&output.stdout);
+            println!("$ {command} ({took:.1?})\n{text}");
+
             assert!(output.status.success(), "{command}: {output:?}");
+            let is_drain = command.starts_with("klamm drain ");
+            assert!(!is_drain || took < DRAIN_LIMIT, "{command} took {took:?}");
         }
     }
 
