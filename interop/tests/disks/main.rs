@@ -13,7 +13,7 @@ use klamm_harness::{Test, printed};
 
 use site::{ARCHIVE, Site};
 
-const EXECUTE: &str = "klamm reassignments --execute move.json";
+const EXECUTE: &str = "klamm reassignments --execute move.json --yes";
 
 fn emptying_and_filling(site: &mut Site) {
     site.under_load(|| {

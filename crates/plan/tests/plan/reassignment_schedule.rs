@@ -343,7 +343,7 @@ fn only_a_faulty_leader_hands_back_to_an_incomplete_replica() {
 fn restored_order_has_an_incomplete_replica_last() {
     let mut run = copied();
     run.set_replicas(0, &[2, 1, 4]);
-    run.schedule.abort(&run.view);
+    run.schedule.abort(&run.view, &[].into());
     assert!(run.schedule.returning(&run.view).into_keys().eq([id(0)]));
     assert_eq!(run.removals(), [list(&[1, 2])]);
 
@@ -371,7 +371,7 @@ fn abort_reverts_each_stage() {
     run = run.to(&[4, 2]);
     assert_eq!(run.start().len(), 2);
     run.set_replicas(0, &[1, 2, 4]);
-    run.schedule.abort(&run.view);
+    run.schedule.abort(&run.view, &[].into());
     assert_eq!(run.removals(), [list(&[1, 2])]);
     assert_eq!(run.schedule.cancellations(), [id(1)].into());
     assert!(run.start().is_empty());
@@ -391,7 +391,7 @@ fn abort_reverts_each_stage() {
 fn abort_starts_no_copy_for_a_partition_that_has_just_finished() {
     let mut run = Run::new(1, &[1, 2], 0).to(&[1, 3]);
     run.start();
-    run.schedule.abort(&run.view);
+    run.schedule.abort(&run.view, &[].into());
     run.complete_copies();
     assert!(run.start().is_empty());
     assert_eq!(run.schedule.open_count(), 0);

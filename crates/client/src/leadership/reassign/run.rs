@@ -11,7 +11,8 @@ use crate::ClientError;
 use crate::leadership::pending;
 use crate::leadership::read::view::{Refresher, evidence_timeout, reread_view};
 use crate::leadership::{
-    LeadershipError, Poller, ViewOptions, postcondition, read_view, topic_partition,
+    AdmissionResult, LeadershipError, Poller, ViewOptions, postcondition, read_view,
+    topic_partition,
 };
 use crate::raw::Deadline;
 
@@ -95,7 +96,12 @@ impl Reassigner<'_> {
             notify(ReassignEvent::Retrying(error));
         }
 
-        self.schedule.abort(&self.view);
+        let failed = self
+            .admissions
+            .iter()
+            .filter(|admission| admission.result == AdmissionResult::Failed)
+            .map(|admission| admission.broker);
+        self.schedule.abort(&self.view, &failed.collect());
         if let Err(error) = self.revert(notify).await {
             notify(ReassignEvent::Retrying(error));
         }

@@ -14,7 +14,7 @@ use crate::leadership::admission::{
     Comparison, Finding, Incoming, Policy, Role, compare, split_by_urgency,
 };
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{Admission, AdmissionResult, Deferral, topic_partition};
+use crate::leadership::{Admission, Deferral, topic_partition};
 
 impl Reassigner<'_> {
     /// Describes the findings that have not stopped the run.
@@ -198,19 +198,6 @@ impl Reassigner<'_> {
             if !result.unfit.is_empty() {
                 self.view.cluster.unfit.add(&result.unfit);
                 self.warn(describe(&result));
-            }
-        }
-
-        // Only this run knows of its trials. If a journal was lost, the broker that has failed one
-        // can be the first of the original replicas.
-        let failed = self
-            .admissions
-            .iter()
-            .filter(|admission| admission.result == AdmissionResult::Failed);
-        for admission in failed {
-            let unfit = &mut self.view.cluster.unfit;
-            for id in returning.keys() {
-                unfit.insert(id.clone(), admission.broker, Evidence::FailedTrial);
             }
         }
 

@@ -254,8 +254,9 @@ impl ReassignmentSchedule {
         }
     }
 
-    /// Starts no more partitions, and returns the unfinished ones to their original lists.
-    pub fn abort(&mut self, view: &View) {
+    /// Starts no more partitions, and returns the unfinished ones to their original lists. The
+    /// brokers that have `failed` a trial go last: after a lost journal, one can even be first.
+    pub fn abort(&mut self, view: &View, failed: &BTreeSet<BrokerId>) {
         self.is_aborted = true;
         self.is_backing_out = true;
 
@@ -272,6 +273,7 @@ impl ReassignmentSchedule {
 
             if relocation.is_underway() {
                 revert(relocation, view);
+                relocation.target.sort_by_key(|id| failed.contains(id));
                 relocation.update(view);
             } else if relocation.is_pending() {
                 let cause = "the run stopped before it started";

@@ -37,14 +37,20 @@ final class Producing {
     /** Shorter than the caller's timeout, so that a stuck producer can be reported. */
     private static final long STOP_TIMEOUT_MS = 150_000;
 
+    /** More than one run writes, so that a later run on the same topic has higher numbers. */
+    private static final long NUMBERS_PER_RUN = 1L << 40;
+
     private final Map<String, Run> runs = new HashMap<>();
+    private final Map<String, Long> runCounts = new HashMap<>();
 
     void register(Map<String, Peer.Op> ops) {
         ops.put("produce_start", args -> {
+            long earlierRuns = runCounts.merge(topic(args), 1L, Long::sum) - 1;
             Run run = new Run(
                 Peer.clientConfig(
                     args, Map.of("bootstrap.servers", Peer.required(args, "bootstrap").asText())),
                 topic(args),
+                earlierRuns * NUMBERS_PER_RUN,
                 args.path("pause_ms").asInt(1),
                 args.path("bytes").asInt(0),
                 args.path("allow_timeouts").asBoolean());
@@ -66,6 +72,8 @@ final class Producing {
     private static final class Run extends Thread {
         private final Map<String, Object> client;
         private final String topic;
+        /** The number of this run's first record. */
+        private final long first;
         /** The pause between records, which keeps the load steady and below saturation. */
         private final int pauseMs;
         /** Padding that each record carries in a header. */
@@ -78,12 +86,13 @@ final class Producing {
         private volatile boolean stopping;
         private volatile boolean hasEvictedBatch;
 
-        Run(Map<String, Object> client, String topic, int pauseMs, int bytes,
+        Run(Map<String, Object> client, String topic, long first, int pauseMs, int bytes,
                 boolean allowTimeouts) {
             super("producing");
             setDaemon(true);
             this.client = client;
             this.topic = topic;
+            this.first = first;
             this.pauseMs = pauseMs;
             this.padding = new byte[bytes];
             this.allowTimeouts = allowTimeouts;
@@ -97,11 +106,12 @@ final class Producing {
                 int partitions = producer.partitionsFor(topic).size();
                 AtomicLongArray lastAcknowledged = new AtomicLongArray(partitions);
                 // Every partition gets a record, however soon the producer is stopped.
-                for (long number = 0; number < partitions; number++) {
+                for (long number = first; number < first + partitions; number++) {
                     producer.send(record(number, partitions)).get();
                     acknowledged.add(number);
                 }
-                for (long number = partitions; !stopping && failure.get() == null; number++) {
+                long next = first + partitions;
+                for (long number = next; !stopping && failure.get() == null; number++) {
                     long sent = number;
                     inFlight.acquire();
                     int partition = (int) (sent % partitions);
