@@ -6,7 +6,9 @@ use klamm_protocol::messages::metadata::{
 };
 use klamm_protocol::{ApiKey, ErrorCode};
 
-use crate::support::{FakeCluster, Part, file, klamm, klamm_with_input, part};
+use crate::support::{
+    FakeCluster, Part, file, finish, klamm, klamm_with_input, part, start_with_env,
+};
 
 /// Brokers 1 and 2 are live and broker 3 is down. Two partitions can move to their preferred
 /// leader, one cannot, and one already has it.
@@ -78,7 +80,12 @@ async fn preferred_election_of_all_partitions_reports_elected_and_failed_partiti
 async fn election_without_a_candidate_compares_no_broker() {
     let led = vec![part(1, &[1, 2], &[1, 2])];
     let cluster = FakeCluster::start(&[1, 2], &[("a", led)]).await;
-    let run = klamm(&format!("elect {} --all", cluster.flag())).await;
+
+    // A refusal in the shared home directory, of any cluster, would cost a further request.
+    let home = tempfile::tempdir().unwrap();
+    let variables = [format!("HOME={}", home.path().display())];
+    let line = format!("elect {} --all", cluster.flag());
+    let run = finish(start_with_env(&line, home.path(), &variables)).await;
     assert_eq!(run.code, Some(0), "{run}");
 
     let cheap = [

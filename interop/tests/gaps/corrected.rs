@@ -13,6 +13,7 @@ use crate::topic::{Topic, age_of_day, batch, daily, now_ms};
 use crate::{BROKERS, Fixture};
 
 const REPLICAS: [&[i32]; 2] = [&[2, 1, 3], &[2, 3, 1]];
+const CHECK: &str = "klamm check --stop 1 --strict";
 const REFUSAL: &str = "broker 2 has deleted records";
 
 pub(crate) fn broker(fixture: &mut Fixture) {
@@ -52,14 +53,18 @@ pub(crate) fn broker(fixture: &mut Fixture) {
     let repair = "2 --expect log.retention.hours=720 --strict";
     require_refusal(Operator::new(cluster).roll(repair, 720, 1));
 
-    // Without the roll's drain, nothing but the logs is left of the fault.
-    for topic in topics {
-        topic.reassign(|partition| REPLICAS[partition.partition as usize].to_vec());
-    }
-    for line in [ELECT, "klamm check --stop 1 --strict"] {
+    // Without a drain or a demotion, nothing but the logs is left of the fault.
+    let restore_orders = || {
+        for topic in topics {
+            topic.reassign(|partition| REPLICAS[partition.partition as usize].to_vec());
+        }
+    };
+    for line in [CHECK, ELECT] {
+        restore_orders();
         require_refusal(Operator::new(cluster).run(line, 1));
     }
 
+    restore_orders();
     give_up_records(cluster, &truncated);
     assert_eq!(topics.map(Topic::count), [2, 40]);
     copy_replicas(cluster);
@@ -79,11 +84,14 @@ pub(crate) fn bulk_load(fixture: &mut Fixture) {
     Entity::Broker(2).delete(cluster, "log.retention.bytes");
     topic.prefer_latest_follower();
 
-    for line in [ELECT, "klamm check --stop 1 --strict"] {
+    for line in [CHECK, ELECT] {
         let output = Operator::new(cluster).run(line, 1);
         assert!(output.contains(REFUSAL), "{output}");
         assert_eq!(topic.count(), 60);
     }
+
+    // The election has put broker 2 last, so a failover no longer elects it.
+    Operator::new(cluster).run(CHECK, 0);
 }
 
 /// Runs the printed alternative, after which the refused command must pass.
@@ -95,7 +103,7 @@ fn give_up_records(cluster: &Cluster, topic: &Topic<'_>) {
     );
     let refusal = operator.run(&elect, 1);
 
-    for start in ["echo ", "kafka-delete-records.sh "] {
+    for start in ["echo ", "kafka-delete-records.sh ", "klamm restore "] {
         operator.run(printed(&refusal, start), 0);
     }
     operator.run(&elect, 0);
@@ -108,7 +116,6 @@ fn give_up_records(cluster: &Cluster, topic: &Topic<'_>) {
 fn copy_replicas(cluster: &Cluster) {
     let operator = Operator::new(cluster);
     let refusal = operator.run(ELECT, 1);
-    operator.run(printed(&refusal, "klamm drain "), 0);
     operator.run(printed(&refusal, "klamm check --stop "), 0);
 
     let list = operator.run(printed(&refusal, "klamm check --gaps "), 1);

@@ -10,6 +10,7 @@ use klamm_harness::{Cluster, Role, Spec};
 use klamm_testkit::{LogRecord, SegmentedLog};
 
 use crate::Fixture;
+use crate::configs::Entity;
 use crate::topic::{Topic, batch, now_ms};
 
 const LOGS: u64 = 24;
@@ -37,17 +38,19 @@ pub(crate) fn lookups(_: &mut Fixture) {
         .start();
 
     let mut logs: Vec<_> = (0..LOGS).map(|seed| write(cluster, seed)).collect();
-    let setting = format!("{COMPACTION_LAG}=0");
-    let arguments = ["--broker-defaults", "--alter", "--add-config", &setting];
-    let (status, output) = cluster.tool("ConfigCommand", &arguments);
-    assert_eq!(status, 0, "{output}");
-
-    let mut hidden = 0;
+    Entity::Broker(BROKER).set(cluster, COMPACTION_LAG, 0);
     for (seed, (topic, log)) in (0..).zip(&mut logs) {
         if is_compacted(seed) {
             log.compact();
             wait_for_compaction(cluster, topic, log);
         }
+    }
+
+    // Each round of the cleaner also deletes the segments below the start of a compacted log.
+    Entity::Broker(BROKER).set(cluster, "log.cleaner.backoff.ms", 3_600_000);
+
+    let mut hidden = 0;
+    for (seed, (topic, log)) in (0_u64..).zip(&mut logs) {
         if seed % 2 == 1 {
             log.start = Rng::with_seed(seed).i64(0..log.end());
             topic.delete_records(&topic.partitions()[0], log.start);

@@ -392,7 +392,13 @@ pub async fn compare_replicas(
     let options = RecoveryOptions::default();
     let journal = RecoveryJournal::default();
     let fenced = FencedBrokers::probe(admin, &view.cluster, partitions).await;
-    plan_all(admin, view, partitions, &fenced, &options, &journal).await
+    let min_isrs = fenced.read_min_isrs(admin, view, partitions).await;
+
+    let mut plans = plan_all(admin, view, partitions, &fenced, &options, &journal).await;
+    for ((topic, _), plan) in &mut plans {
+        fenced.require_confirmation(view, plan, min_isrs.get(topic).copied(), &options.stopped);
+    }
+    plans
 }
 
 /// Reads the replicas of `ids`, and plans each recovery. Omits the partitions that no longer exist.

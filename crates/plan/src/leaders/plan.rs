@@ -183,6 +183,9 @@ pub enum Obstacle {
         /// The broker that is cut off from the controllers, but not from the clients.
         fenced: BrokerId,
     },
+    /// This fenced broker may still be the leader behind a network partition, and acknowledge writes
+    /// that an unclean election would discard.
+    UnverifiedStop(BrokerId),
     /// An unclean election would truncate the log of a broker that is starting.
     Starting {
         /// The replica that the controller would elect.
@@ -826,6 +829,7 @@ impl Obstacle {
             Self::LinkStalled { .. } => "link_stalled",
             Self::BetterLog { .. } => "better_log",
             Self::StillServing { .. } => "still_serving",
+            Self::UnverifiedStop(_) => "unverified_stop",
             Self::Starting { .. } => "broker_starting",
         }
     }
@@ -872,6 +876,9 @@ impl fmt::Display for Obstacle {
             }
             Self::StillServing { fenced, .. } => {
                 return write!(f, "broker {fenced} is fenced, but still serves clients");
+            }
+            Self::UnverifiedStop(id) => {
+                return write!(f, "broker {id} is fenced, but may still acknowledge writes");
             }
             Self::Starting { starting, .. } => {
                 return write!(

@@ -36,6 +36,15 @@ fn large() -> Fleet {
     }
 }
 
+/// Has full and partial steps like the large fleet, whose roll takes minutes to simulate.
+fn medium() -> Fleet {
+    Fleet {
+        brokers: 24,
+        parallel: 5,
+        ..large()
+    }
+}
+
 /// A step of an undisturbed roll.
 struct Step {
     /// The number of restarts in the earlier steps.
@@ -177,7 +186,7 @@ fn brokers_of_the_same_partitions_restart_in_turn() {
 }
 
 #[test]
-#[ignore = "simulates 150 brokers; .ci/full runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
 fn large_cluster_rolls_in_a_fifth_of_the_time_of_its_restarts() {
     let fleet = large();
     let in_turn = fleet.downtime * fleet.brokers.unsigned_abs();
@@ -188,19 +197,19 @@ fn large_cluster_rolls_in_a_fifth_of_the_time_of_its_restarts() {
 }
 
 #[test]
-#[ignore = "simulates 150 brokers; .ci/full runs it"]
-fn large_cluster_stops_a_bad_change_in_each_step() {
-    large().stop_bad_change_in_each_step();
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn medium_cluster_stops_a_bad_change_in_each_step() {
+    medium().stop_bad_change_in_each_step();
 }
 
 #[test]
-#[ignore = "simulates 150 brokers; .ci/full runs it"]
-fn large_cluster_loses_a_broker_in_each_step() {
-    large().lose_broker_in_each_step();
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn medium_cluster_loses_a_broker_in_each_step() {
+    medium().lose_broker_in_each_step();
 }
 
 #[test]
-#[ignore = "simulates 150 brokers; .ci/full runs it"]
-fn large_cluster_continues_each_interrupted_step() {
-    large().interrupt_each_step(2);
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn medium_cluster_continues_each_interrupted_step() {
+    medium().interrupt_each_step(2);
 }

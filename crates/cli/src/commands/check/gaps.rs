@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::{CheckArgs, Format};
 use crate::connect::{Target, block_on, broker_target, connect_problem, read_problem};
 use crate::engines::leadership::{deletion, require_matches};
+use crate::ui::command;
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::escape::{json_line, word};
 use crate::ui::exit::Exit;
@@ -76,10 +77,25 @@ pub(super) fn run(args: &CheckArgs, brokers: &[BrokerId], out: &Output) -> Resul
              too, until their records expire",
         );
         for gaps in list.gaps.chunk_by(|a, b| a.broker == b.broker) {
-            out.commands(&deletion(gaps[0].broker, gaps));
+            let broker = gaps[0].broker;
+            if gaps.iter().any(|gap| is_preferred(gap, &view)) {
+                out.commands(&[
+                    format!(
+                        "# drain broker {broker} first, because Kafka's rebalancer can elect it"
+                    ),
+                    command::planned(&format!("drain {broker}")),
+                ]);
+            }
+            out.commands(&deletion(broker, gaps));
         }
     }
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
+}
+
+fn is_preferred(gap: &Gap, view: &View) -> bool {
+    let (topic, index) = &gap.partition;
+    let partition = view.cluster.partition(topic, *index);
+    partition.is_some_and(|partition| partition.preferred_leader() == Some(gap.broker))
 }
 
 async fn read(

@@ -161,6 +161,12 @@ pub(crate) fn advice(outcome: &Outcome) -> String {
                  with --force-broker {winner}."
             );
         }
+        Outcome::Skipped(Obstacle::UnverifiedStop(fenced)) => {
+            return format!(
+                "Make sure that broker {fenced} has stopped, because klamm cannot verify that. Then \
+                 repeat this command with --force-broker {fenced}."
+            );
+        }
         Outcome::Skipped(Obstacle::Starting { winner, starting }) => {
             return format!(
                 "Wait until broker {starting} has started, and run 'klamm recover' if the \

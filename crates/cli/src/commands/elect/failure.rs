@@ -59,6 +59,7 @@ fn obstacle_name(obstacle: Obstacle) -> &'static str {
         Obstacle::LinkStalled { .. } => "LINK_STALLED",
         Obstacle::BetterLog { .. } => "BETTER_LOG",
         Obstacle::StillServing { .. } => "STILL_SERVING",
+        Obstacle::UnverifiedStop(_) => "UNVERIFIED_STOP",
         Obstacle::Starting { .. } => "BROKER_STARTING",
         _ => "FAULTY_BROKER",
     }

@@ -34,6 +34,10 @@ impl Secrets {
     /// Formats a flag for a shell, with a reference to its variable in place of each secret. A
     /// shell that lacks the variable fails, instead of running the command with an empty value.
     pub(super) fn flag(&self, name: &str, value: &str) -> String {
+        if self.has_escaped_secret(value) {
+            let variable = name.to_ascii_uppercase();
+            return format!("--{name}=\"${{{variable}:?set it to your --{name} command}}\"");
+        }
         if self.first_in(value).is_none() {
             return flag(name, value);
         }
@@ -52,6 +56,20 @@ impl Secrets {
         }
 
         format!("--{name}={word}")
+    }
+
+    /// Whether `text` has a secret with added quotes or backslashes, which no reference reproduces.
+    fn has_escaped_secret(&self, text: &str) -> bool {
+        let unquoted = |text: &str| text.replace(['\'', '"', '\\'], "");
+
+        let mut rest = text.to_owned();
+        while let Some((start, _, secret)) = self.first_in(&rest) {
+            rest.replace_range(start..start + secret.len(), "\0");
+        }
+        let rest = unquoted(&rest);
+
+        let mut secrets = self.variables.iter().map(|(_, value)| unquoted(value));
+        secrets.any(|secret| !secret.is_empty() && rest.contains(&secret))
     }
 
     /// Returns the position, the variable and the value of the first secret in `text`. Of several
@@ -132,6 +150,24 @@ mod tests {
 
             let elsewhere = paste(&flag, &[]);
             assert!(!elsewhere.status.success() && elsewhere.stdout.is_empty());
+        }
+    }
+
+    #[test]
+    fn command_with_an_escaped_secret_is_replaced_as_a_whole() {
+        let variables = [("PW".to_owned(), r#"it's "hidden""#.to_owned())];
+        let secrets = Secrets::among(variables.into_iter());
+
+        for value in [
+            r#"it\'s\ \"hidden\""#,
+            r#"'it'\''s "hidden"'"#,
+            r#""it's \"hidden\"""#,
+        ] {
+            let flag = secrets.flag("verify", &format!("./probe {value}"));
+            assert!(!flag.contains("hidden"), "{flag}");
+
+            assert!(!paste(&flag, &[]).status.success());
+            assert_eq!(paste(&flag, &[("VERIFY", "a b")]).stdout, b"--verify=a b|");
         }
     }
 

@@ -298,10 +298,13 @@ async fn unclean_recovery_is_blocked_while_a_fenced_broker_is_starting_up() {
         let (admin, id) = (cluster.admin().await, ("t".into(), 0));
         let view = Recovery::read_view(&admin).await.unwrap();
         let plans = compare_replicas(&admin, &view, std::slice::from_ref(&id)).await;
-        let obstacle = stopped
-            .is_empty()
-            .then_some(RecoveryObstacle::Starting(two));
-        assert_eq!(plans[&id].election.clone().err(), obstacle);
+
+        // This cluster does not report the address of a fenced broker.
+        let obstacle = match stopped {
+            [] => RecoveryObstacle::Starting(two),
+            _ => RecoveryObstacle::UnverifiedStop(two),
+        };
+        assert_eq!(plans[&id].election, Err(obstacle));
     }
 }
 

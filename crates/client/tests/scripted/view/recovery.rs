@@ -299,12 +299,20 @@ async fn unclean_election_skips_a_partition_whose_old_leader_is_starting() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unclean_election_names_an_unverified_stop() {
-    let cluster = offline(&modern());
-    cluster.network.swallow(&broker(2));
+async fn unclean_election_needs_the_same_confirmation_as_a_recovery() {
+    let unconfirmed = Outcome::Skipped(Obstacle::UnverifiedStop(BrokerId(2)));
+    for (min_isr, forced, expected, warnings) in [
+        ("1", None, unconfirmed, &[][..]),
+        ("1", Some(BrokerId(2)), Outcome::Changed, &[]),
+        ("2", None, Outcome::Changed, &["that broker 2 has stopped"]),
+    ] {
+        let cluster = offline(&modern());
+        set_min_isrs(&cluster, Ok(min_isr));
+        cluster.network.swallow(&broker(2));
 
-    let (outcome, unverified) = elect_uncleanly(&cluster, None).await;
-    assert_eq!(outcome, Outcome::Changed);
-    let subjects: Vec<_> = unverified.iter().map(|item| &*item.subject).collect();
-    assert_eq!(subjects, ["that broker 2 has stopped"]);
+        let (outcome, unverified) = elect_uncleanly(&cluster, forced).await;
+        assert_eq!(outcome, expected);
+        let subjects: Vec<_> = unverified.iter().map(|item| &*item.subject).collect();
+        assert_eq!(subjects, warnings);
+    }
 }

@@ -486,3 +486,14 @@ async fn roll_confirms_a_copy_in_the_default_files() {
     assert!(!finished.stderr.contains("has no effect"), "{finished}");
     case.f.run("restore 2").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_of_gaps_prints_the_drain_only_for_a_preferred_replica() {
+    let mut case = Case::new("check --gaps", true).await;
+    case.set_retention(7).await;
+    let listed = case.keep("", 1, "t-0").await;
+    assert!(!listed.stderr.contains("klamm drain"), "{listed}");
+
+    case.f.reassign(0, &[2, 1]).await;
+    case.keep("", 1, "klamm drain 2 ").await;
+}

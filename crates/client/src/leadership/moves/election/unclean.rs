@@ -37,9 +37,9 @@ pub struct ReplicaComparison {
 
 impl Election<'_> {
     /// Finds those of `partitions` whose unclean election would ignore a better live log, a broker
-    /// that is starting, or an old leader that still serves clients. A partition whose winner is
-    /// `forced` is elected nevertheless, and so is one whose logs cannot be read. This changes
-    /// nothing.
+    /// that is starting, or an old leader that may still acknowledge writes. A partition whose
+    /// winner is `forced` is elected nevertheless, and so is one whose logs cannot be read. A
+    /// `forced` old leader counts as stopped. This changes nothing.
     pub async fn compare_replicas(
         &self,
         partitions: &[TopicPartition],
@@ -74,12 +74,16 @@ impl Election<'_> {
                 continue;
             }
 
-            // Such a broker may still acknowledge writes, which the election would discard.
-            for stop in plan
+            let unconfirmed = plan
                 .replicas
                 .iter()
-                .flat_map(|replica| &replica.unverified_stop)
-            {
+                .filter(|replica| !forced.contains(&replica.broker));
+            if let Some(leader) = unconfirmed.clone().find(|replica| replica.may_acknowledge) {
+                let obstacle = Obstacle::UnverifiedStop(leader.broker);
+                comparison.skipped.insert(name.clone(), obstacle);
+                continue;
+            }
+            for stop in unconfirmed.flat_map(|replica| &replica.unverified_stop) {
                 if !comparison.unverified.contains(stop) {
                     comparison.unverified.push(stop.clone());
                 }
