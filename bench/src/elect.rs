@@ -17,8 +17,7 @@
 //! `skewed` with 50 ms, their longest send may be a fifth of the unpaced commands'.
 //!
 //! In `restart`, the broker needs a trial. With 50 ms, `--no-pace` must be faster than Apache
-//! Kafka's tool. With the default backoff, it may take twice as long as the prototype, and the bare
-//! command four times.
+//! Kafka's tool. The default backoff has no target, because only klamm waits for the followers.
 
 mod clients;
 mod cluster;
@@ -106,8 +105,7 @@ pub(crate) struct Options {
 enum Scenario {
     /// `klamm elect`; the peer is `klamm elect --no-pace`
     Tools,
-    /// `klamm elect` with the trial of a broker that leads nothing; the peer is the prototype, or
-    /// Apache Kafka's tool with a backoff of 50 ms
+    /// `klamm elect` with the trial of a broker that leads nothing; the peer is Apache Kafka's tool
     Restart,
     /// A whole `klamm roll`, with and without `--no-drain`; the peer also has `--no-pace`
     Roll,
@@ -128,13 +126,13 @@ impl Options {
     /// Returns the methods to measure, and their peer.
     fn methods(&self) -> Result<(Vec<Method>, Method)> {
         use Method::{
-            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Prototype,
-            Script, Unpaced, UnpacedDrain, UnpacedRoll,
+            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Script,
+            Unpaced, UnpacedDrain, UnpacedRoll,
         };
 
         let (peer, defaults, others): (_, &[Method], &[Method]) = match self.scenario {
             Scenario::Tools => (Unpaced, &[Unpaced, Paced], &[Apache, Idle]),
-            Scenario::Restart => (Prototype, &[Apache, Prototype, Unpaced, Paced], &[]),
+            Scenario::Restart => (Apache, &[Apache, Unpaced, Paced], &[]),
             Scenario::Roll => (UnpacedRoll, &[UnpacedRoll, PacedRoll, DrainedRoll], &[]),
             Scenario::EvenRoll => (Script, &[Script, DrainedRoll], &[PacedRoll, UnpacedRoll]),
             Scenario::Drain => (BaselineDrain, &[PacedDrain], &[Idle, UnpacedDrain]),
@@ -222,10 +220,6 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
                 backoff,
                 fetch_wait_ms: options.fetch_wait,
                 real_disk: options.real_disk,
-            };
-            let peer = match (size, backoff) {
-                (Size::Restarted, Backoff::Short) => Method::Apache,
-                _ => peer,
             };
             compare(options, setup, &methods, peer, report)?;
         }

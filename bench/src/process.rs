@@ -4,13 +4,14 @@
 //! has a small parent of its own: this program again, started with [`MARKER`].
 
 use std::process::{Command, ExitCode, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use klamm_harness::java::Java;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 
 use crate::Result;
+use crate::usage::anonymous_mib;
 
 /// The first argument of the process that measures one sample.
 const MARKER: &str = "--measure-one";
@@ -48,6 +49,28 @@ pub(crate) fn sample(command: &[String], arguments: &[&str]) -> Result<Sample> {
             cpu_milliseconds,
         }),
         _ => Err(format!("no measurement in {text:?}").into()),
+    }
+}
+
+/// Runs a command, and returns its highest [anonymous memory](anonymous_mib). The kernel keeps no
+/// such peak, so this polls, and its run must not be timed.
+pub(crate) fn peak_anonymous_mib(command: &[String], arguments: &[&str]) -> Result<f64> {
+    let mut child = Command::new(&command[0])
+        .args(&command[1..])
+        .args(arguments)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .spawn()?;
+
+    let mut peak: f64 = 0.0;
+    loop {
+        match child.try_wait()? {
+            Some(status) if status.success() => return Ok(peak),
+            Some(_) => return Err(format!("{} failed", command.join(" ")).into()),
+            // A process that is exiting has no memory.
+            None => peak = peak.max(anonymous_mib(child.id()).unwrap_or_default()),
+        }
+        std::thread::sleep(Duration::from_micros(200));
     }
 }
 

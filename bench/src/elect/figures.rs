@@ -93,8 +93,6 @@ impl Figure {
             (Unpaced, Self::Memory, ..) => Target::most(32.0),
             _ if setup.real_disk => Target::NONE,
             (Unpaced, Self::Time, Short, Restarted) => Target::ratio(1.0),
-            (Unpaced, Self::Time, Default, Restarted) => Target::ratio(1.0 / 2.0),
-            (Paced, Self::Time, Default, Restarted) => Target::ratio(1.0 / 4.0),
             (.., Restarted) => Target::NONE,
             (Paced, Self::Slow, Default, _) => Target::ratio(1.0 / 1.5),
             (Paced, Self::Longest, Default, Large) => Target::ratio(2.0),

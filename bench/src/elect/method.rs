@@ -15,8 +15,6 @@ pub(super) enum Method {
     Unpaced,
     /// Apache Kafka's tool
     Apache,
-    /// klamm's comparison and a minimal trial, without pacing, listener probe or postcondition
-    Prototype,
     /// `klamm roll`
     DrainedRoll,
     /// `klamm roll --no-drain`
@@ -38,10 +36,7 @@ pub(super) enum Method {
 impl Method {
     /// Whether the method needs the leaders to be away from their preferred broker.
     pub(super) fn is_election(self) -> bool {
-        matches!(
-            self,
-            Self::Paced | Self::Unpaced | Self::Apache | Self::Prototype
-        )
+        matches!(self, Self::Paced | Self::Unpaced | Self::Apache)
     }
 }
 
@@ -51,7 +46,6 @@ impl fmt::Display for Method {
             Self::Paced => "`klamm elect`",
             Self::Unpaced => "`klamm elect --no-pace`",
             Self::Apache => "Apache Kafka's tool",
-            Self::Prototype => "the prototype",
             Self::DrainedRoll => "`klamm roll`",
             Self::PacedRoll => "`klamm roll --no-drain`",
             Self::UnpacedRoll => "`klamm roll --no-drain --no-pace`",

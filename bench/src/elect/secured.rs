@@ -7,8 +7,7 @@ use klamm_harness::{Cluster, Spec};
 use crate::{Report, Result, Samples, Target, Unit, process};
 
 const MIN_RATIO: f64 = 30.0;
-/// 25 MB.
-const MAX_MIB: f64 = 23.8;
+const MAX_ANONYMOUS_MIB: f64 = 8.0;
 /// Connections made before measuring, so that the broker has compiled its TLS code.
 const WARM_UP: usize = 200;
 
@@ -25,12 +24,13 @@ pub(super) fn run(samples: usize, report: &mut Report) -> Result<()> {
     for (is_klamm, tool) in [(true, &klamm), (false, &apache)].repeat(samples) {
         let sample = process::sample(tool, &arguments)?;
         time.add(is_klamm, sample.milliseconds);
-        memory.add(is_klamm, sample.mebibytes);
+        memory.add(is_klamm, process::peak_anonymous_mib(tool, &arguments)?);
     }
     let name = "SASL_SSL with SCRAM, nothing to elect";
     let time = time.row(name, Unit::Milliseconds, Target::ratio(MIN_RATIO));
     report.add(time.with_ratio_of_medians());
-    report.add(memory.row(format!("{name}: memory"), Unit::MiB, Target::most(MAX_MIB)));
+    let limit = Target::most(MAX_ANONYMOUS_MIB);
+    report.add(memory.row(format!("{name}: anonymous memory"), Unit::MiB, limit));
     Ok(())
 }
 

@@ -132,7 +132,6 @@ impl Testbed {
             Method::Paced => elect(nodes, &klamm_tool("elect"), &[])?,
             Method::Unpaced => elect(nodes, &klamm_tool("elect"), &["--no-pace"])?,
             Method::Apache => elect(nodes, &apache_tool(), &[])?,
-            Method::Prototype => return Ok(vec![(Figure::Time, restart::run_prototype(cluster)?)]),
             Method::DrainedRoll => roll(&[])?,
             Method::PacedRoll => roll(&["--no-drain"])?,
             Method::UnpacedRoll => roll(&["--no-drain", "--no-pace"])?,

@@ -149,10 +149,10 @@ fn show_emptied(id: BrokerId, path: &str, dir: &LogDir, out: &Output) {
         "# stop the broker, and make sure that no new partition is in the directory".to_owned(),
     ];
     if dir.is_cordoned {
-        steps.push("# uncordon its directories through a controller, because it is stopped".into());
+        steps.push("# uncordon its directories with these flags of kafka-configs.sh:".to_owned());
         steps.push(format!(
-            "kafka-configs.sh --bootstrap-controller HOST:PORT --alter --broker {id} \
-             --delete-config cordoned.log.dirs"
+            "#   --bootstrap-controller HOST:PORT --alter --broker {id} --delete-config \
+             cordoned.log.dirs"
         ));
     }
     steps.push("# remove the directory from log.dirs, and start the broker".to_owned());
