@@ -27,6 +27,7 @@ mod addresses;
 mod admin;
 mod cluster;
 mod dirs;
+mod drains;
 pub mod java;
 mod kinds;
 mod klamm;

@@ -11,7 +11,7 @@ pub(crate) fn client_connections_are_closed(site: &Site) {
     site.link(CLIENTS, 1).close();
     assert_eq!(site.clients.unwritable(), [0, 3]);
     let mut steps = site.diagnose(&["broker_unreachable 1"]);
-    steps.run("If broker 1 is unreachable for applications too", "drain 1");
+    steps.drain("If broker 1 is unreachable for applications too", 1);
     site.assert_serving();
     steps.take("the advertised.listeners of broker 1, or the DNS record, firewall, proxy");
     site.link(CLIENTS, 1).open();
@@ -28,7 +28,7 @@ pub(crate) fn connection_limit_is_reached(site: &Site) {
     site.wait("the limit", || site.clients.unwritable() == [0, 3]);
     let mut steps = site.diagnose(&["broker_hung 1"]);
     steps.take("the listener of broker 1 has reached max.connections");
-    steps.run("If broker 1 is unreachable for applications too", "drain 1");
+    steps.drain("If broker 1 is unreachable for applications too", 1);
     site.assert_serving();
     set_limit(i32::MAX);
 }
@@ -74,7 +74,7 @@ pub(crate) fn log_directory_fails(site: &Site) {
         all.iter().any(|it| it.isr.len() < 3)
     });
     let mut steps = site.diagnose(&["log_dir_failed 3"]);
-    steps.run("Move leadership off broker 3", "drain 3");
+    steps.drain("Move leadership off broker 3", 3);
     steps.run("stop broker 3 gracefully", "check --stop 3");
     site.stop(3);
     site.assert_serving();

@@ -109,7 +109,7 @@ pub(crate) fn alter_partition_is_stuck(site: &Site) {
     site.link(3, 1).open();
     site.clients.writing(|| {
         let mut steps = site.diagnose(&["isr_stuck 1"]);
-        steps.run("Move leadership off broker 1", "drain 1");
+        steps.drain("Move leadership off broker 1", 1);
         site.assert_healthy();
         steps.take("AlterPartition");
     });

@@ -2,14 +2,12 @@
 //! stop once the incident is over. It may leave out an alternative.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::site::Site;
 
 const TEXT_INDENT: &str = "     ";
 const COMMAND_INDENT: &str = "       ";
-/// A drain that a check advises must not prolong the outage.
-const DRAIN_LIMIT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Steps<'a> {
     site: &'a Site,
@@ -108,18 +106,21 @@ impl<'a> Steps<'a> {
         }
     }
 
+    /// Like [`Self::run`], for the drain of `broker`, which must move its leaders within 15 s.
+    #[track_caller]
+    pub(crate) fn drain(&mut self, text: &str, broker: u32) {
+        let site = self.site;
+        let took = site.time_drain(broker, || self.run(text, &format!("drain {broker}")));
+        println!("the leaders moved after {took:.1?}");
+        assert!(took < Duration::from_secs(15), "{took:?}");
+    }
+
     #[track_caller]
     fn run_with(&mut self, text: &str, args: &str, flags: &str) {
         for command in self.commands(text, args) {
-            let started = Instant::now();
             let output = self.site.paste(&format!("{command}{flags}"));
-            let took = started.elapsed();
-            let text = String::from_utf8_lossy(&output.stdout);
-            println!("$ {command} ({took:.1?})\n{text}");
-
+            println!("$ {command}\n{}", String::from_utf8_lossy(&output.stdout));
             assert!(output.status.success(), "{command}: {output:?}");
-            let is_drain = command.starts_with("klamm drain ");
-            assert!(!is_drain || took < DRAIN_LIMIT, "{command} took {took:?}");
         }
     }
 

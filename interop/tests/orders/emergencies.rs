@@ -1,10 +1,9 @@
 //! The drains of the incident guide that replace a leader which does not work. The `incidents` suite
 //! has those that it takes from the advice of `check`.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use klamm_harness::{Cluster, Shell, Wire, full_metadata_request};
+use klamm_harness::{Cluster, Shell};
 
 use crate::{under_load, wait_for_full_isrs};
 
@@ -33,11 +32,8 @@ fn drain_during(cluster: &Cluster, fault: impl FnOnce(), repair: impl FnOnce()) 
     let shell = Shell::new(cluster);
     under_load(cluster, || {
         fault();
-        let took = thread::scope(|scope| {
-            let started = Instant::now();
-            scope.spawn(|| shell.run("klamm drain 1", 0));
-            cluster.wait("the new leaders", || !is_leader(cluster, 1));
-            started.elapsed()
+        let took = cluster.time_drain(1, || {
+            shell.run("klamm drain 1", 0);
         });
         println!("the leaders moved after {took:.1?}");
 
@@ -46,11 +42,4 @@ fn drain_during(cluster: &Cluster, fault: impl FnOnce(), repair: impl FnOnce()) 
         wait_for_full_isrs(cluster);
         shell.run("klamm restore 1", 0);
     });
-}
-
-/// Reads the metadata of broker 2, because the Admin client could wait for the faulty broker.
-fn is_leader(cluster: &Cluster, broker: i32) -> bool {
-    let metadata = Wire::connect(&cluster.broker(2)).call(12, &full_metadata_request());
-    let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    partitions.any(|partition| partition.leader_id == broker)
 }
