@@ -165,8 +165,8 @@ fn catch_up_after_a_restart_does_not_cancel_a_move() {
     run.observe(300);
     *run.dirs(1) = dirs;
 
-    // The follower fetches 15 bytes for each second of the outage, faster than the throttle.
-    for _ in 0..4 {
+    // The follower fetches 30 bytes for each second of the outage, faster than the throttle.
+    for _ in 0..6 {
         run.observe(1);
         assert!(run.schedule.dir_cancellations(&run.view).is_empty());
         *run.dirs(1)[2].replicas.get_mut(&id(2)).unwrap() += 1_500;
