@@ -48,6 +48,10 @@ pub(super) fn print_needless_copies(
     cluster: &Cluster,
     out: &Output,
 ) {
+    if args.recopied.is_empty() {
+        return;
+    }
+
     let mut refusals = stored.map(|plan| plan.refusals.clone()).unwrap_or_default();
     for (_, plan) in saved_drains::files().list(cluster) {
         refusals.add(plan.refusals());
