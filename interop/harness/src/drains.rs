@@ -1,4 +1,4 @@
-//! Times a drain by its effect, because the command goes on to verify it.
+//! Times a drain until its leaders have moved. The command then continues with its final checks.
 
 use std::thread;
 use std::time::{Duration, Instant};
