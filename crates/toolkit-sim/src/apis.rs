@@ -70,7 +70,7 @@ impl Context<'_> {
         let api = frame::peek_request(request).expect("the client sends valid headers");
         let route = ROUTES.iter().find(|route| route.key == api.key);
         let route = route.expect("the toolkit sends only requests that the model serves");
-        let must_wait = self.node().has(Fault::Pause)
+        let must_wait = self.node().is_unresponsive()
             || route.is_forwarded && !self.cluster.reaches_controller(self.node)
             || route.is_forwarded && !self.steps.survives_save(self.cluster)
             || api.key == ApiKey::ALTER_REPLICA_LOG_DIRS && !self.steps.survives_save(self.cluster)

@@ -33,6 +33,8 @@ pub(crate) enum Fault {
     Stall,
     /// The broker's log directory stops responding to DescribeLogDirs. Its open files still work.
     HungDisk,
+    /// The broker's request handlers are all blocked, but it still follows the metadata log.
+    BlockedHandlers,
     /// A firewall drops the toolkit's packets to the node.
     ClientCut,
     /// The broker's client port refuses connections.

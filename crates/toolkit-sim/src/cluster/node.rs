@@ -151,7 +151,11 @@ impl Node {
     }
 
     pub(crate) fn is_serving(&self) -> bool {
-        self.is_listening() && !self.has(Fault::Pause)
+        self.is_listening() && !self.is_unresponsive()
+    }
+
+    pub(crate) fn is_unresponsive(&self) -> bool {
+        self.has(Fault::Pause) || self.has(Fault::BlockedHandlers)
     }
 
     /// Unlike the toolkit, the applications are not behind the firewall of [`Fault::ClientCut`].

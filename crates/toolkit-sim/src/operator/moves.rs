@@ -109,7 +109,7 @@ impl Operator {
         plan.set_refusals(Default::default());
         if plan.state() != State::Restored {
             plan.begin_restore(&view.cluster)?;
-            self.apply(admin, file, plan, None, view, RESTORE_WAIT)
+            self.apply(admin, file, plan, None, view, Instant::now())
                 .await?;
         }
         Ok(std::fs::remove_file(path)?)
@@ -138,6 +138,7 @@ impl Operator {
         let deadline = self.scenario.deadline.map(DrainDeadline::after);
         let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
+        let read_at = Instant::now();
         let unreplicated = self.unreplicated_topics();
         let mut drain =
             Drain::of_selected(brokers.clone(), move |name, _| !unreplicated.contains(name));
@@ -146,7 +147,7 @@ impl Operator {
         let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
 
         begin(&mut plan, &file, &view)?;
-        self.apply(admin, file, plan, Some(drain), view, Duration::ZERO)
+        self.apply(admin, file, plan, Some(drain), view, read_at)
             .await?;
         self.world
             .check(|checker, cluster| checker.check_drained(cluster, brokers));
@@ -185,7 +186,7 @@ impl Operator {
         let view = self.read_for_moves(admin).await?;
         if plan.state() != State::Restored {
             plan.begin_restore(&view.cluster)?;
-            self.apply(admin, file, plan, None, view, RESTORE_WAIT)
+            self.apply(admin, file, plan, None, view, Instant::now())
                 .await?;
         }
         self.world.check(|checker, cluster| {
@@ -226,7 +227,7 @@ impl Operator {
 
     async fn apply_new(&self, admin: &Admin, file: PlanFile, mut plan: Plan, view: View) -> Exit {
         begin(&mut plan, &file, &view)?;
-        self.apply(admin, file, plan, None, view, Duration::ZERO)
+        self.apply(admin, file, plan, None, view, Instant::now())
             .await
     }
 
@@ -258,12 +259,16 @@ impl Operator {
         plan: Plan,
         drain: Option<Drain<'_>>,
         view: View,
-        wait: Duration,
+        read_at: Instant,
     ) -> Exit {
-        let read_at = Instant::now().into_std();
+        let wait = if plan.is_restore() {
+            RESTORE_WAIT
+        } else {
+            Duration::ZERO
+        };
         self.prompt().await;
         file.save(&plan)?;
-        let mut executor = Executor::with_view(admin, plan, view, read_at);
+        let mut executor = Executor::with_view(admin, plan, view, read_at.into_std());
         if let Some(drain) = drain {
             executor = executor.with_drain(drain);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
+use crate::cluster::TICK;
 use crate::fault::{BadChange, Fault};
 use crate::scenario::{Command, START, Scenario};
 use crate::simulate;
@@ -40,4 +41,40 @@ fn successor_that_fails_its_trial_is_not_moved_forward() {
     let trace = report.trace.join("\n");
     assert!(later[0].contains("broker 2 was not admitted"), "{trace}");
     assert!(!first_run.iter().chain(later).any(is_promoted), "{trace}");
+}
+
+/// A hung disk blocks the request handlers only once the next records arrive, which can be between
+/// any two requests of the drain.
+#[test]
+fn broker_that_hangs_before_the_first_election_is_drained_in_time() {
+    let healthy = simulate(0, |_| distant_drain());
+    let first_change = healthy.time_of("klamm sends").expect("a reorder");
+    let limit = Duration::from_secs(15) + (first_change - START);
+
+    let mut late = Vec::new();
+    let onsets = (0..).map(|tick| START + TICK * tick);
+    for onset in onsets.take_while(|&onset| onset < first_change) {
+        let mut drain = distant_drain();
+        drain.inject(Fault::BlockedHandlers, 1, onset, 60);
+
+        let report = simulate(0, |_| drain);
+        let trace = report.trace.join("\n");
+        assert!(report.has_passed(), "{trace}\n{report}");
+
+        let delay = report.time_of("t0-0 (leader 2").expect(&trace) - onset;
+        if delay > limit {
+            late.push((onset, delay));
+        }
+    }
+
+    // The exception is a hang between the broker's first response and the DescribeQuorum that it
+    // forwards. That looks like a failed controller at first.
+    assert!(late.len() <= 1, "{late:?}");
+}
+
+/// Each request takes a tick, so that a fault can begin after any of them.
+fn distant_drain() -> Scenario {
+    let mut drain = Scenario::new(Command::DrainOnce, &[1], &[3]);
+    drain.cluster.round_trip = TICK;
+    drain
 }

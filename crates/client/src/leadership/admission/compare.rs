@@ -282,6 +282,10 @@ impl Comparison {
         deleting
     }
 
+    pub(super) fn has_failed_read(&self) -> bool {
+        self.findings.iter().any(Finding::is_failed_read)
+    }
+
     /// Whether the user may not read the brokers' settings.
     pub(crate) fn needs_broker_configs(&self) -> bool {
         self.findings.iter().any(|finding| match finding {

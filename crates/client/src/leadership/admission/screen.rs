@@ -8,12 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{Effect, Move, Obstacle, Plan, Refusals, Step, View};
+use tokio::time::Instant;
 
 use super::compare::{Role, compare, find_peer};
+use super::followers::MAX_DELAY;
 use super::{Admission, Policy, find};
+use crate::leadership::read::view::evidence_timeout;
 use crate::{Admin, BrokerId, TopicPartition};
 
-/// The pause after a comparison without a result. Its lookups are too costly for every poll.
+/// How often a comparison without a result is repeated. Its lookups are too costly for every poll.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long the lookups of an aged cluster may prolong the outage of the compared partitions.
@@ -36,11 +39,16 @@ pub(crate) async fn screen(
     for (incoming, is_urgent) in split_by_urgency(view, incoming) {
         let mut policy = policy.clone();
         policy.rules.is_urgent = is_urgent;
-        if is_urgent {
+
+        let started = Instant::now();
+        let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
+
+        // A broker that has stopped responding since the view would time out again.
+        if started.elapsed() >= evidence_timeout(admin) && comparison.has_failed_read() {
+            policy.limit_to(MAX_DELAY);
+        } else if is_urgent {
             policy.limit_to(URGENT_LIMIT);
         }
-
-        let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
         comparison
             .add_logs(admin, view, &incoming, &policy, refusals)
             .await;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{BrokerState, BrokerStatus, Effect, Obstacle};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use super::health::{Gate, Stage};
 use super::paced::{PacedWork, name_of};
@@ -49,8 +49,8 @@ impl Retries {
         }
     }
 
-    /// Returns the pause before the next screening, unless the wait is over.
-    fn next_pause(&mut self) -> Option<Duration> {
+    /// Returns the time from the start of one screening to the next, unless the wait is over.
+    fn next_interval(&mut self) -> Option<Duration> {
         let deadline = self.deadline.get_or_insert(Deadline::after(self.wait));
         (!deadline.is_over()).then(|| RETRY_PAUSE.min(deadline.left()))
     }
@@ -182,13 +182,14 @@ pub(super) async fn screen_changes<W: PacedWork>(
         }
     }
 
+    let started = Instant::now();
     let mut incoming = incoming(work.view(), elections);
     let mut refusals = work.refusals();
     let screening = screen(work.admin(), work.view(), &incoming, policy, &mut refusals);
     let mut results = Box::pin(screening).await;
 
     let transient = results.iter().find(|admission| admission.may_pass_later());
-    let retry = transient.and_then(|admission| Some((admission.broker, retries?.next_pause()?)));
+    let retry = transient.and_then(|found| Some((found.broker, retries?.next_interval()?)));
     if retry.is_some() {
         results.retain(|admission| !admission.is_admitted() && !admission.may_pass_later());
     }
@@ -208,9 +209,9 @@ pub(super) async fn screen_changes<W: PacedWork>(
         work.save_refusals(refusals)?;
     }
 
-    if let Some((broker, pause)) = retry {
+    if let Some((broker, interval)) = retry {
         notify(Event::AwaitingLogs { broker });
-        sleep(pause).await;
+        sleep_until(started + interval).await;
     }
 
     Ok(Screening {

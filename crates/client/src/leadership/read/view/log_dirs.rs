@@ -10,6 +10,7 @@ use klamm_protocol::messages::describe_log_dirs::{
 };
 use klamm_protocol::{ApiKey, ErrorCode, SmallString};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::brokers::{Brokers, large_read_permits};
 use super::liveness::Failure;
@@ -27,17 +28,23 @@ const WITH_ERROR_CODE: i16 = 3;
 /// Finding a failed or hung disk needs no list of replicas. With a `previous` view, a broker whose
 /// directories all work therefore lists none, and keeps its hidden partitions.
 ///
-/// Returns whether one of the `brokers` has refused the connection, and so may have just exited.
+/// Returns whether one of the `brokers` may have failed since its earlier responses.
 pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Option<&View>) -> bool {
     let only_if_failed = previous.is_some();
+    let started = Instant::now();
     let permits = large_read_permits();
     let requests =
         brokers.spawn(|_, broker| list_replicas(broker, only_if_failed, permits.clone()));
     let mut responses: BTreeMap<_, _> = requests.join_all().await.into_iter().collect();
-    let is_any_refused = responses
+
+    // A broker that refuses the connection may have just exited. After a timeout, a hung disk may
+    // have blocked all its request handlers. A request that was already blocked fails at once.
+    let has_waited = started.elapsed() >= brokers.timeout;
+    let may_have_failed = responses
         .values()
         .filter_map(|response| response.as_ref().err())
-        .any(|error| Failure::new(error).is_refusal());
+        .map(Failure::new)
+        .any(|failure| failure.is_refusal() || (has_waited && failure.is_timeout()));
 
     for (&id, broker) in &mut view.brokers {
         let earlier = previous.and_then(|previous| previous.brokers.get(&id));
@@ -52,7 +59,7 @@ pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Optio
 
     view.mark_failed_replicas();
     find_hidden(&brokers.forwarder(), view).await;
-    is_any_refused
+    may_have_failed
 }
 
 enum Listing {
