@@ -216,11 +216,7 @@ impl Cluster {
         self.topics.iter().flat_map(|topic| &topic.partitions)
     }
 
-    pub(super) fn replicas_with(
-        &self,
-        partition: &Partition,
-        status: Status,
-    ) -> SmallVec<[i32; 4]> {
+    pub(super) fn replicas_with(&self, partition: &Partition, status: Status) -> SmallVec<i32, 4> {
         let replicas = partition.replicas.into_iter();
         replicas
             .filter(|&id| self.broker(id).status == status)

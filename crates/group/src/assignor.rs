@@ -51,8 +51,8 @@ pub(crate) struct Subscriber<'a> {
 /// Groups partition indexes by topic id, which is the layout used in protocol messages.
 pub(crate) fn by_topic<'a>(
     partitions: impl Iterator<Item = &'a Partition>,
-) -> impl Iterator<Item = (Uuid, SmallVec<[i32; 14]>)> {
-    let mut topics = BTreeMap::<_, SmallVec<_>>::new();
+) -> impl Iterator<Item = (Uuid, SmallVec<i32, 14>)> {
+    let mut topics = BTreeMap::<_, SmallVec<_, _>>::new();
     for &(topic, index) in partitions {
         topics.entry(topic).or_default().push(index);
     }

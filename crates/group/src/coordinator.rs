@@ -2,7 +2,6 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,7 +104,7 @@ impl GroupCoordinator {
 impl Coordinator for GroupCoordinator {
     type Request = Arc<GroupCall>;
     type Response = Response;
-    type Effect = Infallible;
+    type Effect = !;
 
     fn replay(
         &mut self,

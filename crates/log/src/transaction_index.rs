@@ -230,7 +230,7 @@ fn read(
             file.read_full(&mut bytes, (count * ENTRY_LEN) as usize, first * ENTRY_LEN)
         })
         .map_err(files.error("read", base, KIND))?;
-    let mut entries = bytes.chunks_exact(ENTRY_LEN as usize);
+    let mut entries = bytes.as_chunks::<{ ENTRY_LEN as usize }>().0.iter();
     Ok((0..count).map(|_| decode(entries.next()?)).collect())
 }
 

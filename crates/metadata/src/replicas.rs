@@ -6,14 +6,14 @@ use klamm_protocol::{BrokerId, SmallVec};
 
 /// A broker list such as an assignment, ISR or ELR. Up to four ids are stored inline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Replicas(SmallVec<[BrokerId; 4]>);
+pub struct Replicas(SmallVec<BrokerId, 4>);
 
 impl Replicas {
     /// The empty list.
-    pub const NONE: Self = Self(SmallVec::new_const());
+    pub const NONE: Self = Self(SmallVec::new());
 
     /// Converts to the wire representation.
-    pub fn to_wire(&self) -> SmallVec<[i32; 4]> {
+    pub fn to_wire(&self) -> SmallVec<i32, 4> {
         self.iter().map(|broker| broker.0).collect()
     }
 

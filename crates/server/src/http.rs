@@ -3,7 +3,6 @@
 //! Limits and timeouts protect the handler from slow, numerous or misbehaving clients.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -81,7 +80,7 @@ pub async fn accept(
     server: Arc<impl HttpServer>,
     limits: HttpLimits,
     closing: watch::Receiver<bool>,
-) -> Infallible {
+) -> ! {
     let permits = Arc::new(Semaphore::new(limits.connections));
     // Oldest first. Idle clients must not lock out health checks.
     let mut evictions: VecDeque<oneshot::Sender<()>> = VecDeque::new();
@@ -136,7 +135,7 @@ async fn serve(
     let service = service_fn(move |request| {
         saw_request.store(true, Ordering::Relaxed);
         let server = Arc::clone(&server);
-        async move { Ok::<_, Infallible>(server.answer(request).await) }
+        async move { Ok::<_, !>(server.answer(request).await) }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())

@@ -59,7 +59,7 @@ impl World {
 
     /// Like [`Self::run`], but no violation ends the run.
     #[cfg(test)]
-    pub(crate) async fn run_unchecked(&self) -> std::convert::Infallible {
+    pub(crate) async fn run_unchecked(&self) -> ! {
         ORIGIN.set(Some(Instant::now()));
         loop {
             sleep(TICK).await;

@@ -67,7 +67,7 @@ impl Nodes {
 /// Compiles the library into the cluster's directory.
 pub(crate) fn compile(cluster_dir: &Path) {
     let output = Command::new("cc")
-        .args(["-shared", "-fPIC", SOURCE, "-ldl", "-o"])
+        .args(["-std=c23", "-shared", "-fPIC", SOURCE, "-ldl", "-o"])
         .arg(cluster_dir.join(LIBRARY))
         .output()
         .unwrap_or_else(|error| panic!("failed to run cc: {error}"));

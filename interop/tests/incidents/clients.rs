@@ -1,7 +1,6 @@
 //! What applications see. Each request goes to every broker on a new connection, so the result
 //! depends on no client's metadata or retries.
 
-use std::convert::Infallible;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
@@ -194,7 +193,7 @@ pub(crate) fn repeating<T>(
     work: impl FnOnce() -> T,
 ) -> T {
     thread::scope(|scope| {
-        let (_working, ended) = mpsc::channel::<Infallible>();
+        let (_working, ended) = mpsc::channel::<!>();
         scope.spawn(move || {
             step();
             while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {

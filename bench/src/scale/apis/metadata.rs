@@ -75,7 +75,7 @@ fn describe(cluster: &Cluster, topic: &Topic) -> MetadataResponseTopic {
             partition_index: index,
             leader_id: it.leader,
             leader_epoch: it.leader_epoch,
-            replica_nodes: SmallVec::from_slice(&it.replicas),
+            replica_nodes: SmallVec::from(&it.replicas[..]),
             isr_nodes: cluster.replicas_with(it, Status::InSync),
             offline_replicas: cluster.replicas_with(it, Status::Down),
             ..Default::default()

@@ -21,7 +21,6 @@ mod sockets;
 mod tasks;
 mod wait;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +121,7 @@ impl Driver {
     }
 
     /// Steps forever, and logs the changes that are not decisions.
-    async fn supervise(&mut self, mut claim: Claim) -> Result<Infallible, Problem> {
+    async fn supervise(&mut self, mut claim: Claim) -> Result<!, Problem> {
         let mut obstacle = None;
         let mut has_metadata = true;
         let mut covered = Fault::ALL.map(|_| true);

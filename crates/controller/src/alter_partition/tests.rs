@@ -75,7 +75,7 @@ fn alter_partition_shrinks_and_expands_the_isr_without_bumping_the_leader_epoch(
 fn alter_partition_v2_accepts_an_isr_without_broker_epochs() {
     let fixture = cluster();
     let mut request = request(&fixture, &[]);
-    request.topics[0].partitions[0].new_isr = SmallVec::from_slice(&[1, 2]);
+    request.topics[0].partitions[0].new_isr = SmallVec::from([1, 2]);
     let decision = AlterPartition {
         request: &request,
         version: 2,

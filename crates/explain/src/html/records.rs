@@ -140,7 +140,7 @@ pub(super) fn page(of: &'static Schema, shell: Shell) -> String {
             });
         }
         changes(&of.name, &list, html);
-        Ok::<(), std::convert::Infallible>(())
+        Ok::<(), !>(())
     });
     let mut content = Html::new();
     let html = &mut content;

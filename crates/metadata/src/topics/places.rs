@@ -15,7 +15,7 @@ pub(super) struct PartitionSet {
 
 /// A bitset. The last word is never 0, so equal sets have equal representations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Bits(SmallVec<[u64; 2]>);
+struct Bits(SmallVec<u64, 2>);
 
 const WORD_BITS: usize = u64::BITS as usize;
 

@@ -13,7 +13,7 @@ use klamm_protocol::{ApiKey, Bytes, EncodeError, Message, Request, SmallString, 
 fn smallest_request() -> ElectLeadersRequest {
     ElectLeadersRequest {
         topic_partitions: Some(vec![TopicPartitions {
-            partitions: SmallVec::from_slice(&[0]),
+            partitions: SmallVec::from([0]),
             ..Default::default()
         }]),
         timeout_ms: 0,

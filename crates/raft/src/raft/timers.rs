@@ -200,7 +200,7 @@ impl Raft {
             Role::Unattached(role) => role.election_at.filter(|_| may_campaign),
             Role::Prospective(role) => Some(role.election_at),
             Role::Candidate(role) => Some(role.election_at),
-            Role::Follower(role) => Some(role.fetch_until).filter(|_| may_campaign),
+            Role::Follower(role) => may_campaign.then_some(role.fetch_until),
             Role::Resigned(role) => Some(role.election_at),
             Role::Leader(leader) => {
                 let alone = self.voters().is_only(self.settings.replica());

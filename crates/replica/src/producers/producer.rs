@@ -18,7 +18,7 @@ pub struct Producer {
     /// The first offset of the open transaction, if any.
     pub transaction_start: Option<Offset>,
     /// The most recent batches, oldest first. Kafka clients have at most five in flight.
-    pub(super) batches: SmallVec<[ProducerBatch; 1]>,
+    pub(super) batches: SmallVec<ProducerBatch, 1>,
 }
 
 /// A batch that a producer has written.

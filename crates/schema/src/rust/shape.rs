@@ -168,7 +168,7 @@ impl<'a> Shape<'a> {
             Type::Bytes | Type::Records => "Bytes".to_owned(),
             Type::Struct(name) => self.struct_name(name).to_owned(),
             Type::Array(element) => match **element {
-                Type::Int32 => format!("SmallVec<[i32; {}]>", inline_of(field)),
+                Type::Int32 => format!("SmallVec<i32, {}>", inline_of(field)),
                 _ => format!("Vec<{}>", self.rust_type(field, element)),
             },
         }

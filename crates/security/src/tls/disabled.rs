@@ -13,7 +13,7 @@ const NO_TLS: &str =
 
 /// A client's TLS settings. Without the `tls` feature, no value of this type exists.
 #[derive(Clone, Debug)]
-pub struct TlsClient(std::convert::Infallible);
+pub struct TlsClient(!);
 
 impl TlsClient {
     pub(crate) fn new(_: &Options, _: &Environment) -> Result<Self, Invalid> {
@@ -79,7 +79,7 @@ impl TlsServer {
 
 /// A key store and trust store. Without the `tls` feature, no value of this type exists.
 #[derive(Clone, Debug)]
-pub struct ReloadableStores(std::convert::Infallible);
+pub struct ReloadableStores(!);
 
 impl ReloadableStores {
     /// Sets the `ssl.*` values that take precedence over the node's file.

@@ -217,6 +217,10 @@ impl ControllerChannel {
 
     /// Sends a request to the active controller once. The error includes the controller that was
     /// tried.
+    #[expect(
+        clippy::result_large_err,
+        reason = "a request costs far more than the copy"
+    )]
     async fn try_once<R: ToController>(
         &self,
         request: &R,

@@ -1,6 +1,5 @@
 //! Runs the group coordinators of the `__consumer_offsets` partitions that this broker leads.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use klamm_group::{GroupCall, GroupCoordinator, GroupSettings, Request};
@@ -53,7 +52,7 @@ impl Driver<GroupCoordinator> for GroupDriver {
         )
     }
 
-    fn perform(&self, effect: Infallible, _: &Shard<GroupCoordinator>, _: &mut JoinSet<()>) {
-        match effect {}
+    fn perform(&self, effect: !, _: &Shard<GroupCoordinator>, _: &mut JoinSet<()>) {
+        effect
     }
 }

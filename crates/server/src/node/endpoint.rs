@@ -91,7 +91,7 @@ impl Endpoint {
         let listener = bound.into_inner();
         let mut closed = closing.clone();
         tokio::select! {
-            never = http::accept(listener, Arc::new(self), LIMITS, closing) => match never {},
+            never = http::accept(listener, Arc::new(self), LIMITS, closing) => never,
             _ = closed.wait_for(|closed| *closed) => {}
         }
     }

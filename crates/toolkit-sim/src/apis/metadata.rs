@@ -143,7 +143,7 @@ fn topics(
     })
 }
 
-fn offline(image: &Image, partition: &Partition) -> SmallVec<[i32; 4]> {
+fn offline(image: &Image, partition: &Partition) -> SmallVec<i32, 4> {
     let is_fenced = |id| image.cluster().broker(id).is_none_or(|it| it.fenced);
     let replicas = partition.replicas().iter();
     replicas

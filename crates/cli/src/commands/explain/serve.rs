@@ -6,7 +6,6 @@
 mod form;
 mod handler;
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -55,12 +54,11 @@ impl Explain<'_> {
                 self.out.results(&format!("http://{address}/\n"))?;
                 // There is no graceful shutdown: connections close when the process exits.
                 let (_open, closing) = watch::channel(false);
-                let never: Infallible = http::accept(listener, server, LIMITS, closing).await;
-                match never {}
+                http::accept(listener, server, LIMITS, closing).await
             };
             match Interrupt::new().race(served).await {
                 Ok(error) => {
-                    let Err(error): Result<Infallible, WriteError> = error;
+                    let Err(error): Result<!, WriteError> = error;
                     closed = Some(error);
                     Ok(Exit::Failed)
                 }

@@ -175,7 +175,7 @@ impl Control {
         };
         tokio::select! {
             error = apply_changes(cluster, &monitor, queue) => error,
-            never = http::accept(self.listener, Arc::new(api), limits, closing) => match never {},
+            never = http::accept(self.listener, Arc::new(api), limits, closing) => never,
             never = sample => never,
         }
     }

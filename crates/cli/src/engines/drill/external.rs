@@ -1,7 +1,6 @@
 //! The drill on an existing cluster that the operator disrupts.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -357,9 +356,7 @@ impl Monitor<'_> {
     async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> T {
         tokio::select! {
             done = work => done,
-            never = print_events(&mut self.events, &mut self.formatter, self.progress) => {
-                match never {}
-            }
+            never = print_events(&mut self.events, &mut self.formatter, self.progress) => never,
         }
     }
 }
@@ -369,7 +366,7 @@ async fn print_events(
     events: &mut broadcast::Receiver<ClusterEvent>,
     formatter: &mut EventFormatter,
     progress: &Progress<'_>,
-) -> Infallible {
+) -> ! {
     loop {
         match events.recv().await {
             Ok(event) => {
@@ -383,7 +380,7 @@ async fn print_events(
                     "skipped {count} events because the output fell behind"
                 ));
             }
-            Err(RecvError::Closed) => return pending().await,
+            Err(RecvError::Closed) => pending().await,
         }
     }
 }

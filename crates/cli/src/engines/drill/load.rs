@@ -1,5 +1,10 @@
 //! Produces at a steady rate and tracks the outcome of each record.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "a send costs far more than the copy"
+)]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

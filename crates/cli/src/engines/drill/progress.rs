@@ -1,7 +1,6 @@
 //! Progress output on standard error.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,13 +105,13 @@ impl<'a> Progress<'a> {
         tokio::select! {
             biased;
             done = work => done,
-            never = self.keep_drawing() => match never {},
+            never = self.keep_drawing() => never,
         }
     }
 
-    async fn keep_drawing(&self) -> Infallible {
+    async fn keep_drawing(&self) -> ! {
         if self.area.is_none() {
-            return pending().await;
+            pending::<!>().await;
         }
         loop {
             self.draw();

@@ -225,11 +225,7 @@ impl Writer {
 }
 
 /// Starts the child process, and has it probe until it fails.
-async fn probe(
-    directory: &Path,
-    node: BrokerId,
-    state: &watch::Sender<State>,
-) -> io::Result<std::convert::Infallible> {
+async fn probe(directory: &Path, node: BrokerId, state: &watch::Sender<State>) -> io::Result<!> {
     let socket = spawn_child("--child-probe", directory.as_os_str(), Stdio::null())?;
     let mut socket = BufReader::new(UnixStream::from_std(socket)?);
     let mut logged_at = None;

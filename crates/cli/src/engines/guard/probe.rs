@@ -147,7 +147,7 @@ async fn run_connection(
     server: &ServerAddress,
     pace: Pace,
     state: &watch::Sender<ProbeState>,
-) -> Result<std::convert::Infallible, VersionsError> {
+) -> Result<!, VersionsError> {
     let begin = || {
         state.send_modify(|state| {
             if !matches!(state.responsiveness, Responsiveness::PendingSince(_)) {

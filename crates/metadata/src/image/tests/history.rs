@@ -13,7 +13,7 @@ pub(super) fn uuid(number: u8) -> Uuid {
     Uuid::from_bytes([number; 16])
 }
 
-fn brokers(rng: &mut Rng) -> SmallVec<[i32; 4]> {
+fn brokers(rng: &mut Rng) -> SmallVec<i32, 4> {
     let mut ids: Vec<i32> = (0..7).collect();
     rng.shuffle(&mut ids);
     ids.truncate(rng.usize(..6));

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 
 use super::{Reader, truncated};
 use crate::wire::DecodeError;
@@ -71,11 +71,8 @@ impl Reader<'_> {
     pub fn i32s<const N: usize>(
         &mut self,
         count: usize,
-        into: &mut SmallVec<[i32; N]>,
-    ) -> Result<(), DecodeError>
-    where
-        [i32; N]: Array<Item = i32>,
-    {
+        into: &mut SmallVec<i32, N>,
+    ) -> Result<(), DecodeError> {
         let bytes = count.saturating_mul(4);
         let Some((head, rest)) = self.rest.split_at_checked(bytes) else {
             return Err(truncated(bytes, self.rest.len()));
@@ -88,7 +85,8 @@ impl Reader<'_> {
                 Some(all) => all.map(i32::from_be_bytes),
                 None => last_i32s(head.as_chunks::<4>().0),
             };
-            *into = SmallVec::from_buf_and_len(values, count);
+            *into = SmallVec::from(values);
+            into.truncate(count);
         } else {
             *into = SmallVec::from_vec(many_i32s(head.as_chunks::<4>().0));
         }

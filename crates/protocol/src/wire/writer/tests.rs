@@ -95,11 +95,11 @@ fn int32_arrays_of_every_length_round_trip() {
                 let mut reader = Reader::new(&bytes);
                 let mut again = reader_of(&bytes, compact, values.len());
                 assert_eq!(reader.required_len("values", compact), Ok(values.len()));
-                let mut read = SmallVec::<[i32; 4]>::new();
+                let mut read = SmallVec::<i32, 4>::new();
                 assert_eq!(reader.i32s(values.len(), &mut read), Ok(()));
                 assert_eq!(read.as_slice(), values);
                 assert_eq!(reader.remaining(), after);
-                let mut read = SmallVec::<[i32; 14]>::new();
+                let mut read = SmallVec::<i32, 14>::new();
                 assert_eq!(again.i32s(values.len(), &mut read), Ok(()));
                 assert_eq!(read.as_slice(), values);
                 assert_eq!(again.remaining(), after);

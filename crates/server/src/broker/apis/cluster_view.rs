@@ -53,7 +53,7 @@ impl<'a> ClusterView<'a> {
     /// Lists the partition's offline replicas. A replica is offline if its log directory is
     /// offline. It is also offline if its broker is unregistered, is fenced or lacks the client's
     /// listener.
-    pub(super) fn offline(self, partition: &Partition) -> SmallVec<[i32; 4]> {
+    pub(super) fn offline(self, partition: &Partition) -> SmallVec<i32, 4> {
         let is_offline = |id: BrokerId| match self.image.cluster().broker(id) {
             None => true,
             Some(broker) => {

@@ -1,7 +1,6 @@
 //! The task that runs one partition's coordinator.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -213,7 +212,7 @@ impl<C: Hosted> Task<C> {
     }
 
     /// Drives the coordinator until it must be unloaded, and returns the cause.
-    async fn serve(&mut self, loaded: Loaded<C>) -> Result<Infallible, ErrorCode> {
+    async fn serve(&mut self, loaded: Loaded<C>) -> Result<!, ErrorCode> {
         loaded.log.wait_for_disk().await;
         let clock = Clock::start();
         let mut published = self.host.0.published.clone();

@@ -114,7 +114,7 @@ impl<'a> Site<'a> {
         let exit = crate::paused_runtime().block_on(async {
             tokio::select! {
                 biased;
-                never = world.run_unchecked() => match never {},
+                never = world.run_unchecked() => never,
                 exit = Box::pin(operate) => exit,
             }
         });

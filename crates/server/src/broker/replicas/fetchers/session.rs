@@ -68,7 +68,7 @@ impl Session {
             self.known.clear();
         }
         let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
-        let mut forgotten: BTreeMap<Uuid, SmallVec<[i32; 14]>> = BTreeMap::new();
+        let mut forgotten: BTreeMap<Uuid, SmallVec<i32, 14>> = BTreeMap::new();
         for (place, requested) in dirty {
             match requested {
                 Some(requested) if self.known.get(&place) != Some(&requested) => {

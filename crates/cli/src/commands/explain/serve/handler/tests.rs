@@ -205,7 +205,7 @@ struct Endless {
 
 impl Body for Endless {
     type Data = Bytes;
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn poll_frame(
         self: Pin<&mut Self>,
