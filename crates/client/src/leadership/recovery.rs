@@ -413,7 +413,7 @@ async fn plan_all(
     let offline: Vec<_> = find_all(&view.cluster, ids)
         .filter(|(_, partition)| partition.is_offline())
         .collect();
-    let (mut logs, throttled) = logs::read_logs(admin, view, &offline, fenced).await;
+    let (mut logs, errors) = logs::read_logs(admin, view, &offline, fenced).await;
 
     let mut plans = BTreeMap::new();
     for (id, partition) in find_all(&view.cluster, ids) {
@@ -422,7 +422,10 @@ async fn plan_all(
         let mut plan = plan_recovery(view, partition, &logs, options, entry);
 
         for replica in &mut plan.replicas {
-            replica.is_throttled = throttled.contains(&(id.clone(), replica.broker));
+            if let Some(error) = errors.get(&(id.clone(), replica.broker)) {
+                replica.is_throttled = error.is_throttled();
+                replica.has_timed_out = error.is_timeout();
+            }
             replica.is_isolated = fenced.is_serving(replica.broker);
         }
         fenced.mark_unverified_stops(view, &mut plan);

@@ -193,6 +193,13 @@ pub enum Obstacle {
         /// The broker whose log cannot be read yet.
         starting: BrokerId,
     },
+    /// An unclean election could truncate the best log, because a live replica has not responded.
+    UnreadLog {
+        /// The replica that the controller would elect.
+        winner: BrokerId,
+        /// The broker whose log could not be read.
+        unread: BrokerId,
+    },
 }
 
 impl Plan {
@@ -831,6 +838,7 @@ impl Obstacle {
             Self::StillServing { .. } => "still_serving",
             Self::UnverifiedStop(_) => "unverified_stop",
             Self::Starting { .. } => "broker_starting",
+            Self::UnreadLog { .. } => "unread_log",
         }
     }
 
@@ -884,6 +892,12 @@ impl fmt::Display for Obstacle {
                 return write!(
                     f,
                     "broker {starting} is starting, and may have the best log"
+                );
+            }
+            Self::UnreadLog { unread, .. } => {
+                return write!(
+                    f,
+                    "broker {unread} does not respond, so the best log is unknown"
                 );
             }
             Self::BadAddress(id) => {

@@ -174,6 +174,13 @@ pub(crate) fn advice(outcome: &Outcome) -> String {
                  --force-broker {winner}."
             );
         }
+        Outcome::Skipped(Obstacle::UnreadLog { winner, unread }) => {
+            return format!(
+                "Wait until broker {unread} responds, or restart it, and run 'klamm recover' if \
+                 the partition is still offline. To risk truncating a better log instead, repeat \
+                 this command with --force-broker {winner}."
+            );
+        }
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),
         Outcome::Failed(error) => advice_for_code(error.code.0),
         Outcome::Unknown => {

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use super::{FencedBrokers, topic_partition};
 use crate::leadership::Poller;
+use crate::leadership::read::view::is_unanswered;
 use crate::{Admin, ClientError, PartitionError, ReplicaLog, TopicPartition};
 
 /// How long retriable errors are retried. A broker that has just started may list a replica
@@ -24,7 +25,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LOOKUP_ROUNDS: usize = 64;
 
 /// Reads the online replicas of `partitions`. The brokers are read concurrently, and each request
-/// covers all partitions of its broker. Also returns the replicas whose reads were throttled.
+/// covers all partitions of its broker. Also returns why each failed read has failed.
 pub(super) async fn read_logs(
     admin: &Admin,
     view: &View,
@@ -32,7 +33,7 @@ pub(super) async fn read_logs(
     fenced: &FencedBrokers,
 ) -> (
     BTreeMap<PartitionId, ReplicaLogs>,
-    BTreeSet<(PartitionId, BrokerId)>,
+    BTreeMap<(PartitionId, BrokerId), ReadError>,
 ) {
     let mut hosted: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
     let mut logs: BTreeMap<PartitionId, ReplicaLogs> = BTreeMap::new();
@@ -76,15 +77,15 @@ pub(super) async fn read_logs(
         });
     }
 
-    let mut throttled = BTreeSet::new();
+    let mut errors = BTreeMap::new();
     for (broker, results) in reads.join_all().await {
         for (id, result) in results {
             let partition = view.cluster.partition(&id.topic, id.partition.0);
             let known_epoch = partition.and_then(|partition| partition.leader_epoch);
             let id = (id.topic, id.partition.0);
 
-            if result.as_ref().is_err_and(ReadError::is_throttled) {
-                throttled.insert((id.clone(), broker));
+            if let Err(error) = &result {
+                errors.insert((id.clone(), broker), error.clone());
             }
             let history = result
                 .map_err(|error| error.to_string())
@@ -94,12 +95,12 @@ pub(super) async fn read_logs(
     }
 
     look_up_epochs(admin, &mut logs).await;
-    (logs, throttled)
+    (logs, errors)
 }
 
 /// Why a replica could not be read.
 #[derive(Clone, Debug, thiserror::Error)]
-enum ReadError {
+pub(super) enum ReadError {
     #[error("the broker is {status}: {1}", status = .0.name())]
     Broker(BrokerStatus, String),
     #[error(transparent)]
@@ -109,7 +110,12 @@ enum ReadError {
 }
 
 impl ReadError {
-    fn is_throttled(&self) -> bool {
+    /// Whether the broker has accepted the request, and has not responded.
+    pub(super) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Request(error) if is_unanswered(error))
+    }
+
+    pub(super) fn is_throttled(&self) -> bool {
         match self {
             Self::Request(ClientError::Net(error)) => {
                 matches!(error.cause, Cause::Throttled { .. })

@@ -316,3 +316,22 @@ async fn unclean_election_needs_the_same_confirmation_as_a_recovery() {
         assert_eq!(subjects, warnings);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_skips_a_partition_whose_live_replica_does_not_respond() {
+    let unread = Outcome::Skipped(Obstacle::UnreadLog {
+        winner: BrokerId(1),
+        unread: BrokerId(3),
+    });
+    for (forced, expected) in [(None, unread), (Some(BrokerId(1)), Outcome::Changed)] {
+        let cluster = offline(&modern());
+        cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 2, 3].into();
+        cluster.network.swallow(&broker(2));
+        cluster
+            .broker(3)
+            .on(|_, _: ListOffsetsRequest| Reply::Silence);
+
+        let (outcome, _) = elect_uncleanly(&cluster, forced).await;
+        assert_eq!(outcome, expected);
+    }
+}

@@ -37,9 +37,9 @@ pub struct ReplicaComparison {
 
 impl Election<'_> {
     /// Finds those of `partitions` whose unclean election would ignore a better live log, a broker
-    /// that is starting, or an old leader that may still acknowledge writes. A partition whose
-    /// winner is `forced` is elected nevertheless, and so is one whose logs cannot be read. A
-    /// `forced` old leader counts as stopped. This changes nothing.
+    /// that is starting or does not respond, or an old leader that may still acknowledge writes. A
+    /// partition whose winner is `forced` is elected nevertheless, and so is one whose logs cannot
+    /// be read for another reason. A `forced` old leader counts as stopped. This changes nothing.
     pub async fn compare_replicas(
         &self,
         partitions: &[TopicPartition],
@@ -194,6 +194,14 @@ fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
     if let Some(replica) = plan.replicas.iter().find(is_starting) {
         let starting = replica.broker;
         return Some(Obstacle::Starting { winner, starting });
+    }
+
+    // Unlike a denied read, a timeout may pass, as after a pause of the broker with the best log.
+    if let Some(replica) = plan.replicas.iter().find(|replica| replica.has_timed_out)
+        && has_choice(plan)
+    {
+        let unread = replica.broker;
+        return Some(Obstacle::UnreadLog { winner, unread });
     }
 
     // No replica order changes such an election, so a recovery could not do better.

@@ -23,6 +23,11 @@ pub(crate) fn failure_reason(error: &ClientError) -> String {
     Failure::new(error).reason
 }
 
+/// Whether a broker has accepted a request, and has not responded in time.
+pub(crate) fn is_unanswered(error: &ClientError) -> bool {
+    Failure::new(error).is_timeout()
+}
+
 /// A broker's failure to respond.
 pub(super) struct Failure {
     symptom: Symptom,
