@@ -15,10 +15,7 @@ import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 
-/**
- * A client of the control API. It avoids {@code HttpClient}, which initializes TLS first, and whose
- * threads cannot be stopped in Java 17.
- */
+/** A client of the control API. It avoids {@code HttpClient}, which initializes TLS first. */
 record ControlApi(String url, String token, Duration waitTimeout) {
     JsonObject get(String path) {
         return send(path, null, false);
@@ -71,9 +68,7 @@ record ControlApi(String url, String token, Duration waitTimeout) {
     private JsonObject awaitExchange(HttpURLConnection connection, byte[] body)
             throws InterruptedException, ExecutionException {
         var task = new FutureTask<>(() -> exchange(connection, body));
-        var thread = new Thread(task, "klamm-control");
-        thread.setDaemon(true);
-        thread.start();
+        Thread.ofPlatform().name("klamm-control").daemon().start(task);
         return task.get();
     }
 

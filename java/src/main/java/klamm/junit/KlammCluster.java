@@ -367,7 +367,7 @@ public final class KlammCluster
         }
         var hint = "preferred".equals(election.get("type")) ? "; call waitUntilInSync first" : "";
         throw new KlammException("%d of %d elections failed (%s)%s"
-                .formatted(failed.size(), failed.size() + elected, failed.get(0), hint));
+                .formatted(failed.size(), failed.size() + elected, failed.getFirst(), hint));
     }
 
     /** Configures a cluster. {@code klamm up} validates the values when the cluster starts. */

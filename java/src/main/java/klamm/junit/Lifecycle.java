@@ -1,15 +1,14 @@
 package klamm.junit;
 
 import java.util.List;
-import org.junit.jupiter.api.extension.ExtensionContext.Store.CloseableResource;
 
 /** Starts a cluster on first use, and stops it when its last test class or test has ended. */
 final class Lifecycle {
     /**
      * Keeps the cluster running. JUnit closes it after all other extensions have finished, so a
-     * Spring context shuts down first. From JUnit 5.13, that requires {@code AutoCloseable}.
+     * Spring context shuts down first.
      */
-    final class Lease implements CloseableResource, AutoCloseable {
+    final class Lease implements AutoCloseable {
         @Override
         public void close() {
             release();
