@@ -26,9 +26,7 @@ final class Lifeline {
      * unless {@code KLAMM_KEEP} is set, and the process halts.
      */
     static void hold(Path dir) {
-        Thread thread = new Thread(new Lifeline(dir)::follow, "lifeline");
-        thread.setDaemon(true);
-        thread.start();
+        Thread.ofPlatform().name("lifeline").daemon().start(new Lifeline(dir)::follow);
     }
 
     private void follow() {
