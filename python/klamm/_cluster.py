@@ -3,7 +3,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Any, Literal, Self, TypeVar
+from typing import Any, Literal, Self
 from urllib.parse import quote
 
 from klamm._errors import KlammError
@@ -367,8 +367,5 @@ def _partitions(topic: Mapping[str, Any]) -> list[Partition]:
     return [_parse(Partition, partition | stale) for partition in topic["partitions"]]
 
 
-_Record = TypeVar("_Record", Node, Partition)
-
-
-def _parse(record: type[_Record], document: Mapping[str, Any]) -> _Record:
+def _parse[T: (Node, Partition)](record: type[T], document: Mapping[str, Any]) -> T:
     return record(**{field.name: document[field.name] for field in fields(record)})

@@ -43,14 +43,14 @@ def _arguments(marker: pytest.Mark) -> dict[str, Any]:
 # The plugin is loaded into every pytest of an environment, and only pytest 8 requires a pluggy that
 # has new-style wrappers.
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any]:
     with track_processes() as item.stash[_PROCESSES]:
         yield
     del item.stash[_PROCESSES]
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
     """Attaches to a failed setup, call or teardown the log of each cluster that ran in the test."""
     report: pytest.TestReport = (yield).get_result()
     if report.failed:

@@ -33,7 +33,7 @@ class Container:
         (self.root / path).parent.mkdir(parents=True, exist_ok=True)
         (self.root / path).write_text(text)
 
-    def start(self, variables: Mapping[str, str], *arguments: str) -> "subprocess.Popen[bytes]":
+    def start(self, variables: Mapping[str, str], *arguments: str) -> subprocess.Popen[bytes]:
         path = f"{self.root}/bin:{os.defpath}"
         with (self.root / "log").open("w") as log:
             script = self.root / "etc/kafka/docker/run"
