@@ -13,7 +13,6 @@
 #include <linux/filter.h>
 #include <linux/seccomp.h>
 #include <signal.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,19 +24,20 @@
 #include <ucontext.h>
 #include <unistd.h>
 
-enum { POLL_MICROSECONDS = 5000, HUNG = -1 };
+constexpr useconds_t POLL_MICROSECONDS = 5000;
+constexpr long HUNG = -1;
 
 /* Returns the current delay in microseconds, or HUNG. */
 static long delay(void) {
     const char *flag = getenv("KLAMM_STALL_FLAG");
-    if (flag == NULL || access(flag, F_OK) != 0) {
+    if (flag == nullptr || access(flag, F_OK) != 0) {
         return 0;
     }
     int fd = open(flag, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         return HUNG;
     }
-    char text[24] = {0};
+    char text[24] = {};
     ssize_t length = read(fd, text, sizeof text - 1);
     close(fd);
     return length > 0 ? atol(text) : HUNG;
@@ -47,10 +47,10 @@ static bool is_data_file(int fd) {
     const char *prefix = getenv("KLAMM_STALL_PREFIX");
     const char *part = getenv("KLAMM_STALL_READS_OF");
     char descriptor[32];
-    char path[PATH_MAX] = {0};
+    char path[PATH_MAX] = {};
     snprintf(descriptor, sizeof descriptor, "/proc/self/fd/%d", fd);
-    return prefix != NULL && readlink(descriptor, path, sizeof path - 1) > 0 &&
-           strncmp(path, prefix, strlen(prefix)) == 0 && (part == NULL || strstr(path, part));
+    return prefix != nullptr && readlink(descriptor, path, sizeof path - 1) > 0 &&
+           strncmp(path, prefix, strlen(prefix)) == 0 && (part == nullptr || strstr(path, part));
 }
 
 static void wait_for_disk(int fd) {
@@ -68,26 +68,26 @@ static void wait_for_disk(int fd) {
 }
 
 static void wait_to_read(int fd) {
-    if (getenv("KLAMM_STALL_READS_OF") != NULL) {
+    if (getenv("KLAMM_STALL_READS_OF") != nullptr) {
         wait_for_disk(fd);
     }
 }
 
 static void wait_to_sync(int fd) {
-    if (getenv("KLAMM_STALL_READS_OF") == NULL) {
+    if (getenv("KLAMM_STALL_READS_OF") == nullptr) {
         wait_for_disk(fd);
     }
 }
 
 static void wait_to_write(int fd) {
-    if (getenv("KLAMM_STALL_FSYNC_ONLY") == NULL) {
+    if (getenv("KLAMM_STALL_FSYNC_ONLY") == nullptr) {
         wait_to_sync(fd);
     }
 }
 
 #define FORWARD(wait, function, ...)               \
-    static __typeof__(function) *next;             \
-    if (next == NULL) {                            \
+    static typeof(function) *next;                 \
+    if (next == nullptr) {                         \
         next = dlsym(RTLD_NEXT, #function);        \
     }                                              \
     wait(fd);                                      \
@@ -116,9 +116,7 @@ int fsync(int fd) { FORWARD(wait_to_sync, fsync, fd); }
 int fdatasync(int fd) { FORWARD(wait_to_sync, fdatasync, fd); }
 
 /* Runs in place of a trapped pwritev, and makes the equivalent call that is not trapped. */
-static void on_pwritev(int signal, siginfo_t *info, void *context) {
-    (void)signal;
-    (void)info;
+static void on_pwritev(int, siginfo_t *, void *context) {
     mcontext_t *machine = &((ucontext_t *)context)->uc_mcontext;
 #if defined(__x86_64__)
     greg_t *r = machine->gregs;
@@ -136,7 +134,7 @@ static void on_pwritev(int signal, siginfo_t *info, void *context) {
 }
 
 /* klamm appends with a pwritev that does not go through libc, so it cannot be interposed. */
-__attribute__((constructor)) static void trap_pwritev(void) {
+[[gnu::constructor]] static void trap_pwritev(void) {
     struct sock_filter filter[] = {
         BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_pwritev, 0, 1),
@@ -145,7 +143,7 @@ __attribute__((constructor)) static void trap_pwritev(void) {
     };
     struct sock_fprog program = {sizeof filter / sizeof *filter, filter};
     struct sigaction action = {.sa_sigaction = on_pwritev, .sa_flags = SA_SIGINFO};
-    if (sigaction(SIGSYS, &action, NULL) != 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
+    if (sigaction(SIGSYS, &action, nullptr) != 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
         prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) != 0) {
         perror("failed to trap pwritev");
         abort();
