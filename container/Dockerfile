@@ -1,6 +1,6 @@
 # Build from the repository's root: docker build --file container/Dockerfile --tag klamm .
 
-FROM rust:1.95-trixie AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile dist --package klamm-cli

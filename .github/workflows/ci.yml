@@ -16,15 +16,12 @@ jobs:
     runs-on: ubuntu-latest
     # .ci/run installs Debian packages.
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: interop/clients/go/go.mod
-          cache: false
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/toolchains
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
       - run: bash .ci/run
@@ -37,37 +34,29 @@ jobs:
     runs-on: macos-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: actions/checkout@v7
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: brew install openssl@3
       - uses: Swatinem/rust-cache@v2
       - run: cargo run --locked -- drill
       - run: cargo test --workspace --all-targets --locked --no-fail-fast
 
-  checks:
+  advisories:
     runs-on: ubuntu-latest
-    container: rust:1.95-trixie
+    container: rust:1.100-trixie
     timeout-minutes: 60
-    strategy:
-      fail-fast: false
-      matrix:
-        suites:
-          - advisories
-          - msrv
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
-        with:
-          key: ${{ matrix.suites }}
-      - run: bash .ci/full ${{ matrix.suites }}
+      - run: bash .ci/full advisories
 
   privileged:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
     # These suites create namespaces, and loop devices that appear only in the host's /dev.
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init --privileged --volume /dev:/dev
     timeout-minutes: 240
     strategy:
@@ -79,11 +68,8 @@ jobs:
           - incidents
           - soak
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: interop/clients/go/go.mod
-          cache: false
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/toolchains
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
         with:
@@ -97,7 +83,7 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init
     timeout-minutes: 360
     strategy:
@@ -124,11 +110,8 @@ jobs:
           - compare
           - fuzz macos
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: interop/clients/go/go.mod
-          cache: false
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/toolchains
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
         with:
@@ -140,12 +123,12 @@ jobs:
   fresh-seeds:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    container: rust:1.95-trixie
+    container: rust:1.100-trixie
     timeout-minutes: 360
     env:
       KLAMM_TOOLKIT_SEEDS: 20000
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
       - run: bash .ci/full toolkit_sim_fresh

@@ -12,21 +12,18 @@ jobs:
   dist:
     runs-on: ubuntu-latest
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: interop/clients/go/go.mod
-          cache: false
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/toolchains
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Check that the tag names the version in Cargo.toml
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       # The suite runs `cargo xtask dist` for the glibc and musl targets, and then tests its output.
       - run: bash .ci/full install dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: artifacts-linux
           path: target/artifacts
@@ -37,13 +34,13 @@ jobs:
     runs-on: macos-latest
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - name: Install the tools
         run: |
-          rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+          rustup toolchain install 1.100 --profile minimal && rustup default 1.100
           brew install coreutils gnu-tar openssl@3
           echo "$(brew --prefix gnu-tar)/libexec/gnubin" >>"$GITHUB_PATH"
           pip install --requirement release/requirements.txt
@@ -62,7 +59,7 @@ jobs:
           wheel/bin/pip install --no-index "$GITHUB_WORKSPACE"/target/artifacts/*.whl
           wheel/bin/klamm drill
           wheel/bin/python -I -c 'import klamm; klamm.Cluster().close()'
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: artifacts-macos
           path: target/artifacts
@@ -77,7 +74,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: artifacts-*
           merge-multiple: true
