@@ -140,7 +140,7 @@ pub(crate) fn key_stores_load_as_in_java(f: &mut Fixture) {
             key_password,
         ],
     );
-    // Kafka on JDK 17 cannot read these.
+    // Only klamm is tested with these, because Kafka's support depends on its JDK.
     for (file, password) in [
         ("pkcs1.pem", ""),
         ("pkcs1-aes.pem", key_password),

@@ -17,12 +17,8 @@ const LINUX_TOOLS: &[Tool] = &[
     // For OpenSSL. A minimal Perl lacks FindBin.
     ("Perl", &["perl", "-MFindBin", "-e1"], "apt install perl"),
     ("make", &["make", "--version"], "apt install make"),
-    (
-        "JDK",
-        &["jar", "--version"],
-        "apt install default-jdk-headless",
-    ),
-    ("Maven", &["mvn", "--version"], "apt install maven"),
+    ("JDK", &["jar", "--version"], "install JDK 25"),
+    ("Maven", &["mvn", "--version"], "install Maven 3.10"),
     ("tar", &["tar", "--version"], "apt install tar"),
     ("gzip", &["gzip", "--version"], "apt install gzip"),
     (

@@ -43,38 +43,87 @@ fn successor_that_fails_its_trial_is_not_moved_forward() {
     assert!(!first_run.iter().chain(later).any(is_promoted), "{trace}");
 }
 
-/// A hung disk blocks the request handlers only once the next records arrive, which can be between
-/// any two requests of the drain.
 #[test]
 fn broker_that_hangs_before_the_first_election_is_drained_in_time() {
-    let healthy = simulate(0, |_| distant_drain());
-    let first_change = healthy.time_of("klamm sends").expect("a reorder");
-    let limit = Duration::from_secs(15) + (first_change - START);
+    let drain = Scenario::new(Command::DrainOnce, &[1], &[3]);
+    let mut late = delays_of_hangs(drain, "t0-0 (leader 2");
+    late.retain(|&delay| delay > Duration::from_secs(15));
 
-    let mut late = Vec::new();
-    let onsets = (0..).map(|tick| START + TICK * tick);
-    for onset in onsets.take_while(|&onset| onset < first_change) {
-        let mut drain = distant_drain();
-        drain.inject(Fault::BlockedHandlers, 1, onset, 60);
-
-        let report = simulate(0, |_| drain);
-        let trace = report.trace.join("\n");
-        assert!(report.has_passed(), "{trace}\n{report}");
-
-        let delay = report.time_of("t0-0 (leader 2").expect(&trace) - onset;
-        if delay > limit {
-            late.push((onset, delay));
-        }
-    }
-
-    // The exception is a hang between the broker's first response and the DescribeQuorum that it
-    // forwards. That looks like a failed controller at first.
+    // The exception is a hang just before the DescribeQuorum that the broker is to forward. That
+    // looks like a failed controller at first.
     assert!(late.len() <= 1, "{late:?}");
 }
 
-/// Each request takes a tick, so that a fault can begin after any of them.
-fn distant_drain() -> Scenario {
+#[test]
+fn broker_that_hangs_during_the_planning_gets_a_fit_successor() {
     let mut drain = Scenario::new(Command::DrainOnce, &[1], &[3]);
+    drain.cluster.corrected = Some(BrokerId(2));
+    drain.cluster.returned = Some(BrokerId(2));
+    delays_of_hangs(drain, "t0-0 (leader 3");
+}
+
+/// Blocks the handlers of broker 1 before each request of `drain` in turn. A hung disk does so only
+/// once the next records arrive. Returns the time from each hang to the `election`, less the time
+/// that the drain takes without a fault.
+fn delays_of_hangs(mut drain: Scenario, election: &str) -> Vec<Duration> {
+    // Each request then takes a tick.
     drain.cluster.round_trip = TICK;
-    drain
+    let healthy = simulate(0, |_| drain.clone());
+    let first_change = healthy.time_of("klamm sends").expect("a reorder");
+
+    let mut delays = Vec::new();
+    let onsets = (0..).map(|tick| START + TICK * tick);
+    for onset in onsets.take_while(|&onset| onset < first_change) {
+        let mut drain = drain.clone();
+        drain.inject(Fault::BlockedHandlers, 1, onset, 60);
+
+        let report = simulate(0, |_| drain).since("$ klamm drain");
+        let trace = report.trace.join("\n");
+        assert!(report.has_passed(), "{trace}\n{report}");
+
+        let delay = report.time_of(election).expect(&trace) - onset;
+        assert!(delay < Duration::from_secs(30), "{trace}");
+        delays.push(delay.saturating_sub(first_change - START));
+    }
+    delays
+}
+
+/// Broker 1 freezes, and Kafka replaces it with broker 2 in `t0-0`. Broker 3 has a gap, which only
+/// the outage has excused.
+#[test]
+fn gap_is_refused_again_after_a_failover() {
+    let deadline = |seconds| Some(Duration::from_secs(seconds));
+
+    // Slow lookups let the failover fall into the comparison. The short deadline has no time for
+    // them, because half of it passes during the first view.
+    for (drained, deadline, lookup_time) in [
+        (&[1, 2][..], None, 2 * TICK),
+        (&[2], deadline(20), 2 * TICK),
+        (&[2], deadline(8), Duration::ZERO),
+    ] {
+        let mut failovers = 0;
+        for step in 0..16 {
+            let mut drain = Scenario::new(Command::DrainOnce, drained, &[3]);
+            drain.deadline = deadline;
+            drain.cluster.lookup_time = lookup_time;
+            drain.cluster.corrected = Some(BrokerId(3));
+            drain.cluster.returned = Some(BrokerId(3));
+            drain.inject(Fault::Pause, 1, START - TICK * 5 * step, 60);
+
+            let report = simulate(0, |_| drain);
+            let trace = report.trace.join("\n");
+            let Some(failover) = report.time_of("t0-0 (leader 2") else {
+                continue;
+            };
+            failovers += 1;
+
+            // Kafka has no conditional election, so a failover during the last read goes unnoticed.
+            let election = report.time_of("t0-0 (leader 3");
+            assert!(
+                election.is_none_or(|at| at < failover + 5 * TICK),
+                "{trace}"
+            );
+        }
+        assert!(failovers > 0, "{drained:?}");
+    }
 }

@@ -123,6 +123,11 @@ impl Java {
                 "-XX:TieredStopAtLevel=1",
                 "-XX:-UsePerfData",
             ])
+            // Otherwise, the compression libraries cause warnings in a tool's output.
+            .args([
+                "--enable-native-access=ALL-UNNAMED",
+                "--sun-misc-unsafe-memory-access=allow",
+            ])
             // Verifying the classes takes much of a node's start.
             .args([
                 "-XX:+UnlockDiagnosticVMOptions",

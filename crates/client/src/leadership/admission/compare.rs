@@ -282,8 +282,12 @@ impl Comparison {
         deleting
     }
 
-    pub(super) fn has_failed_read(&self) -> bool {
-        self.findings.iter().any(Finding::is_failed_read)
+    /// Iterates over the brokers that have failed a read.
+    pub(super) fn unread_brokers(&self) -> impl Iterator<Item = BrokerId> {
+        self.findings.iter().filter_map(|finding| match finding {
+            Finding::Unverified { item, .. } if finding.is_failed_read() => item.broker,
+            _ => None,
+        })
     }
 
     /// Whether the user may not read the brokers' settings.

@@ -4,14 +4,14 @@
 //! If the present leader is hung or silent, its successor is compared with another in-sync
 //! follower. Without one, it is not compared.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Effect, Move, Obstacle, Plan, Refusals, Step, View};
+use klamm_plan::{BrokerState, BrokerStatus, Effect, Move, Obstacle, Plan, Refusals, Step, View};
 use tokio::time::Instant;
 
 use super::compare::{Role, compare, find_peer};
-use super::followers::MAX_DELAY;
 use super::{Admission, Policy, find};
 use crate::leadership::read::view::evidence_timeout;
 use crate::{Admin, BrokerId, TopicPartition};
@@ -44,13 +44,19 @@ pub(crate) async fn screen(
         let mut comparison = compare(admin, view, &incoming, &policy, Role::Leader).await;
 
         // A broker that has stopped responding since the view would time out again.
-        if started.elapsed() >= evidence_timeout(admin) && comparison.has_failed_read() {
-            policy.limit_to(MAX_DELAY);
-        } else if is_urgent {
+        let mut latest = Cow::Borrowed(view);
+        if started.elapsed() >= evidence_timeout(admin) {
+            for id in comparison.unread_brokers() {
+                let state = BrokerState::new(BrokerStatus::Hung, "its settings were not read");
+                latest.to_mut().brokers.insert(id, state);
+            }
+        }
+
+        if is_urgent {
             policy.limit_to(URGENT_LIMIT);
         }
         comparison
-            .add_logs(admin, view, &incoming, &policy, refusals)
+            .add_logs(admin, &latest, &incoming, &policy, refusals)
             .await;
 
         for &broker in incoming.keys() {

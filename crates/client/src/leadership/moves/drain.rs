@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::leadership::admission::Policy;
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
+use crate::leadership::read::view::evidence_timeout;
 use crate::leadership::{Admission, ExecuteOptions};
 use crate::{Admin, BrokerId};
 
@@ -35,6 +36,8 @@ pub struct Drain<'a> {
     unfit: Unfit,
     /// The brokers whose comparison has finished.
     compared: BTreeSet<BrokerId>,
+    /// Whether the planning has waited in vain for a broker, which may have failed since the view.
+    pub(super) has_timed_out: bool,
 }
 
 /// The time limit of a [`Drain`].
@@ -52,6 +55,14 @@ impl DrainDeadline {
             half: now + total / 2,
             end: now + total - MAX_MARGIN.min(total / 10),
         }
+    }
+
+    /// Returns when a comparison that begins now must end. A broker that does not respond can delay
+    /// the first view beyond half of the time, and the logs then still get a share of the rest.
+    fn end_of_comparison(self) -> Instant {
+        let now = Instant::now();
+        let share = self.end.saturating_duration_since(now) / 3;
+        self.half.max(now + share)
     }
 
     /// Returns when the run ends at the latest, which is shortly before the deadline.
@@ -79,6 +90,7 @@ impl<'a> Drain<'a> {
             followers: Vec::new(),
             unfit: Unfit::default(),
             compared: BTreeSet::new(),
+            has_timed_out: false,
         }
     }
 
@@ -122,13 +134,18 @@ impl<'a> Drain<'a> {
                 .any(|id| self.brokers.contains(id));
             is_hosted && self.is_selected(topic, partition.index)
         });
-        policy.until = policy.until.or(self.deadline.map(|deadline| deadline.half));
+        let started = Instant::now();
+        policy.until = policy
+            .until
+            .or(self.deadline.map(DrainDeadline::end_of_comparison));
         let mut results = compare_followers(admin, view, &followers, &policy, &mut refusals).await;
 
         self.compared = followers.keys().copied().collect();
         for result in results.iter().filter(|result| result.may_pass_later()) {
             self.compared.remove(&result.broker);
         }
+        self.has_timed_out =
+            self.compared.len() < followers.len() && started.elapsed() >= evidence_timeout(admin);
 
         // An unfinished comparison does not refute the one of an earlier pass.
         for earlier in std::mem::take(&mut self.followers) {

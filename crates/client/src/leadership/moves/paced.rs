@@ -89,11 +89,13 @@ pub(super) async fn run_paced<W: PacedWork>(
     loop {
         // 1. Read a view. This also follows the last wave, because a leader that responds to
         // ListOffsets can still fail to replicate.
+        let excused = run.screened_during_outage();
         let reading = run.read_view().await?;
 
         // 2. Check the cluster's health, and form a wave of the partitions that are ready.
         run.check_elected(&reading.view).await?;
         run.form_wave(reading).await?;
+        run.forget_ended_outages(excused);
         if run.queue.is_empty() {
             break;
         }

@@ -287,11 +287,11 @@ impl<'a> ViewRead<'a> {
         if options.health && reader.description().is_some() {
             find_starting(admin, &mut view).await;
         }
-        let mut may_have_lost_broker = false;
+        let mut has_lost_broker = false;
         if options.log_dirs {
             let previous = self.previous.filter(|_| options.only_failed_log_dirs);
             let brokers = Brokers::responding(admin, &view);
-            may_have_lost_broker = log_dirs::read(&brokers, &mut view, previous).await;
+            has_lost_broker = log_dirs::read(&brokers, &mut view, previous).await;
         }
         if options.health {
             self.add_health_evidence(&mut view, reader).await?;
@@ -302,7 +302,7 @@ impl<'a> ViewRead<'a> {
         // A request may have waited for a failed node, before another one served it.
         let may_span_failure = started.elapsed() > MIN_FAILOVER_TIME
             && !matches!(view.controllers, Controllers::Unavailable(_));
-        if may_have_lost_broker
+        if has_lost_broker
             || (may_span_failure && has_node_failed(admin, &view, quorum_epoch).await)
         {
             return Ok(Attempt::Outdated(view));

@@ -14,8 +14,9 @@ use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
 use crate::leadership::admission::{
-    Candidate, Doubt, MAX_GAP, Terms, TrafficWatch, admit, admit_forced,
+    Candidate, Doubt, MAX_GAP, Replicas, Terms, TrafficWatch, admit, admit_forced,
 };
+use crate::leadership::moves::find;
 use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes};
 use crate::leadership::{Admission, Deferral, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
@@ -117,6 +118,31 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             self.work.demote(broker).await;
         }
         Ok(false)
+    }
+
+    /// Returns the screened replicas of the partitions without a working leader. Their gaps and
+    /// failed reads have only caused warnings.
+    pub(super) fn screened_during_outage(&self) -> Replicas {
+        let screened = self.terms.screened.iter();
+        screened
+            .filter(|(_, name)| self.needs_new_leader(name))
+            .cloned()
+            .collect()
+    }
+
+    /// Lets the `excused` replicas be screened again if their partition now has a working leader,
+    /// as after a failover.
+    pub(super) fn forget_ended_outages(&mut self, excused: Replicas) {
+        for replica in excused {
+            if !self.needs_new_leader(&replica.1) {
+                self.terms.screened.remove(&replica);
+            }
+        }
+    }
+
+    fn needs_new_leader(&self, name: &TopicPartition) -> bool {
+        let view = self.work.view();
+        find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
     }
 
     /// Returns a broker that the wave would elect, and that has not been admitted.

@@ -6,12 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use klamm_plan::{Move, Unverified};
+use klamm_plan::policy::Evidence;
+use klamm_plan::{Move, Obstacle, Unfit, Unverified};
 use tokio::time::timeout_at;
 
 use super::passes::MAX_PASSES;
 use super::{ExecuteOptions, Executor, id};
 use crate::BrokerId;
+use crate::leadership::admission::followers::unfit_of;
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Stage;
 use crate::leadership::moves::paced::PacedWork;
@@ -175,8 +177,34 @@ impl Executor<'_> {
         skip_changes(self, &mut open, |work, change| {
             ruled_out(work, &objections, change)
         });
+
+        let mut unfit = unfit_of(&self.followers);
+        unfit.add(&unfit_of(&self.admissions));
+        skip_changes(self, &mut open, |work, change| {
+            work.unexcused(&unfit, change)
+        });
+
         open.retain(|change| self.hold(change).is_none());
         open
+    }
+
+    /// Returns the obstacle of an unfit successor whose partition has a working leader. Its
+    /// comparison has only warned if that partition had none then, as before a failover.
+    fn unexcused(&self, unfit: &Unfit, change: &Move) -> Option<Obstacle> {
+        let successor = self.preferred(change);
+        let evidence = unfit.evidence(&change.topic, change.partition, successor)?;
+        let partition = self
+            .view
+            .cluster
+            .partition(&change.topic, change.partition)?;
+        if self.view.needs_new_leader(partition) || !is_screened(self, change) {
+            return None;
+        }
+
+        Some(match evidence {
+            Evidence::Gap => Obstacle::Gap(successor),
+            _ => Obstacle::NotAdmitted(successor),
+        })
     }
 
     /// Warns of what the run has skipped for the `elected` brokers.

@@ -16,7 +16,10 @@ use tokio::time::{sleep, timeout_at};
 
 use super::{ExecuteOptions, Executor, id};
 use crate::leadership::admission::Terms;
+use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::demotion::Demoter;
+use crate::leadership::moves::health::Stage;
+use crate::leadership::read::view::Scope;
 use crate::leadership::{
     AdmissionResult, Deferral, Event, LeadershipError, Outcome, PlanFile, boxed,
 };
@@ -61,6 +64,13 @@ impl Executor<'_> {
         file: &mut Option<&mut PlanFile>,
         notify: &mut impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
+        // The next comparison would wait for a hung leader again, instead of replacing it.
+        if self.drain.as_ref().is_some_and(|drain| drain.has_timed_out) {
+            self.read_at = None;
+            Box::pin(self.observe(Stage::BeforeWave, &Scope::Everything.into())).await?;
+            Box::pin(self.plan_again(options, Vec::new())).await?;
+        }
+
         let mut options = options.clone();
         for pass in 1..=MAX_PASSES {
             let terms = Terms {

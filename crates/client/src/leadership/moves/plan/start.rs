@@ -7,15 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_plan::{Move, Obstacle, Refusals, Step};
-use tokio::time::Instant;
 
 use super::{ExecuteOptions, Executor};
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
 use crate::leadership::admission::{Policy, Replicas, Terms};
-use crate::leadership::moves::batched::Work;
-use crate::leadership::moves::health::{Gate, HealthCheck, LEADER_WAIT, Stage};
+use crate::leadership::moves::health::{Gate, HealthCheck, LEADER_WAIT};
 use crate::leadership::moves::screening::screen_run;
-use crate::leadership::read::view::{Focus, Scope, evidence_timeout};
+use crate::leadership::read::view::{Focus, Scope};
 use crate::leadership::{Admission, Event, LeadershipError, Poller, ViewOptions};
 
 /// A run that has begun, and has changed nothing yet.
@@ -66,10 +64,6 @@ impl Executor<'_> {
         let mut gate = Gate::new(Some(health), Some(wait));
         gate.checks_result = terms.checks_result;
 
-        if self.may_have_missed_failure() {
-            Box::pin(self.observe(Stage::BeforeWave, &Scope::Everything.into())).await?;
-        }
-
         let policy = terms.policy.clone();
         if let Some(policy) = policy.as_ref().filter(|_| !terms.is_sorted) {
             Box::pin(self.sort_unfit(policy)).await;
@@ -89,13 +83,6 @@ impl Executor<'_> {
             gate,
             open: open.into_iter().cloned().collect(),
         })
-    }
-
-    /// Whether the planning of a drain has taken long enough for a leader to time out. The next
-    /// comparison would wait for that leader again, instead of replacing it.
-    fn may_have_missed_failure(&self) -> bool {
-        let is_old = |read_at: Instant| read_at.elapsed() >= evidence_timeout(self.admin);
-        self.drain.is_some() && self.read_at.is_some_and(is_old)
     }
 
     /// Compares the followers in the lists that the plan has yet to set, and puts the unfit ones

@@ -8,13 +8,12 @@ use klamm_plan::{BrokerState, BrokerStatus, LogDir, PartitionId, Unverified, Vie
 use klamm_protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
 };
-use klamm_protocol::{ApiKey, ErrorCode, SmallString};
+use klamm_protocol::{ApiKey, BrokerId, ErrorCode, SmallString};
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 use super::brokers::{Brokers, large_read_permits};
-use super::liveness::Failure;
-use crate::leadership::observe;
+use super::liveness::{Failure, diagnose, list_brokers};
+use crate::leadership::{boxed, observe};
 use crate::raw::{Call, Effect, Route, Verdict};
 use crate::{Admin, ClientError, TopicSelection};
 
@@ -28,23 +27,28 @@ const WITH_ERROR_CODE: i16 = 3;
 /// Finding a failed or hung disk needs no list of replicas. With a `previous` view, a broker whose
 /// directories all work therefore lists none, and keeps its hidden partitions.
 ///
-/// Returns whether one of the `brokers` may have failed since its earlier responses.
+/// Returns whether one of the `brokers` may have exited since its earlier responses.
 pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Option<&View>) -> bool {
     let only_if_failed = previous.is_some();
-    let started = Instant::now();
     let permits = large_read_permits();
     let requests =
         brokers.spawn(|_, broker| list_replicas(broker, only_if_failed, permits.clone()));
     let mut responses: BTreeMap<_, _> = requests.join_all().await.into_iter().collect();
+    let failures: BTreeMap<_, _> = responses
+        .iter()
+        .filter_map(|(&id, response)| Some((id, Failure::new(response.as_ref().err()?))))
+        .collect();
+    let mut may_have_exited = failures.values().any(Failure::is_refusal);
 
-    // A broker that refuses the connection may have just exited. After a timeout, a hung disk may
-    // have blocked all its request handlers. A request that was already blocked fails at once.
-    let has_waited = started.elapsed() >= brokers.timeout;
-    let may_have_failed = responses
-        .values()
-        .filter_map(|response| response.as_ref().err())
-        .map(Failure::new)
-        .any(|failure| failure.is_refusal() || (has_waited && failure.is_timeout()));
+    let has_timed_out = |id| failures.get(&id).is_some_and(Failure::is_timeout);
+    let suspects = Brokers::of(brokers.admin, &view.cluster, has_timed_out);
+    for (id, fault) in boxed(find_unresponsive(brokers, &suspects)).await {
+        if fault.status == BrokerStatus::Hung {
+            view.brokers.insert(id, fault);
+        } else {
+            may_have_exited = true;
+        }
+    }
 
     for (&id, broker) in &mut view.brokers {
         let earlier = previous.and_then(|previous| previous.brokers.get(&id));
@@ -59,7 +63,19 @@ pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Optio
 
     view.mark_failed_replicas();
     find_hidden(&brokers.forwarder(), view).await;
-    may_have_failed
+    may_have_exited
+}
+
+/// Returns the `suspects` that no longer respond to a request that needs no disk. A hung disk soon
+/// blocks all request handlers of a broker that producers write to.
+async fn find_unresponsive(
+    brokers: &Brokers<'_>,
+    suspects: &Brokers<'_>,
+) -> BTreeMap<BrokerId, BrokerState> {
+    let requests = suspects.spawn(|_, broker| async move { list_brokers(&broker).await });
+    let responses = requests.join_all().await.into_iter();
+    let failures = responses.filter_map(|(id, listing)| Some((id, Failure::new(&listing.err()?))));
+    diagnose(brokers, failures.collect()).await
 }
 
 enum Listing {
