@@ -122,6 +122,9 @@ fn regression_cases_pass() {
         "elect-RejectsWrites/6/Kill-Continue",
         "roll-no-drain/16/Kill-Revert",
         "roll-RejectsWrites-correct/35/Crash-1-late",
+        "drain-ShortensRetention/9/Pause-3-late",
+        "restore-ShortensRetention/1/Kill-Undo",
+        "restore-RejectsWrites/5/Pause-3-early",
     ] {
         let campaign = Campaign {
             seeds: 0..0,

@@ -328,8 +328,26 @@ impl Executor<'_> {
         is_new_rival && matches!(self.step(change), Step::Change { elect: true, .. })
     }
 
+    /// Returns the brokers that this plan has drained, and that are no closer to leadership now. A
+    /// restore can move its broker forward before a refusal, and the drain may have been incomplete.
+    fn still_drained(&self) -> BTreeSet<BrokerId> {
+        let has_advanced = |broker: BrokerId, change: &Move| {
+            let [before, now] = [&self.before, &self.view.cluster].map(|cluster| {
+                let partition = cluster.partition(&change.topic, change.partition)?;
+                partition.replicas.iter().position(|&id| id == broker)
+            });
+            let is_preferred = now == Some(0) && change.target[0] != broker;
+            is_preferred || now.is_some() && now < before
+        };
+
+        let mut drained = self.plan.drained();
+        drained.retain(|&id| !self.plan.moves().iter().any(|one| has_advanced(id, one)));
+        drained
+    }
+
     /// Keeps Kafka from electing the brokers that this run has refused.
     async fn demote_refused(&mut self, options: &ExecuteOptions) {
+        let still_drained = self.still_drained();
         let policy = options.policy();
         let demoter = Demoter {
             admin: self.admin,
@@ -345,11 +363,10 @@ impl Executor<'_> {
         {
             let broker = refusal.broker;
 
-            // The broker of a refused restore stays drained by this plan.
-            if self.plan.drained().contains(&broker) {
-                if refusal.result == AdmissionResult::Failed {
-                    Arc::make_mut(&mut self.plan).record_failed_trial(broker);
-                }
+            if refusal.result == AdmissionResult::Failed && self.plan.drained().contains(&broker) {
+                Arc::make_mut(&mut self.plan).record_failed_trial(broker);
+            }
+            if still_drained.contains(&broker) {
                 continue;
             }
 
