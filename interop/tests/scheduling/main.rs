@@ -45,7 +45,7 @@ fn roll(site: &Site) {
     site.assert_quiet();
 }
 
-/// The future preferred leader stays out of sync until the throttle is raised.
+/// The future leader stays out of sync until the throttle is raised. It becomes preferred only then.
 fn reassignment(site: &Site) {
     let cluster = &site.cluster;
     let target = json!({ "topic": "archive", "partition": 0, "replicas": [3, 1, 2] });
@@ -53,7 +53,7 @@ fn reassignment(site: &Site) {
     fs::write(cluster.dir().join("move.json"), file.to_string()).unwrap();
     let execute = "reassignments --execute move.json --journal journal.json --yes --throttle";
     let throttled = Process::spawn(site.klamm(execute).arg("20000"));
-    cluster.wait_for_topic("archive", "the copy", |all| all[0].replicas[0] == 3);
+    cluster.wait_for_topic("archive", "the copy", |all| all[0].replicas.contains(&3));
     site.stay_quiet();
     assert!(!cluster.partitions("archive")[0].isr.contains(&3));
 

@@ -101,10 +101,16 @@ impl Checker {
 
     /// Both operators have gone back, so a list that only the rival has changed must be original.
     pub(crate) fn check_uncontested_order(&mut self, cluster: &mut Cluster) {
+        // A follower goes last if a roll has raised a limit only on the other brokers.
+        let is_restored = |original: &[BrokerId], present: &[BrokerId]| {
+            let mut sorted = original.to_vec();
+            sorted[1..].sort_by_key(|&id| cluster.has_lower_limit(id));
+            present == original || present == sorted
+        };
         let reordered = cluster.partitions.values().filter(|it| {
             let first = it.reorders.first();
             it.reorders.iter().all(|it| it.is_rivals)
-                && first.is_some_and(|first| first.from != it.state.replicas()[..])
+                && first.is_some_and(|first| !is_restored(&first.from, it.state.replicas()))
         });
         let findings = reordered.map(|it| Finding::new(format!("{it} is still reordered")));
         let findings = findings.collect();

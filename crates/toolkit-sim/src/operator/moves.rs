@@ -16,7 +16,7 @@ use klamm_client::leadership::{
 use klamm_client::{Admin, BrokerId};
 use tokio::time::{Instant, sleep};
 
-use super::{Exit, Operator};
+use super::{Exit, Operator, was_killed};
 use crate::checker::{Checker, ElectionRules};
 
 const RESTORE_WAIT: Duration = Duration::from_secs(60);
@@ -94,7 +94,10 @@ impl Operator {
         for path in paths {
             self.set_election_rules(BTreeSet::new());
             let restore = async |admin: &Admin| self.restore_default_file(admin, &path).await;
-            let exit = self.execute("restore (refused)", restore).await;
+            let mut exit = self.execute("restore (refused)", &restore).await;
+            if was_killed(&exit) {
+                exit = self.execute("restore (refused)", &restore).await;
+            }
             self.require("restore (refused)", exit);
             self.world.check(Checker::end_command);
         }

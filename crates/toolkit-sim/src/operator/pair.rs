@@ -89,18 +89,18 @@ impl Operator {
     /// Makes the present orders those that the next command must keep or return to, except where
     /// it can undo its own `drain`. Returns whether a change of that drain was overwritten.
     fn adopt_orders(&self, drain: &EarlierDrain) -> bool {
+        let drained = *self.scenario.nodes.first().expect("a node is selected");
         let mut is_overtaken = false;
         for (place, partition) in &mut self.world.cluster().partitions {
             let present = partition.state.replicas();
-            let original = match drain.before.get(place).zip(drain.after.get(place)) {
-                Some((before, after)) if after == present => before,
-                Some((before, after)) => {
-                    is_overtaken |= before != after;
-                    present
+            partition.assignment = match drain.before.get(place).zip(drain.after.get(place)) {
+                Some((before, after)) if after == present => before.clone(),
+                Some((before, after)) if before != after => {
+                    is_overtaken = true;
+                    returned(drained, before, after[0], present)
                 }
-                None => present,
+                _ => present.clone(),
             };
-            partition.assignment = original.clone();
         }
         is_overtaken
     }
@@ -112,4 +112,22 @@ impl Operator {
             .map(|(&place, partition)| (place, partition.state.replicas().clone()))
             .collect()
     }
+}
+
+/// Returns the `present` list with the `drained` broker at its position in `before`. It goes second
+/// if another operator has replaced its `successor` without draining that too.
+fn returned(
+    drained: BrokerId,
+    before: &[BrokerId],
+    successor: BrokerId,
+    present: &[BrokerId],
+) -> Replicas {
+    let position = |list: &[BrokerId], id| list.iter().position(|&it| it == id);
+    let old = position(present, drained).expect("the drain has reordered it");
+    let was_replaced = position(&present[..old], successor).is_some_and(|index| index > 0);
+    let new = position(before, drained).max(Some(usize::from(was_replaced)));
+
+    let mut order = present.to_vec();
+    order[new.unwrap_or(old).min(old)..=old].rotate_right(1);
+    order.into_iter().collect()
 }
