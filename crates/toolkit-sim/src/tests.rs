@@ -97,6 +97,8 @@ fn regression_seeds_pass() {
         9_307_600,
         // After a roll's drain, a crash returns a partition of an excluded topic to the broker.
         9_202_220,
+        // A trial's partition can return only to a follower with the limit from before the roll.
+        9_201_021,
     ] {
         let report = crate::run(seed);
         if !report.has_passed() {

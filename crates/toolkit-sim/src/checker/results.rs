@@ -202,8 +202,13 @@ impl Checker {
         let is_reordered =
             |it: &&Partition| it.reassigned_at.is_none() && !has_order(it, &it.assignment);
         let reordered = cluster.partitions.values().filter(is_reordered);
+
+        // A restore does not prefer a broker that has stopped since the drain.
         let findings = reordered
-            .map(|it| Finding::new(format!("{it} is still reordered")))
+            .map(|it| {
+                let is_first_down = !cluster.nodes[it.assignment[0]].is_serving();
+                Finding::new(format!("{it} is still reordered")).explained(is_first_down)
+            })
             .collect();
         self.judge(cluster, Check::Success, findings);
     }

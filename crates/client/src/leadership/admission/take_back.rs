@@ -40,7 +40,7 @@ pub(super) enum TakeBack {
     /// The candidate does not lead the partition, or did so before the trial.
     Unnecessary,
     Deleted,
-    /// No fit follower that responds [may lead](klamm_plan::View::may_lead).
+    /// No follower that responds [may lead](klamm_plan::View::may_lead) without deleting records.
     NoSuccessor,
     /// The partition is unchanged, because it cannot be reordered for this reason.
     Rejected(String),
@@ -81,7 +81,7 @@ fn is_rejection(cause: &Failure) -> bool {
     is_denied || cause.is::<Rejection>()
 }
 
-/// Elects the first of `successors` that is still in the ISR, and is not unfit.
+/// Elects the first of `successors` that is still in the ISR, and would delete no records.
 async fn move_to_successor(
     admin: &Admin,
     command: &mut impl Command,
@@ -115,7 +115,14 @@ async fn move_to_successor(
     {
         let mut view = command.view().clone();
         view.cluster.topics.extend(topic.topics.clone());
-        boxed(remove_unfit(admin, &view, trial, &mut successors, policy)).await;
+        boxed(remove_deleting(
+            admin,
+            &view,
+            trial,
+            &mut successors,
+            policy,
+        ))
+        .await;
     }
     let Some(&successor) = successors.first() else {
         return Ok(TakeBack::NoSuccessor);
@@ -140,8 +147,9 @@ async fn move_to_successor(
     Ok(TakeBack::Moved(successor))
 }
 
-/// Compares `successors` with the candidate, for as long as the take-back can wait.
-async fn remove_unfit(
+/// Compares `successors` with the candidate, for as long as the take-back can wait. A stricter limit
+/// rules out none: that is still better than an outage, and a roll may be raising it.
+async fn remove_deleting(
     admin: &Admin,
     view: &View,
     trial: &Trial,
@@ -157,7 +165,10 @@ async fn remove_unfit(
     let name = &trial.name;
     let replicas = incoming(view, successors.iter().map(|&id| (name.clone(), id)));
     let refusals = &mut Refusals::default();
-    let unfit = unfit_of(&compare_followers(admin, view, &replicas, &policy, refusals).await);
+    let mut results = compare_followers(admin, view, &replicas, &policy, refusals).await;
+    results.retain(|result| result.deletes_as_leader() || result.accepts_loss);
+
+    let unfit = unfit_of(&results);
     successors.retain(|&id| !unfit.contains(&name.topic, name.partition.0, id));
 }
 
