@@ -156,7 +156,7 @@ pub(crate) struct Checker {
     /// The admissions with which the running process has refused a broker or its replicas.
     refusals: Vec<Admission>,
     /// The brokers that have failed a trial in any run.
-    failed_leaders: BTreeSet<BrokerId>,
+    pub(crate) failed_leaders: BTreeSet<BrokerId>,
     /// When each reorder of the toolkit took effect, except the demotions.
     reordered_at: Vec<Duration>,
     /// The violations that stand unless the command names some of this evidence as unverified.

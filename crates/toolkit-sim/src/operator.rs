@@ -59,6 +59,8 @@ pub(crate) struct Operator {
     failed: RefCell<BTreeSet<BrokerId>>,
     /// The `--expect` flags that the operator has taken from refusals.
     expected: RefCell<Expectations>,
+    /// The `--force-broker` of the next plan command.
+    forced: RefCell<BTreeSet<BrokerId>>,
 }
 
 impl Operator {
@@ -74,6 +76,7 @@ impl Operator {
             drained: RefCell::default(),
             failed: RefCell::default(),
             expected: RefCell::default(),
+            forced: RefCell::default(),
             world,
             scenario,
             plan_file,

@@ -118,10 +118,13 @@ impl Checker {
                     || admission.step == Some(AdmissionStep::Settings)
                         && cluster.has_lower_limit(id)
                     || cluster.spec.defect == Some((id, BadChange::Compacts))
+                    || self.failed_leaders.contains(&id)
+                        && hosted.any(|it| it.traffic != Traffic::Steady)
             }
-            // The operator forces a broker whose compacted logs it has copied again.
+            // The operator forces a repaired broker whose logs or trial cannot show the repair.
             AdmissionResult::Untested if admission.detail.contains("forced") => {
                 cluster.spec.defect == Some((id, BadChange::Compacts))
+                    || self.failed_leaders.contains(&id)
             }
             // The command may have had only idle partitions to give to the broker, or those of a
             // leader that accepts no record.

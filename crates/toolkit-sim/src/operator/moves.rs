@@ -98,6 +98,17 @@ impl Operator {
             if was_killed(&exit) {
                 exit = self.execute("restore (refused)", &restore).await;
             }
+
+            // A broker that has failed cannot pass a trial on idle partitions.
+            if exit
+                .as_ref()
+                .is_err_and(|error| error.to_string().contains("partitions are idle"))
+            {
+                self.world.check(Checker::end_command);
+                self.forced
+                    .replace(self.world.checker().failed_leaders.clone());
+                exit = self.execute("restore (forced)", &restore).await;
+            }
             self.require("restore (refused)", exit);
             self.world.check(Checker::end_command);
         }
@@ -224,6 +235,7 @@ impl Operator {
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
         (options.wait, options.batch_size) = (wait, self.scenario.batch_size);
         options.overrides.keys = self.expected.borrow().clone();
+        options.overrides.brokers = self.forced.take();
         options.drain_files = self.drain_files().except(file.path());
         options
     }
