@@ -5,6 +5,7 @@
 //! interop/README.md lists the scenarios, and [`args`] the options.
 
 #![allow(clippy::print_stdout, reason = "it reports what it did and found")]
+#![expect(clippy::result_large_err, reason = "an error ends a seed")]
 
 mod args;
 mod changes;

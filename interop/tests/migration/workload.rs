@@ -111,7 +111,7 @@ impl<'a> Workload<'a> {
 }
 
 async fn append_entries(admin: Admin, acked: watch::Sender<BTreeSet<String>>) {
-    for number in 0_u32.. {
+    for number in 0..u32::MAX {
         let entry = format!("{number}:0");
         let change = ConfigChange {
             name: KEY.into(),

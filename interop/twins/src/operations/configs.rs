@@ -83,8 +83,9 @@ pub(super) fn alteration(rng: &mut Rng) -> Box<dyn Operation> {
             let key = config(rng);
             // An invalid operation is a known difference.
             let operation = pick(rng, &[0, 0, 0, 1, 1, 2, 3]);
-            let value = Some(value(rng, key)).filter(|_| operation < 2 && !one_in(rng, 30));
-            let value = value.or(Some("compact").filter(|_| operation >= 2));
+            let value = value(rng, key);
+            let value = (operation < 2 && !one_in(rng, 30)).then_some(value);
+            let value = value.or((operation >= 2).then_some("compact"));
             // So is the handling of invalid values by nodes.
             let value = value.map(|value| match key {
                 _ if kind != BROKER || validate_only => value,

@@ -84,7 +84,8 @@ fn new_topic(rng: &mut Rng, image: &Image) -> NewTopic {
         configs: (0..count)
             .map(|_| {
                 let key = config(rng);
-                (key, Some(value(rng, key)).filter(|_| !one_in(rng, 20)))
+                let value = value(rng, key);
+                (key, (!one_in(rng, 20)).then_some(value))
             })
             .collect(),
     }

@@ -253,8 +253,7 @@ impl<C: Command> Examination<'_, C> {
         let first = &self.trials[0];
         let name = first.name.clone();
         let reason = DrainReason::Maintenance;
-        let policy = self.candidate.policy.as_ref();
-        let outcome = take_back(self.admin, self.command, first, &NO_RECORD, reason, policy).await;
+        let outcome = take_back(self.admin, self.command, first, &NO_RECORD, reason).await;
         if !matches!(
             outcome,
             TakeBack::Moved(_) | TakeBack::Rejected(_) | TakeBack::NoSuccessor
@@ -301,12 +300,11 @@ impl<C: Command> Examination<'_, C> {
         // If the file cannot be written, each take-back reports that.
         let _ = self.record_second_trial(reason);
 
-        let policy = self.candidate.policy.as_ref();
         let mut take_backs = Vec::new();
         for trial in &self.trials {
             // Without evidence against it, a broker keeps a partition that it led before the trial.
             let outcome = if result.is_evidence() || trial.needs_election() {
-                take_back(self.admin, self.command, trial, &result, reason, policy).await
+                take_back(self.admin, self.command, trial, &result, reason).await
             } else {
                 TakeBack::Unnecessary
             };

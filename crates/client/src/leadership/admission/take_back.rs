@@ -9,19 +9,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-use klamm_plan::policy::Rules;
-use klamm_plan::{Cluster, DrainReason, Partition, Refusals, View};
+use klamm_plan::{Cluster, DrainReason, Partition};
 
-use super::followers::{MAX_DELAY, compare_followers, unfit_of};
 use super::trial::{Trial, TrialResult};
-use super::{Command, Policy, Progress, find, incoming};
+use super::{Command, Progress, find};
 use crate::leadership::read::metadata::read_metadata;
-use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{evidence_timeout, forwarder};
 use crate::leadership::reorder::reorder;
 use crate::leadership::request::{Outcome, elect};
 use crate::leadership::session::avoiding;
-use crate::leadership::{LeadershipError, Poller, boxed};
+use crate::leadership::{LeadershipError, Poller};
 use crate::raw::Route;
 use crate::{Admin, BrokerId, ClientError, ElectionType, TopicPartition, TopicSelection};
 
@@ -40,7 +37,7 @@ pub(super) enum TakeBack {
     /// The candidate does not lead the partition, or did so before the trial.
     Unnecessary,
     Deleted,
-    /// No follower that responds [may lead](klamm_plan::View::may_lead) without deleting records.
+    /// No follower that responds [may lead](klamm_plan::View::may_lead).
     NoSuccessor,
     /// The partition is unchanged, because it cannot be reordered for this reason.
     Rejected(String),
@@ -56,7 +53,6 @@ pub(super) async fn take_back(
     trial: &Trial,
     result: &TrialResult,
     reason: DrainReason,
-    policy: Option<&Policy>,
 ) -> TakeBack {
     let admin = avoiding(&forwarder(admin), [trial.broker()].into());
     let mut successors = trial.successors().await;
@@ -64,7 +60,7 @@ pub(super) async fn take_back(
         successors.retain(|id| !stalled.contains(id));
     }
 
-    let attempt = move_to_successor(&admin, command, trial, &successors, reason, policy);
+    let attempt = move_to_successor(&admin, command, trial, &successors, reason);
     match attempt.await {
         Ok(take_back) => take_back,
         Err(_) if successors.is_empty() => TakeBack::NoSuccessor,
@@ -81,14 +77,13 @@ fn is_rejection(cause: &Failure) -> bool {
     is_denied || cause.is::<Rejection>()
 }
 
-/// Elects the first of `successors` that is still in the ISR, and would delete no records.
+/// Elects the first of `successors` that is still in the ISR.
 async fn move_to_successor(
     admin: &Admin,
     command: &mut impl Command,
     trial: &Trial,
     successors: &[BrokerId],
     reason: DrainReason,
-    policy: Option<&Policy>,
 ) -> Result<TakeBack, Failure> {
     let source = successors.iter().copied().find(|&id| trial.reaches(id));
     let topic = read_topic(admin, trial, source).await?;
@@ -106,25 +101,7 @@ async fn move_to_successor(
         restored.replicas.clone_from(&latest.replicas);
         successors.sort_by_key(|id| latest.replicas.iter().position(|replica| replica == id));
     }
-    successors.retain(|id| latest.isr.contains(id));
-
-    // Only the previous leader is known to delete no records.
-    if successors
-        .first()
-        .is_some_and(|&id| trial.before.leader != Some(id))
-    {
-        let mut view = command.view().clone();
-        view.cluster.topics.extend(topic.topics.clone());
-        boxed(remove_deleting(
-            admin,
-            &view,
-            trial,
-            &mut successors,
-            policy,
-        ))
-        .await;
-    }
-    let Some(&successor) = successors.first() else {
+    let Some(&successor) = successors.iter().find(|id| latest.isr.contains(id)) else {
         return Ok(TakeBack::NoSuccessor);
     };
 
@@ -145,31 +122,6 @@ async fn move_to_successor(
         return Err(cause);
     }
     Ok(TakeBack::Moved(successor))
-}
-
-/// Compares `successors` with the candidate, for as long as the take-back can wait. A stricter limit
-/// rules out none: that is still better than an outage, and a roll may be raising it.
-async fn remove_deleting(
-    admin: &Admin,
-    view: &View,
-    trial: &Trial,
-    successors: &mut Vec<BrokerId>,
-    policy: Option<&Policy>,
-) {
-    let mut policy = match policy {
-        Some(policy) => policy.clone(),
-        None => Policy::new(Rules::default(), TopicConfigs::AfterProbe),
-    };
-    policy.limit_to(MAX_DELAY);
-
-    let name = &trial.name;
-    let replicas = incoming(view, successors.iter().map(|&id| (name.clone(), id)));
-    let refusals = &mut Refusals::default();
-    let mut results = compare_followers(admin, view, &replicas, &policy, refusals).await;
-    results.retain(|result| result.deletes_as_leader() || result.accepts_loss);
-
-    let unfit = unfit_of(&results);
-    successors.retain(|&id| !unfit.contains(&name.topic, name.partition.0, id));
 }
 
 /// Records a drain of the trial's partition, and returns its replica order. A command without a
