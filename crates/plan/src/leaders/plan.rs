@@ -193,13 +193,8 @@ pub enum Obstacle {
         /// The broker whose log cannot be read yet.
         starting: BrokerId,
     },
-    /// An unclean election could truncate the best log, because a live replica has not responded.
-    UnreadLog {
-        /// The replica that the controller would elect.
-        winner: BrokerId,
-        /// The broker whose log could not be read.
-        unread: BrokerId,
-    },
+    /// An unclean election could truncate the best log, because this live replica has not responded.
+    UnreadLog(BrokerId),
 }
 
 impl Plan {
@@ -838,7 +833,7 @@ impl Obstacle {
             Self::StillServing { .. } => "still_serving",
             Self::UnverifiedStop(_) => "unverified_stop",
             Self::Starting { .. } => "broker_starting",
-            Self::UnreadLog { .. } => "unread_log",
+            Self::UnreadLog(_) => "unread_log",
         }
     }
 
@@ -894,7 +889,7 @@ impl fmt::Display for Obstacle {
                     "broker {starting} is starting, and may have the best log"
                 );
             }
-            Self::UnreadLog { unread, .. } => {
+            Self::UnreadLog(unread) => {
                 return write!(
                     f,
                     "broker {unread} does not respond, so the best log is unknown"

@@ -174,11 +174,11 @@ pub(crate) fn advice(outcome: &Outcome) -> String {
                  --force-broker {winner}."
             );
         }
-        Outcome::Skipped(Obstacle::UnreadLog { winner, unread }) => {
+        Outcome::Skipped(Obstacle::UnreadLog(unread)) => {
             return format!(
                 "Wait until broker {unread} responds, or restart it, and run 'klamm recover' if \
-                 the partition is still offline. To risk truncating a better log instead, repeat \
-                 this command with --force-broker {winner}."
+                 the partition is still offline. To give up its records instead, choose another \
+                 replica with 'klamm recover --to ID'."
             );
         }
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),

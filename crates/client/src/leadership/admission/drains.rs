@@ -12,6 +12,8 @@ use crate::{BrokerId, TopicPartition};
 pub(crate) enum DrainRecord<'a> {
     Election(&'a mut PlanFile),
     Roll(&'a mut RollPlan, &'a mut RollFile),
+    /// The plan of a running restore already has the broker's original positions.
+    Restore,
 }
 
 impl DrainRecord<'_> {
@@ -19,6 +21,7 @@ impl DrainRecord<'_> {
         match self {
             Self::Election(file) => file.plan(),
             Self::Roll(roll, _) => roll.drain(),
+            Self::Restore => None,
         }
     }
 
@@ -27,6 +30,7 @@ impl DrainRecord<'_> {
         match self {
             Self::Election(file) => file.plan().map(Plan::refusals).cloned().unwrap_or_default(),
             Self::Roll(roll, _) => roll.refusals.clone(),
+            Self::Restore => Refusals::default(),
         }
     }
 
@@ -105,6 +109,7 @@ impl DrainRecord<'_> {
                 roll.set_drain(plan);
                 file.save(roll)
             }
+            Self::Restore => Ok(()),
         };
         saved.map_err(LeadershipError::Journal)
     }

@@ -23,6 +23,7 @@
 //! Without either proof, the first partition returns to its previous leader, and is the second one
 //! if it is steady there. If Kafka rejects that reorder, the broker is untested.
 
+use klamm_plan::policy::Rules;
 use klamm_plan::{DrainReason, Plan, View};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,9 +34,10 @@ use super::take_back::{TakeBack, take_back};
 use super::trial::{Limits, Trial, TrialResult, pause};
 use super::untested::{NoTrial, Untested};
 use super::{
-    Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, Progress, Traffic,
+    Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, Policy, Progress, Traffic,
 };
-use crate::leadership::LeadershipError;
+use crate::leadership::read::retention::TopicConfigs;
+use crate::leadership::{LeadershipError, boxed};
 use crate::{Admin, TopicPartition};
 
 const NO_RECORD: TrialResult = TrialResult::Untested(Untested::NoRecord);
@@ -165,6 +167,7 @@ impl<C: Command> Examination<'_, C> {
         name: TopicPartition,
         traffic: Traffic,
     ) -> Result<Option<TrialResult>, C::Error> {
+        let refusals = self.command.drains().map(|record| record.refusals());
         let view = self.command.view();
         let leader = self.search.broker.clone();
         let Some(mut trial) = Trial::new(self.admin, view, leader, name, traffic, self.limits)
@@ -173,7 +176,13 @@ impl<C: Command> Examination<'_, C> {
             return Ok(Some(TrialResult::Undecided(deleted)));
         };
 
-        trial.exclude_incomplete_followers(self.admin, view).await;
+        let policy = match &self.candidate.policy {
+            Some(policy) => policy.clone(),
+            None => Policy::new(Rules::default(), TopicConfigs::AfterProbe),
+        };
+        let refusals = refusals.unwrap_or_default();
+        boxed(trial.exclude_deleting_followers(self.admin, view, policy, refusals)).await;
+
         self.trials.push(trial);
         let trial = self.trials.last().expect("it has just been added");
         if trial.needs_election() && !self.command.elect(trial).await? {

@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_net::seconds;
-use klamm_plan::{BrokerStatus, Obstacle, Partition, View};
+use klamm_plan::{BrokerStatus, Obstacle, Partition, Refusals, View};
 use tokio::time::{Instant, sleep};
 
+use super::Policy;
+use super::followers::compare_followers;
 use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
-use super::logs::read_gaps_within;
 use super::past::was_steady;
 use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
 use super::untested::{NoTrial, Untested};
@@ -300,17 +301,30 @@ impl Trial {
         self.leader.sample(&self.name, &self.followers).await
     }
 
-    /// Keeps a take-back from electing a follower that has a gap. That must be known before the
-    /// election, because the previous leader may be unavailable when it matters.
-    pub(super) async fn exclude_incomplete_followers(&mut self, admin: &Admin, view: &View) {
+    /// Keeps a take-back from electing a follower that would delete records. That must be known
+    /// before the election, because the previous leader may be unavailable when it matters.
+    ///
+    /// A stricter limit rules out no follower. It is better than an outage, and a roll may be raising it.
+    pub(super) async fn exclude_deleting_followers(
+        &mut self,
+        admin: &Admin,
+        view: &View,
+        mut policy: Policy,
+        mut refusals: Refusals,
+    ) {
         let followers = self
             .eligible
             .iter()
             .filter(|&&id| self.before.leader != Some(id));
         let incoming = followers.map(|&id| (id, vec![self.name.clone()])).collect();
 
-        for gap in read_gaps_within(admin, view, &incoming, READ_TIMEOUT).await {
-            self.eligible.remove(&gap.broker);
+        policy.rules.overrides.brokers.clear();
+        policy.limit_to(READ_TIMEOUT);
+        for result in compare_followers(admin, view, &incoming, &policy, &mut refusals).await {
+            let is_deleting = result.deletes_as_leader() || result.accepts_loss;
+            if is_deleting && !result.unfit.is_empty() {
+                self.eligible.remove(&result.broker);
+            }
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A broker that has failed its trial is drained. One that a comparison has refused is
 //! [demoted](Plan::demotion) in the refused partitions. Either is saved first, in the run's own file
-//! if it takes drains, and otherwise in the broker's default file.
+//! if it takes drains, and otherwise in the broker's default file. A restore needs neither for the
+//! broker that its plan has drained.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,6 +30,14 @@ pub(crate) struct Demoter<'a> {
     pub(crate) refusals: &'a Refusals,
 }
 
+/// Where a demotion is saved.
+pub(super) enum Storage<'a> {
+    DefaultFile,
+    OwnFile(&'a mut PlanFile),
+    /// The run restores the broker's drain. Its plan undoes a demotion in these partitions too.
+    Restore(&'a BTreeSet<PartitionId>),
+}
+
 impl Demoter<'_> {
     /// Drains or demotes the broker of `refusal` if its evidence lasts, and notes the result there.
     /// `refused` are the partitions for which it was not elected.
@@ -36,10 +45,10 @@ impl Demoter<'_> {
         &'f self,
         refusal: &'f mut Admission,
         refused: &'f BTreeSet<PartitionId>,
-        own_file: Option<&'f mut PlanFile>,
+        storage: Storage<'f>,
     ) -> BoxFuture<'f, ()> {
         boxed(async move {
-            if let Err(cause) = self.try_demote(refusal, refused, own_file).await {
+            if let Err(cause) = self.try_demote(refusal, refused, storage).await {
                 let broker = refusal.broker;
                 let warning = format!(
                     "Kafka's rebalancer can still elect broker {broker}, because klamm failed to \
@@ -56,7 +65,7 @@ impl Demoter<'_> {
         &self,
         refusal: &mut Admission,
         refused: &BTreeSet<PartitionId>,
-        own_file: Option<&mut PlanFile>,
+        storage: Storage<'_>,
     ) -> Result<(), String> {
         let broker = refusal.broker;
         let is_drained = matches!(
@@ -73,20 +82,28 @@ impl Demoter<'_> {
         }
 
         let mut default_file;
-        let (saved_in, file) = match own_file {
-            Some(file) => (DrainFile::Named(file.path().to_owned()), file),
-            None => {
+        let mut scope = None;
+        let (saved_in, record) = match storage {
+            Storage::OwnFile(file) => {
+                let name = DrainFile::Named(file.path().to_owned());
+                (Some(name), DrainRecord::Election(file))
+            }
+            Storage::DefaultFile => {
                 let opened = self.policy.files.open(&self.latest.cluster, broker);
                 default_file = opened
                     .map_err(|error| format!("failed to open its default file: {error}"))?
                     .ok_or("there is no file in which to save the replica orders")?;
-                (DrainFile::Default([broker].into()), &mut default_file)
+                let name = DrainFile::Default([broker].into());
+                (Some(name), DrainRecord::Election(&mut default_file))
+            }
+            Storage::Restore(partitions) => {
+                scope = Some(partitions);
+                (refusal.saved_in.clone(), DrainRecord::Restore)
             }
         };
 
-        let record = DrainRecord::Election(file);
         let execution = if is_drained {
-            self.drain(refusal.result, broker, record).await
+            self.drain(refusal.result, broker, record, scope).await
         } else {
             self.reorder(broker, refused, &refusal.settings, record)
                 .await
@@ -101,27 +118,33 @@ impl Demoter<'_> {
             return Err(cause);
         }
         refusal.stranded = None;
-        refusal.saved_in = Some(saved_in);
+        refusal.saved_in = saved_in;
         Ok(())
     }
 
-    /// Drains a broker that has failed its trial, in this run or in an earlier one.
+    /// Drains a broker that has failed its trial, in this run or in an earlier one. A `scope` limits
+    /// that to some partitions.
     async fn drain(
         &self,
         result: AdmissionResult,
         broker: BrokerId,
         record: DrainRecord<'_>,
+        scope: Option<&BTreeSet<PartitionId>>,
     ) -> Result<Option<Execution>, LeadershipError> {
         let has_just_failed = result == AdmissionResult::Failed;
         let listed = record.listed();
         let is_selected = |topic: &str, partition: &Partition| {
+            let id = (topic.into(), partition.index);
+            if scope.is_some_and(|scope| !scope.contains(&id)) {
+                return false;
+            }
             if has_just_failed || partition.leader != Some(broker) {
                 return true;
             }
 
             // This run completes an interrupted drain, and the broker may have been repaired since.
             // It loses only the leaderships that the file lists already.
-            listed.contains(&(topic.into(), partition.index))
+            listed.contains(&id)
         };
 
         let evacuation = Evacuation {

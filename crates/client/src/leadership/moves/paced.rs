@@ -42,7 +42,7 @@ pub(super) use self::work::{PacedWork, name_of};
 use super::health::Gate;
 use super::screening::Retries;
 use crate::BrokerId;
-use crate::leadership::admission::{Terms, TrafficWatch};
+use crate::leadership::admission::{Replicas, Terms, TrafficWatch};
 use crate::leadership::read::view::Reading;
 use crate::leadership::{Event, LeadershipError, postcondition};
 
@@ -83,19 +83,20 @@ pub(super) async fn run_paced<W: PacedWork>(
         terms,
         traffic: BTreeMap::new(),
         interrupted: BTreeSet::new(),
+        excused: Replicas::new(),
         notify,
     };
+    run.note_outages();
 
     loop {
         // 1. Read a view. This also follows the last wave, because a leader that responds to
         // ListOffsets can still fail to replicate.
-        let excused = run.screened_during_outage();
         let reading = run.read_view().await?;
 
         // 2. Check the cluster's health, and form a wave of the partitions that are ready.
         run.check_elected(&reading.view).await?;
         run.form_wave(reading).await?;
-        run.forget_ended_outages(excused);
+        run.forget_ended_outages();
         if run.queue.is_empty() {
             break;
         }
@@ -105,6 +106,7 @@ pub(super) async fn run_paced<W: PacedWork>(
 
         // 3. Screen the settings and the logs of the wave's new leaders.
         let may_proceed = run.screen_wave().await?;
+        run.note_outages();
         if !may_proceed {
             continue;
         }
@@ -153,6 +155,9 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
     traffic: BTreeMap<BrokerId, TrafficWatch>,
     /// The brokers whose admission has been interrupted. It is repeated only once.
     interrupted: BTreeSet<BrokerId>,
+    /// The replicas that were screened while their partition had no working leader. Their gaps and
+    /// failed reads have only caused warnings.
+    excused: Replicas,
     notify: N,
 }
 

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::{FencedBrokers, topic_partition};
 use crate::leadership::Poller;
-use crate::leadership::read::view::is_unanswered;
+use crate::leadership::read::view::has_timed_out;
 use crate::{Admin, ClientError, PartitionError, ReplicaLog, TopicPartition};
 
 /// How long retriable errors are retried. A broker that has just started may list a replica
@@ -110,9 +110,8 @@ pub(super) enum ReadError {
 }
 
 impl ReadError {
-    /// Whether the broker has accepted the request, and has not responded.
     pub(super) fn is_timeout(&self) -> bool {
-        matches!(self, Self::Request(error) if is_unanswered(error))
+        matches!(self, Self::Request(error) if has_timed_out(error))
     }
 
     pub(super) fn is_throttled(&self) -> bool {

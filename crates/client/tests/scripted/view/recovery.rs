@@ -319,19 +319,24 @@ async fn unclean_election_needs_the_same_confirmation_as_a_recovery() {
 
 #[tokio::test(start_paused = true)]
 async fn unclean_election_skips_a_partition_whose_live_replica_does_not_respond() {
-    let unread = Outcome::Skipped(Obstacle::UnreadLog {
-        winner: BrokerId(1),
-        unread: BrokerId(3),
-    });
-    for (forced, expected) in [(None, unread), (Some(BrokerId(1)), Outcome::Changed)] {
-        let cluster = offline(&modern());
-        cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 2, 3].into();
-        cluster.network.swallow(&broker(2));
-        cluster
-            .broker(3)
-            .on(|_, _: ListOffsetsRequest| Reply::Silence);
+    let unread = Outcome::Skipped(Obstacle::UnreadLog(BrokerId(3)));
+    let silences: [Change; 2] = [
+        |cluster| {
+            cluster
+                .broker(3)
+                .on(|_, _: ListOffsetsRequest| Reply::Silence)
+        },
+        |cluster| cluster.network.swallow(&broker(3)),
+    ];
+    for silence in silences {
+        for (forced, expected) in [(None, &unread), (Some(BrokerId(1)), &Outcome::Changed)] {
+            let cluster = offline(&modern());
+            cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 2, 3].into();
+            cluster.network.swallow(&broker(2));
+            silence(&cluster);
 
-        let (outcome, _) = elect_uncleanly(&cluster, forced).await;
-        assert_eq!(outcome, expected);
+            let (outcome, _) = elect_uncleanly(&cluster, forced).await;
+            assert_eq!(outcome, *expected);
+        }
     }
 }

@@ -1,17 +1,16 @@
-//! Compares the logs of new leaders. A [`Gap`] refuses one replica, and a recorded compaction the
+//! Compares the logs of new leaders. A [gap](klamm_plan::Gap) refuses one replica, and a recorded compaction the
 //! whole broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use klamm_plan::policy::{Evidence, Rules};
-use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, Unverified, View};
+use klamm_plan::policy::Evidence;
+use klamm_plan::{BrokerStatus, Partition, Refusals, Unverified, View};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
 use super::{Finding, Part};
 use crate::leadership::admission::{Incoming, Policy, find};
-use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References, TopicConfigs};
+use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References};
 use crate::leadership::{boxed, session};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
@@ -189,23 +188,6 @@ async fn finish_queries(
         });
     }
     reports
-}
-
-/// Returns the gaps for a change that cannot wait, or none if their comparison exceeds `limit`.
-pub(crate) async fn read_gaps_within(
-    admin: &Admin,
-    view: &View,
-    incoming: &Incoming,
-    limit: Duration,
-) -> Vec<Gap> {
-    let mut policy = Policy::new(Rules::default(), TopicConfigs::AfterProbe);
-    policy.limit_to(limit);
-
-    let reports = boxed(read_gaps(admin, view, incoming, &policy)).await;
-    reports
-        .into_values()
-        .flat_map(|report| report.gaps)
-        .collect()
 }
 
 /// Returns the broker with whose log that of `follower` is compared. Another in-sync follower

@@ -12,7 +12,7 @@ use klamm_plan::{Cluster, Move, Obstacle, Plan, View, drained_by_order};
 use super::{Election, Selection};
 use crate::leadership::admission::{Policy, incoming_of, screen};
 use crate::leadership::moves::batched::Work;
-use crate::leadership::moves::demotion::{Demoter, set_orders};
+use crate::leadership::moves::demotion::{Demoter, Storage, set_orders};
 use crate::leadership::moves::paced::PacedWork;
 use crate::leadership::{
     Admission, AdmissionResult, DrainFile, LeadershipError, Outcome, PlanFile, ViewOptions,
@@ -163,7 +163,13 @@ impl Election<'_> {
             .find(|found| found.broker == broker)
         {
             demoter
-                .demote(refusal, &refused, self.plan_file.as_mut())
+                .demote(
+                    refusal,
+                    &refused,
+                    self.plan_file
+                        .as_mut()
+                        .map_or(Storage::DefaultFile, Storage::OwnFile),
+                )
                 .await;
         }
     }

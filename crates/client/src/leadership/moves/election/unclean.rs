@@ -200,8 +200,7 @@ fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
     if let Some(replica) = plan.replicas.iter().find(|replica| replica.has_timed_out)
         && has_choice(plan)
     {
-        let unread = replica.broker;
-        return Some(Obstacle::UnreadLog { winner, unread });
+        return Some(Obstacle::UnreadLog(replica.broker));
     }
 
     // No replica order changes such an election, so a recovery could not do better.

@@ -14,7 +14,7 @@ use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
 use crate::leadership::admission::{
-    Candidate, Doubt, MAX_GAP, Replicas, Terms, TrafficWatch, admit, admit_forced,
+    Candidate, Doubt, MAX_GAP, Terms, TrafficWatch, admit, admit_forced,
 };
 use crate::leadership::moves::find;
 use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes};
@@ -120,29 +120,20 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
         Ok(false)
     }
 
-    /// Returns the screened replicas of the partitions without a working leader. Their gaps and
-    /// failed reads have only caused warnings.
-    pub(super) fn screened_during_outage(&self) -> Replicas {
+    /// Adds to the excused replicas. The view must be that of the latest screening.
+    pub(super) fn note_outages(&mut self) {
         let screened = self.terms.screened.iter();
-        screened
-            .filter(|(_, name)| self.needs_new_leader(name))
-            .cloned()
-            .collect()
+        let excused = screened.filter(|(_, name)| is_in_outage(self.work, name));
+        self.excused.extend(excused.cloned());
     }
 
-    /// Lets the `excused` replicas be screened again if their partition now has a working leader,
-    /// as after a failover.
-    pub(super) fn forget_ended_outages(&mut self, excused: Replicas) {
-        for replica in excused {
-            if !self.needs_new_leader(&replica.1) {
-                self.terms.screened.remove(&replica);
-            }
+    /// Lets the excused replicas be screened again if their partition now has a working leader, as
+    /// after a failover.
+    pub(super) fn forget_ended_outages(&mut self) {
+        let has_ended = |(_, name): &(_, TopicPartition)| !is_in_outage(self.work, name);
+        for replica in self.excused.extract_if(.., has_ended) {
+            self.terms.screened.remove(&replica);
         }
-    }
-
-    fn needs_new_leader(&self, name: &TopicPartition) -> bool {
-        let view = self.work.view();
-        find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
     }
 
     /// Returns a broker that the wave would elect, and that has not been admitted.
@@ -298,6 +289,11 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             watch.start(self.work.admin(), self.work.view(), broker, names);
         }
     }
+}
+
+fn is_in_outage(work: &impl PacedWork, name: &TopicPartition) -> bool {
+    let view = work.view();
+    find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
 }
 
 fn is_refused(work: &mut impl PacedWork, broker: BrokerId) -> bool {

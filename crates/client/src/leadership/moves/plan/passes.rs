@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout_at};
 use super::{ExecuteOptions, Executor, id};
 use crate::leadership::admission::Terms;
 use crate::leadership::moves::batched::Work;
-use crate::leadership::moves::demotion::Demoter;
+use crate::leadership::moves::demotion::{Demoter, Storage};
 use crate::leadership::moves::health::Stage;
 use crate::leadership::read::view::Scope;
 use crate::leadership::{
@@ -348,6 +348,9 @@ impl Executor<'_> {
     /// Keeps Kafka from electing the brokers that this run has refused.
     async fn demote_refused(&mut self, options: &ExecuteOptions) {
         let still_drained = self.still_drained();
+        let planned: BTreeSet<_> = self.plan.moves().iter().map(Move::id).collect();
+        let mut has_reverted = false;
+
         let policy = options.policy();
         let demoter = Demoter {
             admin: self.admin,
@@ -386,7 +389,18 @@ impl Executor<'_> {
                 .filter(is_refused)
                 .map(Move::id)
                 .collect();
-            demoter.demote(refusal, &refused, None).await;
+            let storage = if self.plan.drained().contains(&broker) {
+                has_reverted = true;
+                Storage::Restore(&planned)
+            } else {
+                Storage::DefaultFile
+            };
+            demoter.demote(refusal, &refused, storage).await;
+        }
+
+        // The plan must not record those partitions as restored. Without a new view, it records none.
+        if has_reverted && self.read_without_waiting().await.is_err() {
+            self.is_verified = false;
         }
     }
 }

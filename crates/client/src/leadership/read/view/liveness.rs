@@ -23,9 +23,10 @@ pub(crate) fn failure_reason(error: &ClientError) -> String {
     Failure::new(error).reason
 }
 
-/// Whether a broker has accepted a request, and has not responded in time.
-pub(crate) fn is_unanswered(error: &ClientError) -> bool {
-    Failure::new(error).is_timeout()
+/// Whether a request or a connection has timed out. With TLS, a frozen broker causes the latter.
+pub(crate) fn has_timed_out(error: &ClientError) -> bool {
+    let symptom = Failure::new(error).symptom;
+    matches!(symptom, Symptom::NoResponse | Symptom::NoConnection)
 }
 
 /// A broker's failure to respond.
