@@ -1,5 +1,5 @@
-//! Compares the logs of new leaders. A [gap](klamm_plan::Gap) refuses one replica, and a recorded compaction the
-//! whole broker.
+//! Compares the logs of new leaders. A [gap](klamm_plan::Gap) refuses one replica, and a
+//! recorded compaction the whole broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
