@@ -62,8 +62,8 @@ pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, Deferral};
 pub(super) use self::screen::{
-    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, screen, split_by_urgency,
-    successors,
+    Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, is_in_outage, screen,
+    split_by_urgency, successors,
 };
 use self::search::{Search, Traffic};
 pub(super) use self::steady::MAX_GAP;

@@ -69,12 +69,15 @@ pub(crate) async fn screen(
     admissions
 }
 
-/// Separates the partitions that [need a new leader](View::needs_new_leader), which come last.
-/// Omits an empty group.
+/// Whether partition `name` [needs a new leader](View::needs_new_leader).
+pub(crate) fn is_in_outage(view: &View, name: &TopicPartition) -> bool {
+    find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
+}
+
+/// Separates the partitions that are [in an outage](is_in_outage), which come last. Omits an empty
+/// group.
 pub(crate) fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incoming, bool)> {
-    let is_urgent = |name: &TopicPartition| {
-        find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
-    };
+    let is_urgent = |name: &TopicPartition| is_in_outage(view, name);
 
     let mut planned = Incoming::new();
     let mut urgent = Incoming::new();

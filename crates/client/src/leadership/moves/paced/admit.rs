@@ -14,9 +14,8 @@ use super::trial::TrialRun;
 use super::{PacedRun, PacedWork, name_of};
 use crate::leadership::admission::standing::doubtful_leaders;
 use crate::leadership::admission::{
-    Candidate, Doubt, MAX_GAP, Terms, TrafficWatch, admit, admit_forced,
+    Candidate, Doubt, MAX_GAP, Terms, TrafficWatch, admit, admit_forced, is_in_outage,
 };
-use crate::leadership::moves::find;
 use crate::leadership::moves::screening::{is_screened, ruled_out, screen_changes};
 use crate::leadership::{Admission, Deferral, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
@@ -123,14 +122,14 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
     /// Adds to the excused replicas. The view must be that of the latest screening.
     pub(super) fn note_outages(&mut self) {
         let screened = self.terms.screened.iter();
-        let excused = screened.filter(|(_, name)| is_in_outage(self.work, name));
+        let excused = screened.filter(|(_, name)| is_in_outage(self.work.view(), name));
         self.excused.extend(excused.cloned());
     }
 
     /// Lets the excused replicas be screened again if their partition now has a working leader, as
     /// after a failover.
     pub(super) fn forget_ended_outages(&mut self) {
-        let has_ended = |(_, name): &(_, TopicPartition)| !is_in_outage(self.work, name);
+        let has_ended = |(_, name): &(_, TopicPartition)| !is_in_outage(self.work.view(), name);
         for replica in self.excused.extract_if(.., has_ended) {
             self.terms.screened.remove(&replica);
         }
@@ -289,11 +288,6 @@ impl<'c, W: PacedWork, N: FnMut(Event)> PacedRun<'_, 'c, W, N> {
             watch.start(self.work.admin(), self.work.view(), broker, names);
         }
     }
-}
-
-fn is_in_outage(work: &impl PacedWork, name: &TopicPartition) -> bool {
-    let view = work.view();
-    find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))
 }
 
 fn is_refused(work: &mut impl PacedWork, broker: BrokerId) -> bool {

@@ -14,6 +14,7 @@ use super::passes::MAX_PASSES;
 use super::{ExecuteOptions, Executor, id};
 use crate::BrokerId;
 use crate::leadership::admission::followers::unfit_of;
+use crate::leadership::admission::is_in_outage;
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Stage;
 use crate::leadership::moves::paced::PacedWork;
@@ -193,11 +194,7 @@ impl Executor<'_> {
     fn unexcused(&self, unfit: &Unfit, change: &Move) -> Option<Obstacle> {
         let successor = self.preferred(change);
         let evidence = unfit.evidence(&change.topic, change.partition, successor)?;
-        let partition = self
-            .view
-            .cluster
-            .partition(&change.topic, change.partition)?;
-        if self.view.needs_new_leader(partition) || !is_screened(self, change) {
+        if is_in_outage(&self.view, &id(change)) || !is_screened(self, change) {
             return None;
         }
 

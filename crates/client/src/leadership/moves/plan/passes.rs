@@ -21,7 +21,7 @@ use crate::leadership::moves::demotion::{Demoter, Storage};
 use crate::leadership::moves::health::Stage;
 use crate::leadership::read::view::Scope;
 use crate::leadership::{
-    AdmissionResult, Deferral, Event, LeadershipError, Outcome, PlanFile, boxed,
+    Admission, AdmissionResult, Deferral, Event, LeadershipError, Outcome, PlanFile, boxed,
 };
 use crate::{BrokerId, TopicPartition};
 
@@ -347,6 +347,10 @@ impl Executor<'_> {
 
     /// Keeps Kafka from electing the brokers that this run has refused.
     async fn demote_refused(&mut self, options: &ExecuteOptions) {
+        if !self.admissions.iter().any(Admission::has_objection) {
+            return;
+        }
+
         let still_drained = self.still_drained();
         let planned: BTreeSet<_> = self.plan.moves().iter().map(Move::id).collect();
         let mut has_reverted = false;
