@@ -352,6 +352,28 @@ fn correction_begins_with_the_node_that_is_out_of_sync() {
 }
 
 #[test]
+fn correction_begins_with_an_isolated_leader_and_not_with_its_follower() {
+    let mut view = view();
+    let mut plan = finished(&view);
+    (1..=2).for_each(|id| plan.repeat(BrokerId(id)).unwrap());
+
+    let isolated = view.cluster.partition_mut("t", 1).unwrap();
+    *isolated = Partition::new(1, [2, 1, 3].map(BrokerId).into());
+    isolated.isr = ids(&[2]);
+    for follower in [1, 3] {
+        let reason = "it stays outside the ISR";
+        let link = StalledLink::new(BrokerId(2), Some(BrokerId(follower)), reason);
+        view.stalled_links.push(link);
+    }
+
+    // Broker 2 would take over `t-0`, so broker 1 cannot stop before its repair.
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[2])
+    );
+}
+
+#[test]
 fn correction_begins_with_a_node_that_can_stop() {
     let mut view = view();
     let mut plan = finished(&view);
