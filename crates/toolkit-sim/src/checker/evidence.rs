@@ -8,7 +8,7 @@ use klamm_client::leadership::{Admission, AdmissionResult};
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker};
-use crate::cluster::{Cluster, LOAD_TIME};
+use crate::cluster::{Cluster, LOAD_TIME, Partition};
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi, OFFSETS_TOPIC, SECRET_KEY};
@@ -77,7 +77,7 @@ impl Checker {
                 .values()
                 .any(|it| it.reassigned_at.is_some()),
             Some((Evidence::Restart, id)) if self.unwatched.contains(&id) => true,
-            Some((Evidence::Followers, id)) if self.has_nothing_to_lead(cluster, id) => true,
+            Some((Evidence::Followers, id)) if self.excludes_every_trial(cluster, id) => true,
             Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
             None => cluster.spec.denied.is_some() || cluster.was_disturbed_since(since),
         };
@@ -93,12 +93,9 @@ impl Checker {
         }
     }
 
-    fn has_nothing_to_lead(&self, cluster: &Cluster, id: BrokerId) -> bool {
-        let mut own = cluster
-            .partitions
-            .values()
-            .filter(|it| it.assignment[0] == id);
-        own.all(|it| self.stop_rules.excluded_topics.contains(&it.topic) || it.has_gap_on(id))
+    fn excludes_every_trial(&self, cluster: &Cluster, id: BrokerId) -> bool {
+        let excluded = &self.stop_rules.excluded_topics;
+        trial_partitions(cluster, id).all(|partition| excluded.contains(&partition.topic))
     }
 }
 
@@ -161,7 +158,7 @@ impl Evidence {
                 Self::Followers => {
                     cluster.was_harmed_since(since)
                         || cluster.has_overlapped_since(since)
-                        || !has_trial_partition(cluster, id)
+                        || trial_partitions(cluster, id).next().is_none()
                 }
                 Self::Coordinators => {
                     was_down
@@ -221,8 +218,9 @@ impl Evidence {
     }
 }
 
-fn has_trial_partition(cluster: &Cluster, id: BrokerId) -> bool {
-    cluster.partitions.values().any(|it| {
+/// Iterates over the partitions with which broker `id` could be tested.
+fn trial_partitions(cluster: &Cluster, id: BrokerId) -> impl Iterator<Item = &Partition> {
+    cluster.partitions.values().filter(move |it| {
         let isr = it.state.isr();
         let is_replicated = isr.contains(&id) && isr.len() >= it.min_isr.max(2);
         it.assignment[0] == id
