@@ -77,9 +77,9 @@ pub struct RecoveryReplica {
     pub discards: Option<u64>,
     /// Whether the replica is unreadable because of a client quota. The reader of the logs sets it.
     pub is_throttled: bool,
-    /// Whether the replica is unreadable because its broker has not responded. The reader of the
-    /// logs sets it.
-    pub has_timed_out: bool,
+    /// Whether the replica is unreadable because a request has failed, and was not merely denied.
+    /// The reader of the logs sets it.
+    pub has_failed_read: bool,
     /// Whether the replica is unreadable because its broker is cut off from the controllers.
     pub is_isolated: bool,
     /// Set if the broker is fenced, but may still act as the leader after the planned election.
@@ -221,7 +221,7 @@ fn describe(
         is_last_known_leader,
         discards,
         is_throttled: false,
-        has_timed_out: false,
+        has_failed_read: false,
         is_isolated: false,
         unverified_stop: None,
         may_acknowledge: false,

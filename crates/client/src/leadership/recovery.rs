@@ -396,6 +396,8 @@ pub async fn compare_replicas(
 
     let mut plans = plan_all(admin, view, partitions, &fenced, &options, &journal).await;
     for ((topic, _), plan) in &mut plans {
+        // An unclean election can replace the old leader even where a recovery would not.
+        fenced.mark_unverified_stops(view, plan);
         fenced.require_confirmation(view, plan, min_isrs.get(topic).copied(), &options.stopped);
     }
     plans
@@ -424,11 +426,13 @@ async fn plan_all(
         for replica in &mut plan.replicas {
             if let Some(error) = errors.get(&(id.clone(), replica.broker)) {
                 replica.is_throttled = error.is_throttled();
-                replica.has_timed_out = error.is_timeout();
+                replica.has_failed_read = !error.is_denial();
             }
             replica.is_isolated = fenced.is_serving(replica.broker);
         }
-        fenced.mark_unverified_stops(view, &mut plan);
+        if plan.election.is_ok() {
+            fenced.mark_unverified_stops(view, &mut plan);
+        }
         plans.insert(id.clone(), plan);
     }
     plans

@@ -193,7 +193,7 @@ pub enum Obstacle {
         /// The broker whose log cannot be read yet.
         starting: BrokerId,
     },
-    /// An unclean election could truncate the best log, because this live replica has not responded.
+    /// An unclean election could truncate the best log, because this live replica was not read.
     UnreadLog(BrokerId),
 }
 
@@ -892,7 +892,7 @@ impl fmt::Display for Obstacle {
             Self::UnreadLog(unread) => {
                 return write!(
                     f,
-                    "broker {unread} does not respond, so the best log is unknown"
+                    "failed to read the log on broker {unread}, which may be the best one"
                 );
             }
             Self::BadAddress(id) => {

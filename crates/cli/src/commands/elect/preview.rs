@@ -21,7 +21,7 @@ impl PlannedElection<'_> {
     pub(super) async fn show_dry_run(&self) -> Result<(), Problem> {
         let before = self.before.as_ref().expect("a dry run connects to brokers");
         if self.request.election == ElectionType::Unclean {
-            let forecast = self.forecast_unclean(before).await;
+            let forecast = self.forecast_unclean(before).await?;
             self.show_forecast(forecast, before).await?;
         } else if self.partitions.is_empty() {
             let forecast = dry_run(self.request, &[], before, |_| None);
@@ -44,13 +44,16 @@ impl PlannedElection<'_> {
     /// Prompts before an unclean election.
     pub(super) async fn confirm_unclean(&self, interrupt: &mut Interrupt) -> Result<(), Problem> {
         let prompt = async {
-            self.show_unclean_forecast().await;
-            self.out.confirm("Run the unclean election?").await
+            self.show_unclean_forecast().await?;
+            Ok(self.out.confirm("Run the unclean election?").await)
         };
 
         match interrupt.race(prompt).await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(Problem::failure(UNCHANGED).because("the election was not confirmed")),
+            Ok(Ok(true)) => Ok(()),
+            Ok(Ok(false)) => {
+                Err(Problem::failure(UNCHANGED).because("the election was not confirmed"))
+            }
+            Ok(Err(problem)) => Err(problem),
             Err(by) => {
                 // End the prompt's line before the error is printed.
                 self.out.talk("");
@@ -109,16 +112,22 @@ impl PlannedElection<'_> {
             .obstacle(view, name)
     }
 
-    async fn forecast_unclean(&self, before: &Cluster) -> Report {
+    async fn forecast_unclean(&self, before: &Cluster) -> Result<Report, Problem> {
         let forced = &self.request.overrides.brokers;
         let comparison = self
             .election
             .compare_replicas(&self.partitions, forced)
-            .await;
+            .await
+            .map_err(read_problem)?;
         unverified::warn(&comparison.unverified, self.out);
 
         let find_obstacle = |name: &TopicPartition| comparison.skipped.get(name).copied();
-        dry_run(self.request, &self.partitions, before, find_obstacle)
+        Ok(dry_run(
+            self.request,
+            &self.partitions,
+            before,
+            find_obstacle,
+        ))
     }
 
     async fn show_forecast(&self, mut forecast: Report, before: &Cluster) -> Result<(), Problem> {
@@ -140,10 +149,10 @@ impl PlannedElection<'_> {
         }
     }
 
-    async fn show_unclean_forecast(&self) {
+    async fn show_unclean_forecast(&self) -> Result<(), Problem> {
         let out = self.out;
         if let Some(before) = &self.before {
-            let forecast = self.forecast_unclean(before).await;
+            let forecast = self.forecast_unclean(before).await?;
             out.talk(&render::preview(forecast, out.talk_look()));
         } else {
             out.talk("No forecast is available: controllers do not serve topic metadata.");
@@ -155,5 +164,6 @@ impl PlannedElection<'_> {
                  of topics that this user cannot describe.",
             );
         }
+        Ok(())
     }
 }

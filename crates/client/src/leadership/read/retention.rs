@@ -21,7 +21,7 @@ use klamm_plan::{Cluster, Gap, LogLimits};
 use klamm_protocol::{BrokerId, LeaderEpoch, SmallString, Uuid};
 use tokio::task::JoinSet;
 
-pub(crate) use self::error::LogError;
+pub(crate) use self::error::{Cause, LogError};
 use self::logs::{Logs, OffsetResults, Unreadable};
 pub(crate) use self::lookups::Lookups;
 pub(crate) use self::topic_configs::TopicConfigs;

@@ -40,7 +40,7 @@ use tokio::time::Instant;
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder, pinned};
 pub(crate) use identity::{Identity, identify};
-pub(crate) use liveness::{failure_reason, has_timed_out, list_brokers};
+pub(crate) use liveness::{failure_reason, list_brokers};
 pub(crate) use log_dirs::describe_log_dirs;
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;

@@ -162,20 +162,20 @@ impl FencedBrokers {
             return;
         }
 
-        for replica in plan.replicas.iter_mut().rev() {
-            if replica.unverified_stop.is_some() && !confirmed.contains(&replica.broker) {
-                replica.may_acknowledge = true;
+        for replica in &mut plan.replicas {
+            if replica.unverified_stop.is_none() || confirmed.contains(&replica.broker) {
+                continue;
+            }
+
+            replica.may_acknowledge = true;
+            if plan.election.is_ok() {
                 plan.election = Err(RecoveryObstacle::UnverifiedStop(replica.broker));
             }
         }
     }
 
-    /// Marks the replicas that may still act as the leader after the election of `plan`.
+    /// Marks the replicas that may still act as the leader after an election.
     pub(super) fn mark_unverified_stops(&self, view: &View, plan: &mut RecoveryPlan) {
-        if plan.election.is_err() {
-            return;
-        }
-
         let may_have_led =
             |replica: &RecoveryReplica| replica.is_clean_candidate || replica.is_last_known_leader;
         let is_leader_known = plan.replicas.iter().any(may_have_led);

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::{FencedBrokers, topic_partition};
 use crate::leadership::Poller;
-use crate::leadership::read::view::has_timed_out;
+use crate::leadership::read::retention::Cause as _;
 use crate::{Admin, ClientError, PartitionError, ReplicaLog, TopicPartition};
 
 /// How long retriable errors are retried. A broker that has just started may list a replica
@@ -110,8 +110,12 @@ pub(super) enum ReadError {
 }
 
 impl ReadError {
-    pub(super) fn is_timeout(&self) -> bool {
-        matches!(self, Self::Request(error) if has_timed_out(error))
+    pub(super) fn is_denial(&self) -> bool {
+        match self {
+            Self::Broker(..) => false,
+            Self::Request(error) => error.is_denial(),
+            Self::Partition(error) => error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        }
     }
 
     pub(super) fn is_throttled(&self) -> bool {

@@ -8,6 +8,7 @@ use klamm_client::leadership::{
 use klamm_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
+use klamm_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
@@ -274,8 +275,14 @@ async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
         winner: BrokerId(1),
         fenced: BrokerId(2),
     });
-    for (forced, expected) in [(None, still_serving), (Some(BrokerId(1)), Outcome::Changed)] {
+    for (min_isr, forced, expected) in [
+        ("2", None, still_serving.clone()),
+        ("1", None, still_serving),
+        ("2", Some(BrokerId(1)), Outcome::Changed),
+        ("1", Some(BrokerId(1)), Outcome::Changed),
+    ] {
         let cluster = offline(&modern());
+        set_min_isrs(&cluster, Ok(min_isr));
         let (outcome, unverified) = elect_uncleanly(&cluster, forced).await;
         assert_eq!(unverified, []);
         assert_eq!(outcome, expected);
@@ -318,25 +325,113 @@ async fn unclean_election_needs_the_same_confirmation_as_a_recovery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unclean_election_skips_a_partition_whose_live_replica_does_not_respond() {
+async fn only_a_confirmation_replaces_a_leader_that_may_acknowledge_writes() {
+    let unconfirmed = Outcome::Skipped(Obstacle::UnverifiedStop(BrokerId(2)));
+    let winners: [Change; 3] = [
+        |_| {},
+        |cluster| fail_offsets(cluster, 1, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        |cluster| fail_offsets(cluster, 1, ErrorCode::UNKNOWN_SERVER_ERROR),
+    ];
+    for (case, change) in winners.into_iter().enumerate() {
+        for (forced, expected) in [
+            (None, &unconfirmed),
+            (Some(BrokerId(1)), &unconfirmed),
+            (Some(BrokerId(2)), &Outcome::Changed),
+        ] {
+            let cluster = offline(&modern());
+            set_min_isrs(&cluster, Ok("1"));
+            cluster.network.swallow(&broker(2));
+            change(&cluster);
+
+            let (outcome, _) = elect_uncleanly(&cluster, forced).await;
+            assert_eq!(outcome, *expected, "case {case}, forced {forced:?}");
+        }
+    }
+}
+
+/// Like [`offline`], but broker 3 has a second live replica.
+fn offline_with_a_choice() -> Cluster {
+    let cluster = offline(&modern());
+    cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 2, 3].into();
+    cluster.network.remove(&broker(2));
+    cluster
+}
+
+/// Makes broker `id` return `code` for the offsets of `t-0`.
+fn fail_offsets(cluster: &Cluster, id: usize, code: ErrorCode) {
+    cluster.broker(id).on(move |_, _: ListOffsetsRequest| {
+        let partition = ListOffsetsPartitionResponse {
+            error_code: code.0,
+            ..Default::default()
+        };
+        let topic = ListOffsetsTopicResponse {
+            name: "t".into(),
+            partitions: [partition].into_iter().collect(),
+            ..Default::default()
+        };
+        Reply::Answer(ListOffsetsResponse {
+            topics: [topic].into_iter().collect(),
+            ..Default::default()
+        })
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_skips_a_partition_whose_live_replica_fails_the_read() {
     let unread = Outcome::Skipped(Obstacle::UnreadLog(BrokerId(3)));
-    let silences: [Change; 2] = [
+    let failures: [Change; 5] = [
         |cluster| {
             cluster
                 .broker(3)
                 .on(|_, _: ListOffsetsRequest| Reply::Silence)
         },
+        |cluster| {
+            cluster
+                .broker(3)
+                .on(|_, _: ListOffsetsRequest| Reply::Close)
+        },
         |cluster| cluster.network.swallow(&broker(3)),
+        |cluster| cluster.network.remove(&broker(3)),
+        |cluster| fail_offsets(cluster, 3, ErrorCode::UNKNOWN_SERVER_ERROR),
     ];
-    for silence in silences {
+    for (case, fail) in failures.into_iter().enumerate() {
         for (forced, expected) in [(None, &unread), (Some(BrokerId(1)), &Outcome::Changed)] {
-            let cluster = offline(&modern());
-            cluster.metadata().topics[0].partitions[0].replica_nodes = [1, 2, 3].into();
-            cluster.network.swallow(&broker(2));
-            silence(&cluster);
+            let cluster = offline_with_a_choice();
+            fail(&cluster);
 
             let (outcome, _) = elect_uncleanly(&cluster, forced).await;
-            assert_eq!(outcome, *expected);
+            assert_eq!(outcome, *expected, "case {case}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_only_warns_of_a_denied_read() {
+    let cluster = offline_with_a_choice();
+    fail_offsets(&cluster, 3, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+
+    let (outcome, unverified) = elect_uncleanly(&cluster, None).await;
+    assert_eq!(outcome, Outcome::Changed);
+    let subjects: Vec<_> = unverified.iter().map(|item| &*item.subject).collect();
+    assert_eq!(subjects, ["that t-0 gets its best replica"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_fails_if_the_eligible_replicas_cannot_be_read() {
+    let cluster = offline_with_a_choice();
+    large::set_isr(&cluster, 0, &[]);
+    for server in &cluster.brokers {
+        server.on(|_, _: DescribeTopicPartitionsRequest| Reply::Close);
+    }
+
+    let admin = cluster.admin().await;
+    let mut election = Election::new(&admin, ElectionType::Unclean);
+    let names = [partition("t", 0)];
+    let result = election.run(&names, WaveOptions::default(), drop).await;
+
+    assert!(
+        matches!(result, Err(LeadershipError::Client(_))),
+        "{result:?}"
+    );
+    assert_eq!(cluster.metadata().topics[0].partitions[0].leader_id, -1);
 }

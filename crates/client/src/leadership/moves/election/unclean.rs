@@ -8,10 +8,10 @@ use klamm_plan::{
     Cluster, Obstacle, Partition, RecoveryObstacle, RecoveryPlan, RecoveryReplica, ReplicaState,
     Unverified, View,
 };
-use tokio::time::timeout;
 
 use super::Election;
 use crate::leadership::moves::find;
+use crate::leadership::read::retention::Cause as _;
 use crate::leadership::read::view::find_starting;
 use crate::leadership::session;
 use crate::leadership::{
@@ -19,10 +19,8 @@ use crate::leadership::{
 };
 use crate::{Admin, BrokerId, ClientError, TopicPartition, TopicSelection};
 
-/// The partitions are offline, so a hung broker must not hold up their election for longer.
-const TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The limit for each broker, so that a hung one does not cancel the comparison of the others.
+/// The limit for each request. The partitions are offline, so a hung broker must not hold up those
+/// of the other brokers for long.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of [`Election::compare_replicas`].
@@ -37,23 +35,25 @@ pub struct ReplicaComparison {
 
 impl Election<'_> {
     /// Finds those of `partitions` whose unclean election would ignore a better live log, a broker
-    /// that is starting or does not respond, or an old leader that may still acknowledge writes. A
-    /// partition whose winner is `forced` is elected nevertheless, and so is one whose logs cannot
-    /// be read for another reason. A `forced` old leader counts as stopped. This changes nothing.
+    /// that is starting or fails the read, or an old leader that may still acknowledge writes. A
+    /// `forced` winner may ignore the other logs, and a `forced` old leader counts as stopped. A
+    /// denied read is only unverified. This changes nothing.
     pub async fn compare_replicas(
         &self,
         partitions: &[TopicPartition],
         forced: &BTreeSet<BrokerId>,
-    ) -> ReplicaComparison {
+    ) -> Result<ReplicaComparison, LeadershipError> {
         let mut comparison = ReplicaComparison::default();
         if partitions.is_empty() {
-            return comparison;
+            return Ok(comparison);
         }
 
         let mut unknown_starts = Vec::new();
-        let plans = plan_recoveries(self.admin, partitions, &mut unknown_starts);
-        let plans = timeout(TIMEOUT, plans).await;
-        let plans = plans.unwrap_or_else(|_| Err("the comparison timed out".to_owned()));
+        let plans = match plan_recoveries(self.admin, partitions, &mut unknown_starts).await {
+            Ok(plans) => Ok(plans),
+            Err(error) if error.is_denial() => Err(error.to_string()),
+            Err(error) => return Err(error.into()),
+        };
 
         let mut unread = Vec::new();
         for name in partitions {
@@ -65,12 +65,19 @@ impl Election<'_> {
                 }
                 Ok(None) => continue,
             };
-            let Some(winner) = plan.kafka_choice.filter(|id| !forced.contains(id)) else {
+            let Some(winner) = plan.kafka_choice else {
                 continue;
             };
 
-            if let Some(obstacle) = find_obstacle(plan, winner) {
+            let is_forced = forced.contains(&winner);
+            let obstacle = find_obstacle(plan, winner)
+                .filter(|_| !is_forced)
+                .or_else(|| find_unconfirmed_stop(plan, forced));
+            if let Some(obstacle) = obstacle {
                 comparison.skipped.insert(name.clone(), obstacle);
+                continue;
+            }
+            if is_forced {
                 continue;
             }
 
@@ -78,11 +85,6 @@ impl Election<'_> {
                 .replicas
                 .iter()
                 .filter(|replica| !forced.contains(&replica.broker));
-            if let Some(leader) = unconfirmed.clone().find(|replica| replica.may_acknowledge) {
-                let obstacle = Obstacle::UnverifiedStop(leader.broker);
-                comparison.skipped.insert(name.clone(), obstacle);
-                continue;
-            }
             for stop in unconfirmed.flat_map(|replica| &replica.unverified_stop) {
                 if !comparison.unverified.contains(stop) {
                     comparison.unverified.push(stop.clone());
@@ -108,7 +110,7 @@ impl Election<'_> {
             let item = Unverified::new(None, subject, reason);
             comparison.unverified.push(item);
         }
-        comparison
+        Ok(comparison)
     }
 
     /// Removes the `partitions` that [`Self::compare_replicas`] rules out, and records why.
@@ -117,7 +119,7 @@ impl Election<'_> {
         &mut self,
         partitions: &mut Vec<TopicPartition>,
     ) -> Result<(), LeadershipError> {
-        let comparison = self.compare_replicas(partitions, &self.forced).await;
+        let comparison = self.compare_replicas(partitions, &self.forced).await?;
         if let Some(item) = comparison.unverified.first().filter(|_| self.is_strict) {
             return Err(LeadershipError::Unverified(item.clone()));
         }
@@ -137,7 +139,7 @@ async fn plan_recoveries(
     admin: &Admin,
     partitions: &[TopicPartition],
     unknown_starts: &mut Vec<Unverified>,
-) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, String> {
+) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, ClientError> {
     // Responses are ordered, so an abandoned read must not share the election's connections.
     let client = session::with_own_pool(&admin.client).configured(|config| {
         config.request_timeout = config.request_timeout.min(READ_TIMEOUT);
@@ -146,8 +148,8 @@ async fn plan_recoveries(
     let separate = Admin { client };
 
     let topics: BTreeSet<_> = partitions.iter().map(|name| name.topic.clone()).collect();
-    let cluster = read_topics(admin, &TopicSelection::named(topics)).await;
-    let mut view = View::new(cluster.map_err(|error| error.to_string())?);
+    let cluster = read_topics(admin, &TopicSelection::named(topics)).await?;
+    let mut view = View::new(cluster);
 
     let mut plans = BTreeMap::new();
     let mut offline = Vec::new();
@@ -196,8 +198,8 @@ fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
         return Some(Obstacle::Starting { winner, starting });
     }
 
-    // Unlike a denied read, a timeout may pass, as after a pause of the broker with the best log.
-    if let Some(replica) = plan.replicas.iter().find(|replica| replica.has_timed_out)
+    // Unlike a denial, a failure may pass, as after a pause of the broker with the best log.
+    if let Some(replica) = plan.replicas.iter().find(|replica| replica.has_failed_read)
         && has_choice(plan)
     {
         return Some(Obstacle::UnreadLog(replica.broker));
@@ -211,6 +213,15 @@ fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
     let better = *plan.ranking().first()?;
     let is_winner_read = plan.replica(winner)?.state.position().is_some();
     (is_winner_read && better != winner).then_some(Obstacle::BetterLog { winner, better })
+}
+
+/// Finds an old leader that may still acknowledge writes. Forcing the winner does not accept that,
+/// unless the leader is seen to serve clients: [`Obstacle::StillServing`] has then named the loss.
+fn find_unconfirmed_stop(plan: &RecoveryPlan, confirmed: &BTreeSet<BrokerId>) -> Option<Obstacle> {
+    let leader = plan.replicas.iter().find(|replica| {
+        replica.may_acknowledge && !replica.is_isolated && !confirmed.contains(&replica.broker)
+    })?;
+    Some(Obstacle::UnverifiedStop(leader.broker))
 }
 
 /// Whether more than one replica is online.

@@ -16,7 +16,7 @@ pub(crate) enum LogError {
 }
 
 /// The error of a request that a comparison sends.
-pub(super) trait Cause: Display {
+pub(crate) trait Cause: Display {
     /// Whether the same request would fail on a healthy broker too.
     fn is_denial(&self) -> bool;
 }

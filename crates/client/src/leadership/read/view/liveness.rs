@@ -23,12 +23,6 @@ pub(crate) fn failure_reason(error: &ClientError) -> String {
     Failure::new(error).reason
 }
 
-/// Whether a request or a connection has timed out. With TLS, a frozen broker causes the latter.
-pub(crate) fn has_timed_out(error: &ClientError) -> bool {
-    let symptom = Failure::new(error).symptom;
-    matches!(symptom, Symptom::NoResponse | Symptom::NoConnection)
-}
-
 /// A broker's failure to respond.
 pub(super) struct Failure {
     symptom: Symptom,
