@@ -336,6 +336,7 @@ async fn unclean_election_warns_but_does_not_prompt_without_a_terminal() {
         &[("a", vec![part(-1, &[3, 2], &[3]), part(-1, &[3], &[3])])],
     )
     .await;
+    cluster.register_stopped(3);
     let line = format!(
         "elect {} --election-type unclean --all-topic-partitions",
         cluster.flag()
@@ -363,6 +364,28 @@ async fn unclean_election_warns_but_does_not_prompt_without_a_terminal() {
         This covers only the topics that this user may describe.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
+}
+
+/// The fake serves no offsets, so the log of broker 2 is unknown.
+#[tokio::test]
+async fn unclean_election_needs_the_old_leaders_stop_even_without_a_comparison() {
+    let cluster = FakeCluster::start(&[1, 2], &[("a", vec![part(-1, &[3, 2], &[3])])]).await;
+    let line = format!(
+        "elect {} --election-type unclean --topic a --partition 0",
+        cluster.flag()
+    );
+
+    for overrides in ["", "--force-broker 2"] {
+        let run = klamm(&format!("{line} {overrides}")).await;
+        assert_eq!(run.code, Some(1), "{run}");
+        assert!(run.stdout.contains("UNVERIFIED_STOP"), "{run}");
+        assert!(run.stdout.contains("--force-broker 3"), "{run}");
+    }
+    assert!(cluster.elections().iter().all(|&count| count == Some(0)));
+
+    let run = klamm(&format!("{line} --force-broker 3")).await;
+    assert_eq!(run.code, Some(0), "{run}");
+    assert!(run.stdout.contains("1 elected"), "{run}");
 }
 
 #[tokio::test]

@@ -14,7 +14,9 @@ const QUESTION: &str = "Run the unclean election? [y/N] ";
 async fn cluster() -> FakeCluster {
     let lost = vec![part(-1, &[3, 2], &[3]), part(-1, &[3, 2], &[3])];
     let moved = vec![part(2, &[1, 2], &[1, 2]); 3];
-    FakeCluster::start(&[1, 2], &[("lost", lost), ("moved", moved)]).await
+    let cluster = FakeCluster::start(&[1, 2], &[("lost", lost), ("moved", moved)]).await;
+    cluster.register_stopped(3);
+    cluster
 }
 
 fn unclean(cluster: &FakeCluster) -> String {

@@ -18,6 +18,7 @@ use klamm_protocol::messages::metadata::{
     MetadataResponseTopic,
 };
 use klamm_protocol::{ApiKey, ErrorCode, Request, VersionRange};
+use klamm_testkit::UnusedPort;
 
 /// A partition of the fake cluster.
 #[derive(Clone, Debug)]
@@ -59,6 +60,8 @@ struct State {
     before: Option<BTreeMap<String, Vec<Part>>>,
     /// A broker that fails during the next election.
     failing: Option<i32>,
+    /// The fenced brokers that are registered, with their closed ports.
+    stopped: BTreeMap<i32, UnusedPort>,
 }
 
 impl State {
@@ -206,6 +209,11 @@ impl FakeCluster {
         self.state().lag = answers;
     }
 
+    /// Lists a broker as fenced, at an address that refuses connections. That verifies its stop.
+    pub(crate) fn register_stopped(&self, broker: i32) {
+        self.state().stopped.insert(broker, UnusedPort::reserve());
+    }
+
     /// Stops a broker during the next election.
     pub(crate) fn fail_during_election(&self, broker: i32) {
         self.state().failing = Some(broker);
@@ -289,10 +297,21 @@ impl FakeCluster {
                 port: self.port().into(),
                 ..Default::default()
             });
+        let fenced = state
+            .stopped
+            .iter()
+            .filter(|_| request.include_fenced_brokers)
+            .map(|(&id, port)| DescribeClusterBroker {
+                broker_id: id,
+                host: port.address().ip().to_string().into(),
+                port: port.address().port().into(),
+                is_fenced: true,
+                ..Default::default()
+            });
         DescribeClusterResponse {
             endpoint_type: request.endpoint_type,
             controller_id: state.up[0],
-            brokers: brokers.collect(),
+            brokers: brokers.chain(fenced).collect(),
             ..Default::default()
         }
     }
