@@ -203,6 +203,7 @@ fn broker_configs(cluster: &Cluster, id: i32) -> Vec<Config> {
     vec![
         min_isr(),
         own("advertised.listeners", &listener),
+        default("authorizer.class.name", ""),
         own("broker.id", &id.to_string()),
         own("controller.listener.names", "CONTROLLER"),
         own(
