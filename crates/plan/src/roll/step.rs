@@ -62,7 +62,7 @@ impl RollPlan {
             return BTreeSet::new();
         };
 
-        if let Some(id) = most_urgent_repeat(self, &pending, view) {
+        if let Some(id) = most_urgent_repeat(&pending, view) {
             return [id].into();
         }
         if let Some(id) = stoppable_impaired_broker(&pending, view) {
@@ -227,16 +227,16 @@ fn leaves_two_copies(step: &BTreeSet<BrokerId>, cluster: &Cluster, view: &View) 
 /// Returns the first of the `pending` nodes to be restarted again.
 ///
 /// A faulty broker keeps the others from stopping, even if the roll has stopped at one of them. So
-/// can one that is out of sync, for which an interrupted run records no failure. A lag behind a
-/// leader that needs its own repair does not count. Among equals, a node that cannot stop may be
-/// waiting for the repair of one that can, or of a stalled link's leader. An unverified node then
-/// comes first, because the roll may not know what its restart has changed.
-fn most_urgent_repeat(plan: &RollPlan, pending: &[&RollNode], view: &View) -> Option<BrokerId> {
+/// can one that is out of sync, for which an interrupted run records no failure. But a node that
+/// cannot stop may be waiting for the repair of one that can, or of a stalled link's leader, which
+/// may also be why it is out of sync. Among equals, an unverified node comes first, because the roll
+/// may not know what its restart has changed.
+fn most_urgent_repeat(pending: &[&RollNode], view: &View) -> Option<BrokerId> {
     let repeated = pending.iter().filter(|node| node.is_touched());
     let most_urgent = repeated.min_by_key(|node| {
         let is_faulty = view.fault(node.id).is_some();
         let has_failed = node.failure.is_some();
-        let is_out_of_sync = plan.lag_of(node, view).is_some();
+        let is_out_of_sync = node.lag(view).is_some();
         let can_stop = node
             .check_repeated_stop(view, &view.cluster)
             .problems
@@ -246,8 +246,8 @@ fn most_urgent_repeat(plan: &RollPlan, pending: &[&RollNode], view: &View) -> Op
         Reverse((
             is_faulty,
             has_failed,
-            is_out_of_sync,
             can_stop,
+            can_stop && is_out_of_sync,
             leads_stalled_link,
             !node.was_verified(),
         ))

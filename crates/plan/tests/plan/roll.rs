@@ -374,6 +374,24 @@ fn correction_begins_with_an_isolated_leader_and_not_with_its_follower() {
 }
 
 #[test]
+fn revert_begins_with_a_stalled_follower_that_can_stop() {
+    let mut view = view();
+    let topic = view.cluster.topics.get_mut("t").unwrap();
+    topic.min_isr = 1;
+    topic.partitions[0].isr = ids(&[1, 3]);
+    let link = StalledLink::new(BrokerId(1), Some(BrokerId(2)), "it stays outside the ISR");
+    view.stalled_links.push(link);
+
+    // A restart of the leader would leave one copy.
+    let mut plan = finished(&view);
+    (1..=2).for_each(|id| plan.revert(BrokerId(id)).unwrap());
+    assert_eq!(
+        plan.next_step(&view, &view.cluster, None, NonZeroUsize::MIN),
+        ids(&[2])
+    );
+}
+
+#[test]
 fn correction_begins_with_a_node_that_can_stop() {
     let mut view = view();
     let mut plan = finished(&view);
