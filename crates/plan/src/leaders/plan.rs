@@ -193,8 +193,13 @@ pub enum Obstacle {
         /// The broker whose log cannot be read yet.
         starting: BrokerId,
     },
-    /// An unclean election could truncate the best log, because this live replica was not read.
-    UnreadLog(BrokerId),
+    /// An unclean election could truncate the best log, because a live replica was not read.
+    UnreadLog {
+        /// The replica that the controller would elect.
+        winner: BrokerId,
+        /// The broker that has failed the read.
+        unread: BrokerId,
+    },
 }
 
 impl Plan {
@@ -833,7 +838,7 @@ impl Obstacle {
             Self::StillServing { .. } => "still_serving",
             Self::UnverifiedStop(_) => "unverified_stop",
             Self::Starting { .. } => "broker_starting",
-            Self::UnreadLog(_) => "unread_log",
+            Self::UnreadLog { .. } => "unread_log",
         }
     }
 
@@ -889,7 +894,7 @@ impl fmt::Display for Obstacle {
                     "broker {starting} is starting, and may have the best log"
                 );
             }
-            Self::UnreadLog(unread) => {
+            Self::UnreadLog { unread, .. } => {
                 return write!(
                     f,
                     "failed to read the log on broker {unread}, which may be the best one"

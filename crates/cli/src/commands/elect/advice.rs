@@ -163,7 +163,8 @@ pub(crate) fn advice(outcome: &Outcome) -> String {
         }
         Outcome::Skipped(Obstacle::UnverifiedStop(fenced)) => {
             return format!(
-                "Make sure that broker {fenced} has stopped, because klamm cannot verify that. Then \
+                "Reconnect broker {fenced} to the controllers if you can, which keeps its records. \
+                 Otherwise, make sure that it has stopped, because klamm cannot verify that. Then \
                  repeat this command with --force-broker {fenced}."
             );
         }
@@ -174,11 +175,12 @@ pub(crate) fn advice(outcome: &Outcome) -> String {
                  --force-broker {winner}."
             );
         }
-        Outcome::Skipped(Obstacle::UnreadLog(unread)) => {
+        Outcome::Skipped(Obstacle::UnreadLog { winner, unread }) => {
             return format!(
-                "Wait until broker {unread} responds, or restart it, and run 'klamm recover' if \
-                 the partition is still offline. To give up its records instead, choose another \
-                 replica with 'klamm recover --to ID'."
+                "Run 'klamm recover', which names the cause, and elects the best replica once \
+                 broker {unread} can be read. To give up its records instead, choose another \
+                 replica with 'klamm recover --to ID'. If klamm can read no replica, but broker \
+                 {winner} works, --force-broker {winner} elects it and truncates the other logs."
             );
         }
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),

@@ -61,7 +61,7 @@ fn obstacle_name(obstacle: Obstacle) -> &'static str {
         Obstacle::StillServing { .. } => "STILL_SERVING",
         Obstacle::UnverifiedStop(_) => "UNVERIFIED_STOP",
         Obstacle::Starting { .. } => "BROKER_STARTING",
-        Obstacle::UnreadLog(_) => "UNREAD_LOG",
+        Obstacle::UnreadLog { .. } => "UNREAD_LOG",
         _ => "FAULTY_BROKER",
     }
 }

@@ -378,7 +378,10 @@ fn fail_offsets(cluster: &Cluster, id: usize, code: ErrorCode) {
 
 #[tokio::test(start_paused = true)]
 async fn unclean_election_skips_a_partition_whose_live_replica_fails_the_read() {
-    let unread = Outcome::Skipped(Obstacle::UnreadLog(BrokerId(3)));
+    let unread = Outcome::Skipped(Obstacle::UnreadLog {
+        winner: BrokerId(1),
+        unread: BrokerId(3),
+    });
     let failures: [Change; 5] = [
         |cluster| {
             cluster

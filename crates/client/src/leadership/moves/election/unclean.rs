@@ -19,7 +19,7 @@ use crate::leadership::{
 };
 use crate::{Admin, BrokerId, ClientError, TopicPartition, TopicSelection};
 
-/// The limit for each request. The partitions are offline, so a hung broker must not hold up those
+/// The limit for each broker. The partitions are offline, so a hung broker must not hold up those
 /// of the other brokers for long.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -202,7 +202,8 @@ fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
     if let Some(replica) = plan.replicas.iter().find(|replica| replica.has_failed_read)
         && has_choice(plan)
     {
-        return Some(Obstacle::UnreadLog(replica.broker));
+        let unread = replica.broker;
+        return Some(Obstacle::UnreadLog { winner, unread });
     }
 
     // No replica order changes such an election, so a recovery could not do better.
