@@ -2,8 +2,8 @@
 //! klamm's controller and with Apache Kafka's.
 //!
 //! After a kill, `--check` requires new leaders 40 times sooner and a send 8 times shorter. With a
-//! hung disk, it requires new leaders in 13 s and a send of at most 18 s. The pause must cause no
-//! failover, and neither it nor the power failure may lose a record.
+//! hung disk, it requires new leaders in 13 s, and with twelve producers a send of at most 18 s. The
+//! pause must cause no failover, and neither it nor the power failure may lose a record.
 
 mod audit;
 mod clients;

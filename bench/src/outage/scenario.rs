@@ -146,12 +146,15 @@ impl Scenario {
 
     /// Returns the targets of the time to new leaders, and of the Java producer's longest send.
     fn time_targets(self, settings: Settings) -> Option<[Target; 2]> {
+        let after_stall = STALL_TIMEOUT_MS + 4_000.0;
         match (self, settings) {
             // The producer's metadata backoff bounds its longest send.
             (Self::Kill, Settings::Tuned) => Some([40.0, 8.0].map(Target::ratio)),
-            (Self::HungDiskOne | Self::HungDiskTwelve, Settings::Tuned) => {
-                let new_leaders = STALL_TIMEOUT_MS + 4_000.0;
-                Some([new_leaders, new_leaders + REQUEST_TIMEOUT_MS].map(Target::most))
+            // The hung broker still completes a handshake, so the producer may request metadata
+            // from it. Each such request adds a timeout, whatever the controller does.
+            (Self::HungDiskOne, Settings::Tuned) => Some([Target::most(after_stall), Target::NONE]),
+            (Self::HungDiskTwelve, Settings::Tuned) => {
+                Some([after_stall, after_stall + REQUEST_TIMEOUT_MS].map(Target::most))
             }
             _ => None,
         }
