@@ -98,9 +98,10 @@ fn regression_seeds_pass() {
         // After a roll's drain, a crash returns a partition of an excluded topic to the broker.
         9_202_220,
         // A trial's partition can return only to a follower with the limit from before the roll.
-        9_201_021, // The operator has excluded the only written topic of a broker.
+        9_201_021,
+        // The operator has excluded the only topic of a broker that is written, so it has no trial.
         9_305_021,
-        // A correction must begin with an isolated leader, and not with the follower that it strands.
+        // A correction must begin with an isolated leader, and not with the follower it strands.
         9_308_261,
     ] {
         let report = crate::run(seed);
