@@ -9,6 +9,8 @@
 //! let mut file = PlanFile::open("drain-1.json")?;
 //! let view = leadership::read_view(admin, Default::default()).await?.for_moves();
 //! let read_at = std::time::Instant::now();
+//! file.close_stale(&view.cluster);
+//!
 //! let options = ExecuteOptions::default();
 //! let mut drain = Drain::new([BrokerId(1)].into());
 //! let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
@@ -76,7 +78,7 @@ pub use event::Event;
 pub use file::drains::{DrainFile, DrainFiles};
 pub use file::reassignment::ReassignmentJournalFile;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
-pub use gaps::{GapList, find_gaps, find_unfit, list_gaps};
+pub use gaps::{GapList, find_unfit, list_gaps};
 pub use klamm_plan as plan;
 pub use moves::batched::WaveOptions;
 pub use moves::drain::{Drain, DrainDeadline};

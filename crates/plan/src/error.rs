@@ -56,6 +56,13 @@ pub enum PlanError {
         "partition {0} was reordered outside this plan; restore the later plan first, or choose another file"
     )]
     Reordered(String),
+    /// A saved balance would give leadership to these brokers, which
+    /// [stay behind](crate::staying_behind).
+    #[error(
+        "the balance gives leadership to a broker that appears drained, and may have been refused: {}",
+        id_list(.0)
+    )]
+    ElectsDrained(Vec<BrokerId>),
     /// The plan only runs elections, so it has no replica orders to restore.
     #[error("an election plan changes no replica order, so it cannot be restored")]
     NotRestorable,

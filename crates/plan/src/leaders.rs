@@ -12,4 +12,5 @@ pub(crate) mod planners;
 pub mod policy;
 pub(crate) mod refusals;
 mod restore;
+mod share;
 mod supersede;

@@ -41,7 +41,7 @@ pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use leaders::balance::{Balance, BalanceOptions, Goal, SkewedTopic, Withheld, plan_balance};
 pub use leaders::drain::{DrainReason, KnownSuccessors, RestoreCondition, drained_by_order};
-pub use leaders::drain::{drain, drain_at_deadline, drain_selected};
+pub use leaders::drain::{drain, drain_at_deadline, drain_selected, staying_behind};
 pub use leaders::effect::Effect;
 pub use leaders::forecast::{forecast_preferred, forecast_unclean};
 pub use leaders::format::FormatError;
@@ -49,7 +49,7 @@ pub use leaders::load::{LoadSample, LoadUnit, Rate};
 pub use leaders::plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use leaders::planners::{elect, transfer_partitions};
 pub use leaders::policy;
-pub use leaders::refusals::Refusals;
+pub use leaders::refusals::{Refusal, Refusals};
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, SurvivingLog, plan_recovery,

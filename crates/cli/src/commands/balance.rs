@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
-use klamm_client::leadership::{find_gaps, read_view};
-use klamm_plan::{
-    BalanceOptions, Cluster, Goal, Move, Plan, State, drained_by_order, plan_balance,
-};
+use klamm_client::leadership::{find_unfit, read_view};
+use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State, plan_balance};
 
 use self::weigh::weigh;
 use crate::connect::read_problem;
 use crate::engines::leadership::{
-    CommonArgs, EPILOGUE, Planned, Session, Source, Weights, select, warn_about_gaps,
-    warn_about_kept_drains, warn_if_unmatched,
+    CommonArgs, EPILOGUE, Planned, Session, Source, Weights, select, warn_about_kept_drains,
+    warn_if_unmatched,
 };
 use crate::ui::duration;
 use crate::ui::errors::{Problem, plan_problem};
@@ -35,8 +33,7 @@ const DEFAULT_SAMPLE: Duration = Duration::from_secs(120);
 ///
 /// Evens out the bytes that the brokers receive as leaders (--weight bytes), or by default the
 /// leaders per broker and then per topic. Only replica lists are reordered; no data is copied. A
-/// weighted balance keeps a drain. A balance by counts gives a drained broker leadership again,
-/// unless it is excluded.
+/// drained broker gets no leadership; 'klamm restore' ends its drain.
 #[derive(Debug, Args)]
 #[command(after_long_help = EPILOGUE)]
 pub(crate) struct BalanceArgs {
@@ -123,7 +120,8 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
     options.preferred_racks.clone_from(&args.prefer_rack);
 
     let session = Session::new(Source::New, args.plan.as_deref().into(), &args.common, out)?;
-    session.run(async |admin, view, stored, _| {
+    let session = session.excluding(&args.exclude_topic);
+    session.run(async |admin, view, stored, execution| {
         // A mistyped id or an unusable plan file must not cost a sample.
         view.require_nodes(&options.excluded)
             .map_err(plan_problem)?;
@@ -166,13 +164,14 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
 
         let may_move =
             |topic: &str, _: &_| selected.topics.contains_key(topic) && is_movable(topic);
-        let gaps = reading(admin, out, find_gaps(admin, latest, may_move)).await;
-        warn_about_gaps(&gaps, out);
-        selected.mark_incomplete(&gaps);
+        for result in reading(admin, out, find_unfit(admin, latest, execution, may_move)).await {
+            notes::warn_about_avoided(&result, out);
+            selected.unfit.add(&result.unfit);
+        }
 
         let interrupted = stored.filter(|plan| plan.state() == State::Applying);
         let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
-        options.drained = drained_by_order(cluster, None);
+        options.keep_drains(cluster, options.goal == Goal::Weight);
         let continued = interrupted.filter(|plan| {
             let sample = sample.as_ref();
             sample.is_some_and(|sample| plan.is_worth_finishing(&selected, sample, &options))
@@ -187,7 +186,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             notes::explain(&balance, args, out);
             balance.plan
         };
-        warn_about_kept_drains(&balance.kept_drains, out);
+        warn_about_kept_drains(&balance.kept_drains, cluster, out);
 
         Ok(Planned {
             weights,

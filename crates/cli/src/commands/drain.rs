@@ -94,6 +94,7 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
 
     let alternative = |execution: &Execution| without_refused(args, execution).unwrap_or_default();
     let session = Session::new(Source::New, location, &args.common, out)?
+        .excluding(&args.exclude_topic)
         .with_alternative(&alternative)
         .with_deadline(deadline);
     session.run(async |admin, view, stored, options| {

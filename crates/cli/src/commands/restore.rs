@@ -13,12 +13,12 @@ use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 
-/// Undo a drain, transfer or balance.
+/// Return a drained or refused broker, or undo a transfer or balance.
 ///
 /// Waits for the brokers to be in sync (up to 5m, unless --wait is given), then restores the replica
 /// order and elects the preferred leaders. In a list that was reordered since a drain, only the
-/// drained brokers move. Other changed partitions are reported and left alone. If a balance or
-/// another tool has already ended a drain, nothing changes.
+/// drained brokers move. Other changed partitions are reported and left alone. A broker gets only
+/// as many leaders as it lacks, so nothing changes if it has been restored elsewhere.
 ///
 /// An explicit --wait also covers the first connection, because the bootstrap server may be the
 /// broker that is starting.
@@ -31,8 +31,9 @@ use crate::ui::output::Output;
 pub(crate) struct RestoreArgs {
     /// The ids of the drained brokers, or a file that was saved with --plan.
     ///
-    /// Ids select the plan that 'klamm drain' has kept for exactly these brokers, as this user on
-    /// this host. It is deleted once the restore is complete. An existing file wins over an id.
+    /// Ids work on any host. With the plan that klamm has kept for this user, a broker gets its
+    /// original partitions. Without one, it gets its share of each topic, so repair a refused broker
+    /// first. An existing file wins over an id.
     #[arg(value_name = "BROKER|FILE")]
     operands: Vec<PathBuf>,
 

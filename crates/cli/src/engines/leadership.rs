@@ -11,6 +11,7 @@ mod overrides;
 mod pace;
 mod records;
 mod render;
+mod restore;
 mod scope;
 mod session;
 mod store;
@@ -32,7 +33,7 @@ pub(crate) use obstacle::obstacle_advice;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
-pub(crate) use records::{Fault, Procedure, deletion};
+pub(crate) use records::{Fault, Procedure, REPEAT, deletion};
 pub(crate) use scope::{
     BrokerSelection, Scope, brokers_in_rack, require_matches, warn_if_unmatched,
 };

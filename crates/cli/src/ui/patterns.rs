@@ -37,6 +37,13 @@ impl FromStr for TopicArg {
     }
 }
 
+/// Returns the text of each argument, as the options of a run take it.
+pub(crate) fn patterns(args: &[TopicArg]) -> Vec<String> {
+    args.iter()
+        .map(|(TopicArg::Name(text) | TopicArg::Glob(text))| text.clone())
+        .collect()
+}
+
 /// The reason a topic name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InvalidName {

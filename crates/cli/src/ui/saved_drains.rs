@@ -2,36 +2,17 @@
 //! them.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use klamm_client::leadership::{DrainFile, DrainFiles};
 use klamm_plan::{BrokerId, Cluster};
 
 use crate::ui::errors::Problem;
-use crate::ui::table::id_list;
+use crate::ui::table::{id_list, named_brokers};
 use crate::ui::{command, state};
-
-/// A drain that this user has not restored.
-pub(crate) struct SavedDrain {
-    pub(crate) brokers: BTreeSet<BrokerId>,
-    pub(crate) path: PathBuf,
-}
 
 /// Returns this user's default files. There are none without a state directory.
 pub(crate) fn files() -> DrainFiles {
     state::directory().map(DrainFiles::new).unwrap_or_default()
-}
-
-/// Lists the readable drains of `cluster`.
-pub(crate) fn list(cluster: &Cluster) -> Vec<SavedDrain> {
-    let mut drains = Vec::new();
-    for (path, plan) in files().list(cluster) {
-        let brokers = plan.drained();
-        if !brokers.is_empty() {
-            drains.push(SavedDrain { brokers, path });
-        }
-    }
-    drains
 }
 
 /// Ends the compactions of the `recopied` brokers that `files` record.
@@ -48,24 +29,35 @@ pub(crate) fn confirm_copies(
     })
 }
 
-/// Returns the commands that end the drains of `brokers`. A broker without a saved drain gets one
-/// too, because its plan may be on another host.
+/// Returns the commands that end the drains of `brokers`. Without a saved drain, the reason is
+/// unknown, so a comment precedes the command.
 pub(crate) fn restore_commands(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Vec<String> {
-    let mut drains: Vec<_> = list(cluster)
+    let saved: Vec<_> = files()
+        .list(cluster)
         .into_iter()
-        .map(|drain| drain.brokers)
-        .filter(|saved| !saved.is_disjoint(brokers))
+        .map(|(_, plan)| plan.drained())
+        .filter(|drained| !drained.is_disjoint(brokers))
         .collect();
-    for &id in brokers {
-        if !drains.iter().any(|saved| saved.contains(&id)) {
-            drains.push([id].into());
-        }
-    }
+    let mut lines: Vec<_> = saved.iter().map(restore_command).collect();
 
-    drains.iter().map(restore_command).collect()
+    let mut others = brokers.clone();
+    others.retain(|id| !saved.iter().any(|drained| drained.contains(id)));
+    for id in others {
+        lines.push(format!("# {}", repair_first(&[id].into())));
+        lines.push(restore_command(&[id].into()));
+    }
+    lines
 }
 
-/// Builds the command that restores the saved drain of exactly these `brokers`.
+/// Says what must precede the restore of `brokers`, if no file on this host has their drain.
+pub(crate) fn repair_first(brokers: &BTreeSet<BrokerId>) -> String {
+    format!(
+        "if klamm has refused {}, repair that first. After a compaction, copy the replicas again",
+        named_brokers(brokers)
+    )
+}
+
+/// Builds the command that restores `brokers`.
 pub(crate) fn restore_command(brokers: &BTreeSet<BrokerId>) -> String {
     command::planned(&format!("restore {}", id_list(brokers)))
 }

@@ -41,8 +41,8 @@ pub(crate) fn drain_caution(drained: &BTreeSet<BrokerId>) -> String {
 
 pub(crate) fn restore(drained: &BTreeSet<BrokerId>) -> String {
     format!(
-        "{}, for maintenance or because of a failed check. After the maintenance or the repair, \
-         restore the drain, as the user and on the host that made it, or with its plan file",
+        "{}, for maintenance or because klamm has refused it. After the maintenance or the repair, \
+         restore it",
         appear_drained(drained)
     )
 }

@@ -29,8 +29,8 @@
 //! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle.
 //! `search` chooses the partition of the trial, and `examine` elects and watches it. Unless the
 //! broker is admitted, `take_back` returns that partition at once: after `replica.lag.time.max.ms`,
-//! the broker would be alone in its ISR, and no other replica could be elected. A command with a
-//! plan file then drains a failed broker through `drains`.
+//! the broker would be alone in its ISR, and no other replica could be elected. The command
+//! then drains a failed broker.
 
 mod activity;
 mod compare;

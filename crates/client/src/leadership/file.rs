@@ -62,6 +62,9 @@ pub enum PlanFileError {
          policy, so electing it may delete records"
     )]
     EndangersRecords(BrokerId),
+    /// A default file is needed, but [`DrainFiles`](super::DrainFiles) has no directory.
+    #[error("there is no state directory")]
+    NoDirectory,
     /// The file belongs to another command. Holds what it is, such as "the plan of a roll".
     #[error("the file belongs to another command: it is {0}")]
     OtherKind(&'static str),
@@ -129,7 +132,7 @@ impl PlanFile {
         let text = match &mut self.roll {
             Some(roll) => {
                 roll.set_drain(plan.clone());
-                roll.refusals.clone_from(plan.refusals());
+                roll.refusals = plan.refusals().of_deletions();
                 roll.to_json()
             }
             None => plan.to_json(),

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use klamm_plan::policy::Rules;
 use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, Unverified, View};
 
-use super::admission::followers::{self, compare_followers};
+use super::admission::followers::{compare_followers, followers};
 use super::admission::logs::{followed, read_gaps, reference, unverified};
 use super::admission::{Finding, Incoming, Part, Policy, Role, compare};
 use super::read::retention::{LogError, TopicConfigs};
-use super::{Admission, DrainFiles, boxed};
+use super::{Admission, ExecuteOptions, boxed};
 use crate::{Admin, BrokerId};
 
 /// The result of [`list_gaps`].
@@ -22,31 +22,17 @@ pub struct GapList {
     pub unverified: Vec<Unverified>,
 }
 
-/// Returns the gaps of all followers of the selected partitions, for
-/// [`Cluster::mark_incomplete`](klamm_plan::Cluster::mark_incomplete).
-///
-/// This ignores a failed read, because the run of the plan compares its new leaders again.
-pub async fn find_gaps(
-    admin: &Admin,
-    view: &View,
-    is_selected: impl Fn(&str, &Partition) -> bool,
-) -> Vec<Gap> {
-    let followers = followers(view, view.brokers.keys(), is_selected);
-    let reports = boxed(read_gaps(admin, view, &followers, &policy())).await;
-    reports.into_values().flat_map(|found| found.gaps).collect()
-}
-
 /// Compares all followers of the selected partitions. Returns a result for each broker that has
-/// [unfit](Admission::unfit) replicas, for [`Cluster::unfit`](klamm_plan::Cluster::unfit). Like
-/// [`find_gaps`], this ignores a failed read.
+/// [unfit](Admission::unfit) replicas, for [`Cluster::unfit`](klamm_plan::Cluster::unfit). It
+/// ignores a failed read, because the run of a plan compares its new leaders again.
 pub async fn find_unfit(
     admin: &Admin,
     view: &View,
-    files: &DrainFiles,
+    options: &ExecuteOptions,
     is_selected: impl Fn(&str, &Partition) -> bool,
 ) -> Vec<Admission> {
-    let followers = followers::followers(view, |topic, partition| is_selected(topic, partition));
-    let policy = policy().with_files(files);
+    let followers = followers(view, |topic, partition| is_selected(topic, partition));
+    let policy = options.policy();
     let refusals = &mut Refusals::default();
 
     let mut results = compare_followers(admin, view, &followers, &policy, refusals).await;
@@ -62,8 +48,11 @@ pub async fn list_gaps(
     brokers: &BTreeSet<BrokerId>,
     is_selected: impl Fn(&str) -> bool,
 ) -> GapList {
-    let followers = followers(view, brokers.iter(), |topic, _| is_selected(topic));
-    let policy = policy();
+    let followers: Incoming = brokers
+        .iter()
+        .map(|&id| (id, followed(view, id, |topic, _| is_selected(topic))))
+        .collect();
+    let policy = Policy::new(Rules::default(), TopicConfigs::Always);
     let mut list = GapList::default();
 
     // Until its correction, a broker's logs are complete by its own standard.
@@ -108,18 +97,4 @@ pub async fn list_gaps(
         list.gaps.extend(report.gaps);
     }
     list
-}
-
-fn followers<'a>(
-    view: &View,
-    brokers: impl Iterator<Item = &'a BrokerId>,
-    is_selected: impl Fn(&str, &Partition) -> bool,
-) -> Incoming {
-    brokers
-        .map(|&id| (id, followed(view, id, &is_selected)))
-        .collect()
-}
-
-fn policy() -> Policy {
-    Policy::new(Rules::default(), TopicConfigs::Always)
 }

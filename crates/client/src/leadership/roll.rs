@@ -43,7 +43,8 @@ pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
 pub use self::options::{RollOptions, RollPart};
 use self::run::Run;
 use super::{
-    LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view, require_alter,
+    Admission, LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view,
+    require_alter,
 };
 use crate::{Admin, ServerAddress, TopicSelection};
 
@@ -105,6 +106,7 @@ pub struct Roll<'a> {
     expired_waiver: Option<Waiver>,
     /// See [`Self::gaps`].
     gaps: Vec<Gap>,
+    refused: Vec<Admission>,
     /// The nodes whose restart an earlier run has begun, and has not verified.
     resumed: BTreeSet<BrokerId>,
     /// See [`RollAdvice::not_restarted`].
@@ -142,7 +144,7 @@ impl<'a> Roll<'a> {
 
         let mut plan = options.plan(&view, stored)?;
         for &id in &options.recopied {
-            plan.refusals.remove(id);
+            plan.refusals.confirm_copy(id);
         }
 
         let mut checked = view.clone();
@@ -166,6 +168,7 @@ impl<'a> Roll<'a> {
             stop_cause: None,
             expired_waiver: None,
             gaps: Vec::new(),
+            refused: Vec::new(),
             resumed: BTreeSet::new(),
             not_restarted: BTreeSet::new(),
         };
@@ -304,6 +307,7 @@ impl<'a> Roll<'a> {
         self.stop_cause = None;
         self.expired_waiver = None;
         self.gaps.clear();
+        self.refused.clear();
         self.not_restarted.clear();
 
         // A user that may not return leadership must not find that out after a restart.
@@ -323,6 +327,7 @@ impl<'a> Roll<'a> {
         {
             *cause = format!("{cause}; {outcome}");
         }
+        run.demote_refused().await;
 
         let doubts = std::mem::take(&mut run.monitor).close().await;
         if doubts.is_empty() {

@@ -19,6 +19,7 @@ use crate::leaders::assign::{Problem, Solution, Weights};
 use crate::leaders::drain::inference::drained_unless_busy;
 use crate::{
     Cluster, LoadSample, Move, Obstacle, Operation, Partition, Plan, PlanError, Rate, View,
+    drained_by_order, staying_behind,
 };
 
 /// The solver takes whole numbers, so it counts rates in thousandths.
@@ -54,13 +55,23 @@ pub struct BalanceOptions {
     /// The topics whose leaders and replica orders must stay. They count towards the brokers'
     /// loads, except for the partitions that a sample lacks.
     pub fixed_topics: BTreeSet<SmallString>,
-    /// The result of [`drained_by_order`](crate::drained_by_order) for all topics of the cluster. A
-    /// weighted balance gives the [drained](Balance::drained) brokers no further leadership, unless
-    /// a leader must change and no other replica is in sync. A balance by counts ends their drain.
+    /// The brokers that [appear drained](Self::keep_drains). A balance gives the
+    /// [drained](Balance::drained) ones no further leadership, unless a leader must change and no
+    /// other replica is in sync.
     pub drained: BTreeSet<BrokerId>,
 }
 
 impl BalanceOptions {
+    /// Finds the drained brokers in `cluster`, which must have all topics. A balance by counts also
+    /// repairs a skew, so it keeps only the brokers that [stay behind](staying_behind).
+    pub fn keep_drains(&mut self, cluster: &Cluster, is_weighted: bool) {
+        self.drained = staying_behind(cluster);
+        if is_weighted {
+            self.drained.extend(drained_by_order(cluster, None));
+        }
+        self.drained.retain(|id| cluster.brokers.contains_key(id));
+    }
+
     /// Fixes the topics in which a reassignment may be unfinished, and returns whether any was not
     /// fixed yet. All their partitions keep their leaders, because those that the reassignment has
     /// yet to start have no surplus replica. `view` must have all topics.
@@ -96,7 +107,7 @@ pub struct Balance {
     /// Those of [`BalanceOptions::drained`] that have a replicated partition, and are not excluded.
     /// For a weighted balance, a broker with at least the mean load is not drained.
     pub drained: BTreeSet<BrokerId>,
-    /// The drained brokers to which a weighted balance gives no leadership.
+    /// The drained brokers to which the balance gives no leadership.
     pub kept_drains: BTreeSet<BrokerId>,
     /// The lagging followers that the plan avoids as leaders, apart from the waiting brokers.
     pub lagging: BTreeSet<BrokerId>,
@@ -137,10 +148,7 @@ pub fn plan_balance(
     };
 
     let drained = drained_unless_busy(cluster, weights.as_ref(), options);
-    let mut kept_drains = BTreeSet::new();
-    if weights.is_some() {
-        kept_drains.clone_from(&drained);
-    }
+    let mut kept_drains = drained.clone();
 
     let rules = Rules::new(cluster, options, &kept_drains, weights.is_some())?;
     let mut waiting = BTreeMap::new();

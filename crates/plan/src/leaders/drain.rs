@@ -5,16 +5,16 @@
 //! records.
 
 mod demotion;
-mod ended;
 pub(super) mod inference;
+mod inferred;
 mod record;
+mod stale;
 
 use std::collections::BTreeSet;
 
 use klamm_protocol::{BrokerId, SmallString};
 
-pub(crate) use self::demotion::Demotion;
-pub use self::inference::drained_by_order;
+pub use self::inference::{drained_by_order, staying_behind};
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::leaders::assign::Problem;
 use crate::leaders::planners::{prefer, prefer_eligible, require_other_broker};
@@ -86,14 +86,15 @@ pub fn drain_at_deadline(
 
         let may_lead = |id| cluster.evidence().may_lead(name, partition, id).is_ok();
         let is_compared = |&id: &BrokerId| known.compared.contains(&id) && may_lead(id);
+        let is_last_resort = |id: &BrokerId| avoided.contains(id) || planner.behind.contains(id);
         let is_trusted =
-            |id: &BrokerId| is_compared(id) && known.proven.contains(id) && !avoided.contains(id);
+            |id: &BrokerId| is_compared(id) && known.proven.contains(id) && !is_last_resort(id);
         if candidates.iter().any(is_trusted) {
             candidates.retain(is_trusted);
             return planner.prefer_best(name, partition, candidates);
         }
 
-        prefer(candidates, |id| !avoided.contains(id));
+        planner.avoid_last_resorts(candidates);
         if candidates.first().is_some_and(|&first| !may_lead(first)) {
             prefer(candidates, is_compared);
         }
@@ -107,6 +108,8 @@ struct Planner<'a, S> {
     brokers: &'a BTreeSet<BrokerId>,
     avoided: &'a BTreeSet<BrokerId>,
     already_drained: BTreeSet<BrokerId>,
+    /// Those that another host may have refused.
+    behind: BTreeSet<BrokerId>,
     /// Whether an earlier run has begun to drain the same brokers.
     is_repeated: bool,
     is_selected: S,
@@ -128,7 +131,8 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
             brokers,
             avoided,
             already_drained: drained_by_order(cluster, previous),
-            is_repeated: previous.is_some_and(|plan| plan.drained_in_full().is_superset(brokers)),
+            behind: inference::staying_behind_before(cluster, previous),
+            is_repeated: previous.is_some_and(|plan| plan.drained().is_superset(brokers)),
             is_selected,
         })
     }
@@ -174,9 +178,14 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
         partition: &Partition,
         candidates: &mut Vec<BrokerId>,
     ) {
-        prefer(candidates, |id| !self.avoided.contains(id));
+        self.avoid_last_resorts(candidates);
         prefer_eligible(candidates, &self.cluster, name, partition);
         prefer(candidates, |id| !self.already_drained.contains(id));
+    }
+
+    fn avoid_last_resorts(&self, candidates: &mut Vec<BrokerId>) {
+        prefer(candidates, |id| !self.avoided.contains(id));
+        prefer(candidates, |id| !self.behind.contains(id));
     }
 
     /// Returns the move that puts the drained brokers last, and makes `successor` the leader if one
@@ -247,8 +256,12 @@ impl Plan {
         moves
     }
 
-    /// Adds those of `moves` whose partitions this plan does not change yet.
+    /// Adds those of `moves` whose partitions this plan does not change yet, or has restored.
     pub fn add_moves(&mut self, mut moves: Vec<Move>) {
+        let added: BTreeSet<_> = moves.iter().map(Move::id).collect();
+        self.moves
+            .retain(|change| !change.restored || !added.contains(&change.id()));
+
         let planned: BTreeSet<_> = self.moves.iter().map(Move::id).collect();
         moves.retain(|change| !planned.contains(&change.id()));
         self.moves.extend(moves);

@@ -8,27 +8,31 @@
 //!
 //! | Key | Value |
 //! | --- | --- |
+//! | `refused_brokers` | The fields of a [`Refusal`] for each broker, by id |
+//! | `inferred` | Whether a restore without a file has made this plan |
 //! | `needs_trial` | Whether a broker was drained because it had failed |
 //! | `drain_reasons` | `failed_trial` or `failed_check` for each such broker, by id |
-//! | `refused_brokers` | By id: `may_be_compacted`, and an unused `incomplete_replicas` |
 //! | `demoted_brokers` | By id: the harmful `settings`, and whether the broker is `drained` too |
 //! | `unselected_leaders` | How many partitions of its topics a drain has left to its brokers |
+//!
+//! Only a roll writes `needs_trial` and `drain_reasons`. In a plan file, they and `demoted_brokers`
+//! are read into its refusals.
 //!
 //! | Key of a partition | Value |
 //! | --- | --- |
 //! | `earlier_targets` | The targets of earlier runs, which the partition may still have |
 //! | `restored` | Whether a restore has finished with it |
 //! | `was_down` | Whether its first replica was down before the drain, and so is not awaited |
-//! | `yields` | Whether a restore has found a preferred leader that someone else chose |
+//! | `yields` | Whether a restore leaves the first place to another broker |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::leaders::drain::Demotion;
-use crate::{DrainReason, Move, Operation, Plan, Refusals, State, Unfit};
+use crate::{DrainReason, Move, Operation, Plan, Refusal, Refusals, State, Unfit};
 
 const VERSION: u32 = 1;
 
@@ -73,8 +77,17 @@ struct Document {
     demoted_brokers: BTreeMap<i32, Demotion>,
     #[serde(default, skip_serializing_if = "is_zero")]
     unselected_leaders: usize,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    inferred: bool,
     state: State,
     partitions: Vec<Entry>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a demotion object")]
+struct Demotion {
+    settings: BTreeSet<String>,
+    drained: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -116,11 +129,8 @@ impl Plan {
                 .map(|(id, &reason)| (id.0, reason))
                 .collect(),
             refused_brokers: self.refusals.clone(),
-            demoted_brokers: self
-                .demotions
-                .iter()
-                .map(|(id, demotion)| (id.0, demotion.clone()))
-                .collect(),
+            demoted_brokers: BTreeMap::new(),
+            inferred: self.is_inferred,
             unselected_leaders: self.unselected_leaders,
             state: self.state,
             partitions: self
@@ -136,6 +146,15 @@ impl Plan {
 
     /// Parses and validates a plan. Whitespace, key order and a byte order mark do not matter.
     pub fn from_json(text: &str) -> Result<Self, FormatError> {
+        let mut plan = Self::parse(text)?;
+        for broker in &plan.drained() & &take(&mut plan.reasons).into_keys().collect() {
+            plan.refusals.record(broker, &Refusal::trial());
+        }
+        Ok(plan)
+    }
+
+    /// Like [`Self::from_json`], but keeps the reasons of a roll's drain.
+    pub(crate) fn parse(text: &str) -> Result<Self, FormatError> {
         let text = text.trim_start_matches('\u{feff}');
         let invalid = |error: serde_json::Error| FormatError::Invalid(error.to_string());
         let header: Header = serde_json::from_str(text).map_err(invalid)?;
@@ -208,11 +227,7 @@ impl Document {
             operation,
             reasons: BTreeMap::new(),
             refusals: self.refused_brokers,
-            demotions: self
-                .demoted_brokers
-                .into_iter()
-                .map(|(id, demotion)| (BrokerId(id), demotion))
-                .collect(),
+            is_inferred: self.inferred,
             unselected_leaders: self.unselected_leaders,
             yielded,
             unfit: Unfit::default(),
@@ -222,6 +237,14 @@ impl Document {
         };
         for (id, reason) in self.drain_reasons {
             plan.raise_reason(BrokerId(id), reason);
+        }
+        for (id, demotion) in self.demoted_brokers {
+            let mut refusal = Refusal::default();
+            refusal.has_gaps = demotion.settings.is_empty();
+            refusal.settings = demotion.settings;
+            if plan.state != State::Restored {
+                plan.refusals.record(BrokerId(id), &refusal);
+            }
         }
         Ok(plan)
     }

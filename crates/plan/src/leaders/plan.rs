@@ -14,7 +14,6 @@ use std::fmt;
 use klamm_protocol::{BrokerId, SmallString, Uuid};
 use serde::{Deserialize, Serialize};
 
-use crate::leaders::drain::Demotion;
 use crate::view::cluster::id_list;
 use crate::{
     BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Refusals, Topic, Unfit,
@@ -27,15 +26,15 @@ pub struct Plan {
     pub(crate) operation: Operation,
     pub(crate) state: State,
     pub(crate) moves: Vec<Move>,
-    /// The reason of each drain that is not for maintenance.
+    /// The reason of each drain of a roll that is not for maintenance.
     pub(crate) reasons: BTreeMap<BrokerId, DrainReason>,
     pub(crate) refusals: Refusals,
-    /// The drained brokers that a command has refused and demoted.
-    pub(crate) demotions: BTreeMap<BrokerId, Demotion>,
+    /// See [`Self::is_inferred`].
+    pub(crate) is_inferred: bool,
     /// The number of partitions of a drain's topics that still prefer its brokers, because it has
     /// not selected them.
     pub(crate) unselected_leaders: usize,
-    /// The partitions in which a restore leaves the first place to someone else's choice.
+    /// The partitions in which a restore leaves the first place to another broker.
     pub(crate) yielded: BTreeSet<PartitionId>,
     /// The replicas that a restore puts last. The file does not store them.
     pub(crate) unfit: Unfit,
@@ -211,12 +210,17 @@ impl Plan {
             moves,
             reasons: BTreeMap::new(),
             refusals: Refusals::default(),
-            demotions: BTreeMap::new(),
+            is_inferred: false,
             unselected_leaders: 0,
             yielded: BTreeSet::new(),
             unfit: Unfit::default(),
             slow_followers: BTreeSet::new(),
         }
+    }
+
+    /// Returns the id of the only cluster to which the plan applies.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
     }
 
     /// Returns the plan's purpose.
@@ -304,8 +308,9 @@ impl Plan {
         Ok(())
     }
 
-    /// Marks the plan as restoring the original replica orders. The caller must save the plan
-    /// before changing the cluster.
+    /// Marks the plan as restoring the original replica orders. A drained broker gets only as many
+    /// preferred leaders as it [lacks](Self::excess). The caller must save the plan before changing
+    /// the cluster.
     pub fn begin_restore(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
         self.verify_cluster(cluster)?;
         if self.operation == Operation::Elect {
@@ -323,7 +328,7 @@ impl Plan {
                 change.applied = false;
             }
         }
-        self.yield_first_place(self.overtaken(cluster));
+        self.limit_restore(cluster);
         Ok(())
     }
 
@@ -348,17 +353,28 @@ impl Plan {
             let is_at_target = change
                 .locate(cluster)
                 .is_ok_and(|partition| partition.replicas == change.target);
+            // After its repair, a refused broker is still due its position.
+            let is_unfit = |&id: &BrokerId| {
+                self.drains(id) && self.unfit.contains(&change.topic, change.partition, id)
+            };
+            let stays_open =
+                !is_complete && !change.restored && change.original.iter().any(is_unfit);
+
             self.moves[index].applied |= is_settled && is_at_target;
-            self.moves[index].restored = self.is_restore() && step == Step::Done;
+            self.moves[index].restored = self.is_restore() && step == Step::Done && !stays_open;
             self.moves[index].found = None;
         }
 
-        if is_complete {
-            self.state = if self.is_restore() {
-                State::Restored
-            } else {
-                State::Applied
-            };
+        if !self.is_restore() {
+            self.note_demotions(cluster);
+        }
+        if is_complete && self.is_restore() {
+            for broker in self.drained() {
+                self.refusals.end_demotion(broker);
+            }
+            self.state = State::Restored;
+        } else if is_complete {
+            self.state = State::Applied;
         }
     }
 
@@ -708,6 +724,19 @@ impl Move {
             Err(Obstacle::Reordered) => cluster.partition(&self.topic, self.partition),
             _ => None,
         }
+    }
+
+    /// Returns the partition, unless it is being reassigned or has other replicas.
+    pub(crate) fn with_same_replicas<'a>(&self, cluster: &'a Cluster) -> Option<&'a Partition> {
+        self.locate(cluster).ok().or(self.reordered(cluster))
+    }
+
+    /// Turns a no-op move into one that has replaced the order `original`, unless that is the same.
+    pub(crate) fn applied_to(mut self, original: Vec<BrokerId>) -> Option<Self> {
+        self.elect = original[0] != self.target[0];
+        self.original = original;
+        self.applied = true;
+        self.reorders().then_some(self)
     }
 
     /// Puts the `unfit` replicas last in the target, except for its first one.

@@ -5,7 +5,7 @@
 //! other replicas keep their present order. Drains can therefore be restored in any order.
 //!
 //! The result is a function of the present list, so it holds after any interruption or concurrent
-//! change. The plan records only where someone else has chosen the preferred leader, because the
+//! change. The plan records only where it leaves the first place to another broker, because the
 //! restore's own change hides that.
 
 use std::borrow::Cow;
@@ -52,8 +52,14 @@ impl Plan {
         overtaken.filter(|id| !self.yielded.contains(id)).collect()
     }
 
-    /// Notes that the restored brokers go second at best in these [overtaken](Self::overtaken)
-    /// partitions.
+    /// Decides in which partitions a restore leaves the first place to another broker.
+    pub(crate) fn limit_restore(&mut self, cluster: &Cluster) {
+        self.yield_first_place(self.overtaken(cluster));
+        self.yield_first_place(self.excess(cluster));
+    }
+
+    /// Notes that the restored brokers go second at best in these partitions, which are
+    /// [overtaken](Self::overtaken) or in [excess](Self::excess).
     pub fn yield_first_place(&mut self, partitions: Vec<PartitionId>) {
         self.yielded.extend(partitions);
     }
@@ -93,11 +99,12 @@ impl Plan {
             && !brokers.contains(&first)
             && cluster.is_down(partition, first)
             && !change.was_down;
-        if change.has_set(present) && !promotes_stopped_broker {
+        let has_yielded = self.yielded.contains(&change.id());
+        if change.has_set(present) && !promotes_stopped_broker && !has_yielded {
             return None;
         }
 
-        let yields = self.yielded.contains(&change.id()) || self.yields(change, present, brokers);
+        let yields = has_yielded || self.yields(change, present, brokers);
         Some(change.return_positions(present, brokers, yields))
     }
 
@@ -111,7 +118,7 @@ impl Plan {
 impl Move {
     /// Whether someone else has chosen the preferred leader of the `present` list. The successor is
     /// then no longer first. If it had been drained too, it would stand behind the drained `brokers`.
-    pub(super) fn is_overtaken(&self, present: &[BrokerId], brokers: &BTreeSet<BrokerId>) -> bool {
+    fn is_overtaken(&self, present: &[BrokerId], brokers: &BTreeSet<BrokerId>) -> bool {
         present
             .iter()
             .take_while(|id| !brokers.contains(id))
@@ -122,7 +129,7 @@ impl Move {
     /// Moves `brokers` forward in the `present` list, to their original positions, but not to the
     /// first one if the restore `yields` that. Whatever stands behind one of them was drained later
     /// or is unfit, and stays there.
-    pub(super) fn return_positions(
+    pub(crate) fn return_positions(
         &self,
         present: &[BrokerId],
         brokers: &BTreeSet<BrokerId>,

@@ -54,7 +54,6 @@ impl Plan {
         for (&id, &reason) in &previous.reasons {
             self.raise_reason(id, reason);
         }
-        self.inherit_demotions(previous);
         self.slow_followers.extend(&previous.slow_followers);
         self.state = State::Applying;
         Ok(())
@@ -85,6 +84,12 @@ impl Plan {
             (Err(Obstacle::Reordered), _) if !self.is_drain() => {
                 let partition = format!("{}-{}", old.topic, old.partition);
                 return Err(PlanError::Reordered(partition));
+            }
+            // The original is the list that a drain really replaces.
+            (Err(Obstacle::Reordered), Some(new))
+                if !old.applied && new.original.last() != old.target.last() =>
+            {
+                new
             }
             (Err(Obstacle::Reordered), Some(new)) => Move {
                 found: Some(new.original),

@@ -63,8 +63,7 @@ impl RollPlan {
 
     /// Replaces the recorded drain with the part of `plan` that remains to be restored.
     pub fn set_drain(&mut self, mut plan: Plan) {
-        plan.moves
-            .retain(|change| change.reorders() && !change.restored);
+        plan.forget_moves(|change| !change.needs_restore());
         if plan.state == State::Restored || plan.moves.is_empty() {
             self.drain = None;
             return;
@@ -78,8 +77,12 @@ impl RollPlan {
         }
         plan.unfit = Unfit::default();
 
-        // A roll restores each of its brokers itself, whatever the reason for the drain.
-        plan.demotions.clear();
+        // The roll has its own record of a failed trial.
+        for (broker, refusal) in plan.refusals.clone().iter() {
+            if refusal.failed_trial {
+                plan.raise_reason(broker, DrainReason::FailedTrial);
+            }
+        }
 
         // The roll keeps these itself, because they outlast its drains.
         plan.refusals = Refusals::default();
@@ -125,15 +128,13 @@ impl RollPlan {
             .map(|gap| (gap.partition.clone(), gap.broker))
             .collect();
         let staying = &drained - brokers;
-        let mut waiting = BTreeSet::new();
-        plan.moves.retain(|change| {
-            let leader = change.original[0];
-            let has_gap = incomplete.contains(&((change.topic.clone(), change.partition), leader));
-            waiting.extend(has_gap.then_some(leader));
-            has_gap || !is_due(change, brokers, &staying)
-        });
+        let has_gap = |change: &Move| incomplete.contains(&(change.id(), change.original[0]));
+        let blocked = plan.moves.iter().filter(|change| has_gap(change));
+        let waiting: BTreeSet<_> = blocked.map(|change| change.original[0]).collect();
+
         plan.reasons.retain(|id, _| staying.contains(id));
         plan.operation = Operation::Drain(&staying | &waiting);
+        plan.forget_moves(|change| !has_gap(change) && is_due(change, brokers, &staying));
         self.set_drain(plan);
     }
 
@@ -169,7 +170,7 @@ pub(super) fn serialize<S: Serializer>(plan: &Option<Plan>, to: S) -> Result<S::
 
 pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Plan>, D::Error> {
     let document = Value::deserialize(from)?;
-    let mut plan = Plan::from_json(&document.to_string()).map_err(de::Error::custom)?;
+    let mut plan = Plan::parse(&document.to_string()).map_err(de::Error::custom)?;
 
     if document.get("drain_reasons").is_none() {
         // Such a plan has `needs_trial` for every drain of a roll, so only the nodes have the

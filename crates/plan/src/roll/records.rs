@@ -6,7 +6,7 @@ use std::mem::take;
 use klamm_protocol::BrokerId;
 
 use super::{RollNode, RollPlan};
-use crate::NodeProfile;
+use crate::{NodeProfile, Refusal};
 
 impl RollPlan {
     /// Records the current profile of node `id`, or that it is unknown. The first one before the
@@ -22,7 +22,7 @@ impl RollPlan {
         // The broker's settings no longer show what it may have compacted.
         let mut undone = before.iter().filter(|change| !after.contains(change));
         if undone.any(|change| change.enables_compaction()) {
-            self.refusals.record_compaction(id);
+            self.refusals.record(id, &Refusal::compaction());
         }
     }
 
@@ -45,8 +45,9 @@ impl RollPlan {
         for node in &mut self.nodes {
             let old = &mut node.comparison;
             if take(&mut old.may_lack_records) {
-                self.refusals
-                    .insert(node.id, take(&mut old.may_be_compacted));
+                let mut refusal = Refusal::default();
+                refusal.may_be_compacted = take(&mut old.may_be_compacted);
+                self.refusals.record(node.id, &refusal);
             }
             old.incomplete_replicas.clear();
         }

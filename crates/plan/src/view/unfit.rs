@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use crate::PartitionId;
 use crate::policy::Evidence;
-use crate::{Cluster, Gap, PartitionId};
 
 /// The unfit replicas, each with the evidence against it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,15 +64,5 @@ impl Unfit {
     /// Moves the unfit ones of a partition's `replicas` to the back. The sort is stable.
     pub fn sort(&self, topic: &SmallString, index: i32, replicas: &mut [BrokerId]) {
         replicas.sort_by_key(|&id| self.contains(topic, index, id));
-    }
-}
-
-impl Cluster {
-    /// Adds the replicas that have these `gaps` to [`Self::unfit`].
-    pub fn mark_incomplete(&mut self, gaps: &[Gap]) {
-        for gap in gaps {
-            self.unfit
-                .insert(gap.partition.clone(), gap.broker, Evidence::Gap);
-        }
     }
 }

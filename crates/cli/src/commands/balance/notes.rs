@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use klamm_client::leadership::Admission;
 use klamm_plan::{Balance, Cluster, Plan, SkewedTopic, View, Withheld};
 
 use super::{BalanceArgs, Weight};
-use crate::engines::leadership::{overwrite_problem, warn_about_reassignment};
+use crate::engines::leadership::{overwrite_problem, warn_about_gaps, warn_about_reassignment};
 use crate::ui::command;
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
@@ -36,6 +37,17 @@ pub(super) fn review_reassignment(view: &View, out: &Output) {
     let effect = "This balance keeps the leaders of those topics. In other topics, it can give \
                   leadership to a broker that is being retired, unless --exclude-broker names it";
     warn_about_reassignment(view, effect, out);
+}
+
+/// Warns that a balance avoids the unfit replicas of `result`.
+pub(super) fn warn_about_avoided(result: &Admission, out: &Output) {
+    warn_about_gaps(&result.gaps, out);
+    if !result.is_admitted() {
+        out.warn(&format!(
+            "{}. This balance avoids those replicas; see docs/guides/refused-broker.md",
+            result.detail
+        ));
+    }
 }
 
 pub(super) fn explain(balance: &Balance, args: &BalanceArgs, out: &Output) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use klamm_client::leadership::DrainFile;
 use klamm_plan::advice::{
     Action, MAX_RISKS_PER_KIND, Mitigation, ReassignmentTraces, Situation, UnfinishedWork,
     risk_steps,
@@ -150,10 +151,8 @@ fn retention_procedure(action: &Action, view: &View) -> Option<Remedy> {
         Fault::Retention
     };
     let mut procedure = Procedure::new(broker, fault, is_drained);
-    procedure.last_step = match is_drained {
-        true => "return its leadership only with klamm, which compares its logs",
-        false => "repeat this check",
-    };
+    procedure.restore = Some(DrainFile::Default([broker].into()));
+    procedure.last_step = Some("repeat this check");
 
     Some(Remedy {
         advice: format!(

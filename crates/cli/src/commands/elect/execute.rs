@@ -13,8 +13,8 @@ use super::run::PlannedElection;
 use super::{UNCHANGED, observe, render};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
-    Trials, note_backoff, note_untested, proven_leaders, refusal_problem, warn_about_demotion,
-    warn_about_drains, warn_about_gaps, warn_about_lag,
+    REPEAT, Trials, note_backoff, note_untested, proven_leaders, refusal_problem,
+    warn_about_demotion, warn_about_drains, warn_about_gaps, warn_about_lag,
 };
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -79,12 +79,18 @@ impl PlannedElection<'_> {
         }
 
         // A refused broker has its own repair, and a returned one is no longer drained.
-        let drained = &self.drained - &self.refused();
+        let mut drained = &self.drained - &self.refused();
+        let latest = after.as_ref().filter(|_| !drained.is_empty());
+        if let Some(latest) = latest {
+            drained = &drained & &latest.drained_below_share();
+        }
         let mut report = self.into_report(after.as_ref(), is_interrupted);
         report.visible_only = visible_only;
 
         let shown = render::show(&report, args.execution.output, out);
-        warn_about_drains(&drained, out);
+        if let Some(latest) = latest {
+            warn_about_drains(&drained, latest, out);
+        }
         for problem in &problems {
             out.problem(problem);
         }
@@ -129,12 +135,6 @@ impl PlannedElection<'_> {
             }
             return Ok(None);
         };
-
-        let returned = self.election.return_demoted(self.request, &options).await?;
-        if !returned.is_empty() {
-            self.drained.clear();
-            self.partitions.extend(returned);
-        }
 
         self.election.run(&self.partitions, options, notify).await?;
         if !self.request.includes_hidden_topics() {
@@ -231,7 +231,7 @@ impl PlannedElection<'_> {
             .iter()
             .filter(|admission| admission.has_objection())
             .filter(|admission| !admission.is_admitted() || !self.request.skip_unavailable)
-            .map(|refusal| refusal_problem(refusal, cluster))
+            .map(|refusal| refusal_problem(refusal, cluster, Some(REPEAT)))
             .collect()
     }
 

@@ -136,7 +136,7 @@ impl PlannedElection<'_> {
         }
 
         render::show(&forecast, self.args.execution.output, self.out)?;
-        warn_about_drains(&self.drained, self.out);
+        warn_about_drains(&self.drained, before, self.out);
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use klamm_plan::policy::Overrides;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::partitions::PartitionSet;
-use crate::ui::patterns::TopicArg;
+use crate::ui::patterns::{TopicArg, patterns};
 use crate::ui::saved_drains;
 
 use super::args::{ElectArgs, ElectionType};
@@ -130,6 +130,7 @@ impl Request {
         options.overrides = self.overrides.clone();
         options.leader_wait = self.wait;
         options.drain_files = saved_drains::files();
+        options.excluded_topics = patterns(&self.excluded);
         if !self.dry_run {
             options.wait = self.wait.unwrap_or_default();
         }

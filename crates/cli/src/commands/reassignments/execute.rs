@@ -243,7 +243,10 @@ async fn confirm<'a>(
         args.strict.enforce(&reassigner.view().unverified, out)?;
         let mut options = options.clone();
         options.skip_deleted |= file.proves_deletions(&reassigner.view().cluster);
-        if let Err(error) = reassigner.prepare(targets, options).await {
+        if let Err(mut error) = reassigner.prepare(targets, options).await {
+            if !args.dry_run {
+                reassigner.demote_refused(&mut error).await;
+            }
             // A file that has become invalid must not keep an earlier run's configs in place.
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
-use klamm_client::leadership::{Reassigner, find_unfit, read_view};
+use klamm_client::leadership::{ExecuteOptions, Reassigner, find_unfit, read_view};
 use klamm_plan::{
     Assignment, BrokerId, BrokerStatus, Filling, Partition, PartitionId, PlacementObstacle,
     ReassignmentGoal, View,
@@ -223,8 +223,9 @@ async fn mark_unfit(admin: &Admin, view: &mut View, goal: &ReassignmentGoal, out
     let is_lowered = |name: &str, partition: &Partition| {
         partition.replicas.len() > factor && goal.selects(name, partition.index)
     };
-    let files = saved_drains::files();
-    for result in reading(admin, out, find_unfit(admin, view, &files, is_lowered)).await {
+    let mut options = ExecuteOptions::default();
+    options.drain_files = saved_drains::files();
+    for result in reading(admin, out, find_unfit(admin, view, &options, is_lowered)).await {
         view.cluster.unfit.add(&result.unfit);
     }
 }

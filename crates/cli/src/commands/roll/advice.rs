@@ -12,9 +12,9 @@ use super::args::{RollArgs, expect_flags};
 use super::waiver;
 use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
-use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::table::id_list;
+use crate::ui::{command, saved_drains};
 
 pub(super) struct Advisor<'a> {
     pub(super) args: &'a RollArgs,
@@ -73,6 +73,13 @@ impl Advisor<'_> {
              compacts __consumer_offsets:"
                 .to_owned()
         } else if let Some(StopCause::NotAdmitted(id)) = roll.stop_cause() {
+            for refusal in roll.refused() {
+                if let Some(file) = &refusal.saved_in {
+                    let broker = refusal.broker;
+                    commands.push(format!("# broker {broker} is drained. After its repair:"));
+                    commands.push(saved_drains::restore_of(file));
+                }
+            }
             format!(
                 "make sure that the other brokers can connect to the inter-broker listener of \
                  broker {id}, which must take over; then choose how to continue:"
@@ -268,21 +275,25 @@ fn procedures<'r>(roll: &'r Roll<'_>) -> Vec<Procedure<'r>> {
         Some(StopCause::IncompleteReplicas) => {
             for gaps in roll.gaps().chunk_by(|a, b| a.broker == b.broker) {
                 let broker = gaps[0].broker;
-                let is_drained = !cluster.prefers(broker);
-                procedures.push(Procedure::new(broker, Fault::Gaps(gaps), is_drained));
+                let refusal = roll.refused().iter().find(|found| found.broker == broker);
+                procedures.push(match refusal {
+                    Some(refusal) => Procedure::after(refusal, Fault::Gaps(gaps), cluster),
+                    None => Procedure::new(broker, Fault::Gaps(gaps), !cluster.prefers(broker)),
+                });
             }
         }
         _ => {}
     }
 
     for procedure in &mut procedures {
-        procedure.last_step = "continue the roll";
+        procedure.last_step = Some("continue the roll");
 
         // A broker with gaps has its complete partitions back, although its drain is not over.
         let has_returned = matches!(roll.stop_cause(), Some(StopCause::IncompleteReplicas))
             && cluster.prefers(procedure.broker);
         if roll.drained().contains(&procedure.broker) && !has_returned {
             procedure.needs_drain = false;
+            procedure.restore = None;
         }
     }
     procedures

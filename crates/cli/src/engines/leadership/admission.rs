@@ -256,21 +256,30 @@ pub(crate) fn harm(admission: &Admission) -> Option<String> {
 }
 
 /// Explains why a broker or its replicas were refused: first the repair, and then the override
-/// with which any command accepts it. `cluster` is the state after the run.
-pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Problem {
+/// with which any command accepts it. `cluster` is the state after the run, and `last_step` follows
+/// the broker's restore.
+pub(crate) fn refusal_problem(
+    admission: &Admission,
+    cluster: &Cluster,
+    last_step: Option<&'static str>,
+) -> Problem {
     let broker = admission.broker;
     let problem = if !admission.is_admitted() {
         Problem::failure(format!("broker {broker} was not admitted as a leader"))
             .because(&admission.detail)
     } else if admission.gaps.is_empty() {
-        Problem::failure(format!("broker {broker} is still demoted")).because(&admission.detail)
+        Problem::failure(format!(
+            "broker {broker} is still last in some replica lists"
+        ))
+        .because(&admission.detail)
     } else {
         let partitions = plural(admission.gaps.len(), "partition");
         Problem::failure(format!("broker {broker} was not elected for {partitions}"))
             .because(Gap::describe(&admission.gaps))
     };
     if let Some(procedure) = Procedure::of(admission, cluster) {
-        let procedure = procedure.with_override(admission);
+        let mut procedure = procedure.with_override(admission);
+        procedure.last_step = last_step;
         return procedure.add_to(problem);
     }
 
@@ -280,8 +289,8 @@ pub(crate) fn refusal_problem(admission: &Admission, cluster: &Cluster) -> Probl
         .filter(|_| admission.stranded.is_none())
     {
         let next = format!(
-            "the broker stays drained; {}. This command then tests it again, and restores its \
-             leaders",
+            "the broker stays last in its replica lists; {}. See docs/guides/refused-broker.md. \
+             This command then checks it again, and restores its leaders:",
             repair(admission)
         );
         let mut lines = vec![saved_drains::restore_of(file)];

@@ -68,7 +68,7 @@ impl Journal {
         else {
             return Ok(());
         };
-        plan.set_refusals(refusals.clone());
+        plan.refusals_mut().clone_from(refusals);
         self.save(&plan)
     }
 

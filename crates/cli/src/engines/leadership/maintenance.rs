@@ -13,11 +13,7 @@ use crate::connect::add_fallback_server;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::table::{id_list, named_brokers, plural};
-use crate::ui::{command, saved_drains, state, unfinished};
-
-const LOST_PLAN_ADVICE: &str = "restore the drain that is in effect, as the user and on the host \
-    that made it, or with its plan file. If that plan is lost, preview a balance by counts, with \
-    --exclude-broker for each broker that must stay drained:";
+use crate::ui::{command, saved_drains, unfinished};
 
 /// Prints the commands that follow a complete drain.
 pub(super) fn show_next_commands(execution: &Execution, store: &Store<'_>, out: &Output) {
@@ -34,10 +30,11 @@ pub(super) fn show_next_commands(execution: &Execution, store: &Store<'_>, out: 
         && !unrestored_brokers(&execution.plan, &execution.after).is_empty()
     {
         out.warn(&format!(
-            "{} records no change, so it cannot undo an earlier drain; keep the plan file of that \
-             drain for the restore",
+            "{} records no change, so it cannot undo an earlier drain. After the maintenance, \
+             restore the plan file of that drain, or else:",
             path.display()
         ));
+        out.commands(&[saved_drains::restore_command(&drained)]);
     }
 }
 
@@ -95,64 +92,11 @@ fn show_restore(store: &Store<'_>, out: &Output) {
     }
 }
 
-/// Explains that this user has no default file for a drain of `brokers`, and lists those that exist.
-pub(super) fn missing_drain(brokers: &BTreeSet<BrokerId>, cluster: &Cluster) -> Problem {
-    let first = saved_drains::files().first_path(&cluster.id, brokers);
-    let is_first_foreign = first != saved_drains::files().path(cluster, brokers);
-    let cause = match first {
-        Some(path) if is_first_foreign => format!(
-            "none of the topics in {} exists in this cluster. That drain belongs to another \
-             cluster with the same id, unless those topics were deleted",
-            path.display()
-        ),
-        Some(path) => format!(
-            "{} does not exist. The drain may have been restored already, or may have used other \
-             brokers, --plan, another user or another host",
-            path.display()
-        ),
-        None => state::NO_DIRECTORY.to_owned(),
-    };
-    let what = format!("there is no saved drain of {}", named_brokers(brokers));
-    let problem = Problem::failure(what).because(cause);
-
-    let mut lines = Vec::new();
-    for drain in saved_drains::list(cluster) {
-        lines.push(format!("# saved in {}", drain.path.display()));
-        lines.push(saved_drains::restore_command(&drain.brokers));
-    }
-    if lines.is_empty() {
-        return advise_on_lost_plan(problem);
-    }
-
-    lines.extend(lost_plan_lines());
-    problem
-        .next("these drains are saved. Restore those whose maintenance is over:")
-        .commands(lines)
-}
-
-/// Explains why a drain that has [ended elsewhere](Plan::has_ended_elsewhere) is not restored.
-pub(super) fn ended_elsewhere(plan: &Plan) -> Problem {
-    let brokers = named_brokers(&plan.drained());
-    Problem::failure(format!(
-        "the drain of {brokers} has ended elsewhere, so nothing was changed"
-    ))
-    .because(format!(
-        "another plan or tool has reordered its replicas, and has returned leadership to \
-         {brokers}. A restore would add the original leaders to those"
-    ))
-    .next(
-        "no action is needed to keep the current leaders. To return to the original ones, undo \
-         that other change, and repeat this command",
-    )
-}
-
-/// Warns if a broker of the restored `plan`, whose file is `path`, still appears drained. A strict
-/// run fails instead if the plan is empty. Any other plan has been undone, and the rest may be an
-/// intended placement.
+/// Warns if a broker of the restored `plan` still appears drained. A strict run fails instead if the
+/// plan is empty. Any other plan has been undone, and the rest may be an intended placement.
 pub(super) fn verify_restore(
     plan: &Plan,
     cluster: &Cluster,
-    path: Option<&Path>,
     is_strict: bool,
     out: &Output,
 ) -> Result<(), Problem> {
@@ -161,54 +105,65 @@ pub(super) fn verify_restore(
         return Ok(());
     }
 
-    let saved: Vec<_> = saved_drains::list(cluster)
-        .into_iter()
-        .filter(|drain| Some(&*drain.path) != path && !drain.brokers.is_disjoint(&brokers))
-        .map(|drain| saved_drains::restore_command(&drain.brokers))
-        .collect();
-    let (advice, lines) = match saved[..] {
-        [] => (LOST_PLAN_ADVICE, vec![preview_balance()]),
-        _ => ("restore the drain that is in effect:", saved),
-    };
-
     let finding = still_drained(&brokers);
+    let lines = saved_drains::restore_commands(cluster, &brokers);
     if is_strict && plan.moves().is_empty() {
         let cause = "this plan records no change, as when a drain is repeated with a new file";
         return Err(Problem::failure(finding)
             .because(cause)
-            .next(advice)
+            .next("restore the drain that is in effect:")
             .commands(lines));
     }
 
-    out.warn(&format!("{finding}. Unless that is intended, {advice}"));
+    out.warn(&format!(
+        "{finding}. Unless that is intended, restore the drain that is in effect:"
+    ));
     out.commands(&lines);
     Ok(())
 }
 
 /// Warns after a preferred election about the `drained` brokers, if there are any.
-pub(crate) fn warn_about_drains(drained: &BTreeSet<BrokerId>, out: &Output) {
+pub(crate) fn warn_about_drains(drained: &BTreeSet<BrokerId>, cluster: &Cluster, out: &Output) {
     if !drained.is_empty() {
         out.warn(&format!(
-            "{}: an election does not change the replica order. Unless that is intended, \
-             {LOST_PLAN_ADVICE}",
+            "{}: an election does not change the replica order. After the maintenance or the \
+             repair, end the drain:",
             still_drained(drained)
         ));
-        out.commands(&[preview_balance()]);
+        out.commands(&saved_drains::restore_commands(cluster, drained));
     }
 }
 
 /// Warns that a balance leaves the `kept` brokers drained, if there are any.
-pub(crate) fn warn_about_kept_drains(kept: &BTreeSet<BrokerId>, out: &Output) {
+pub(crate) fn warn_about_kept_drains(kept: &BTreeSet<BrokerId>, cluster: &Cluster, out: &Output) {
     if kept.is_empty() {
         return;
     }
 
     out.warn(&format!(
-        "{}, so this balance uses only the other brokers. A drained broker may be under \
-         maintenance, or a roll may have rejected it. To end the drain after the maintenance or \
-         the repair, {LOST_PLAN_ADVICE}",
+        "{}, so this balance uses only the other brokers. After the maintenance or the repair, or \
+         if the replicas were only placed unevenly, restore first, and then balance again:",
         still_drained(kept)
     ));
+    out.commands(&saved_drains::restore_commands(cluster, kept));
+}
+
+/// Fails if `plan` is a saved balance that would end a drain.
+pub(super) fn require_kept_drains(plan: &Plan, cluster: &Cluster) -> Result<(), Problem> {
+    plan.require_kept_drains(cluster).map_err(|error| {
+        Problem::failure("nothing was changed")
+            .because(error.to_string())
+            .next("plan a new balance, which keeps the drain, and prints its restore:")
+            .commands(vec![preview_balance()])
+    })
+}
+
+/// Offers a new balance in place of a saved one that was refused.
+pub(super) fn show_new_balance(out: &Output) {
+    out.talk(
+        "a part of a saved balance could overload a broker. To balance before the repair, plan \
+         again with the same options:",
+    );
     out.commands(&[preview_balance()]);
 }
 
@@ -257,20 +212,6 @@ fn still_drained(brokers: &BTreeSet<BrokerId>) -> String {
     format!("{} still {verb} drained", named_brokers(brokers))
 }
 
-fn lost_plan_lines() -> [String; 3] {
-    [
-        "# alternative: if the plan is lost, preview a balance by counts,".to_owned(),
-        "#    with --exclude-broker for each broker that must stay drained".to_owned(),
-        preview_balance(),
-    ]
-}
-
-pub(super) fn advise_on_lost_plan(problem: Problem) -> Problem {
-    problem
-        .next(LOST_PLAN_ADVICE)
-        .commands(vec![preview_balance()])
-}
-
 fn unrestored_brokers(plan: &Plan, cluster: &Cluster) -> BTreeSet<BrokerId> {
     match plan.operation() {
         Operation::Drain(brokers) => brokers & &cluster.drained_below_share(),
@@ -280,11 +221,11 @@ fn unrestored_brokers(plan: &Plan, cluster: &Cluster) -> BTreeSet<BrokerId> {
 
 /// An existing file could refuse the balance, or keep the dry run from saving it.
 fn preview_balance() -> String {
-    let mut file = "end-drain.json".to_owned();
+    let mut file = "balance.json".to_owned();
     let mut number = 1;
     while Path::new(&file).exists() {
         number += 1;
-        file = format!("end-drain-{number}.json");
+        file = format!("balance-{number}.json");
     }
     command::planned(&format!("balance --plan {file} --dry-run"))
 }

@@ -16,6 +16,9 @@ pub(super) const GRANT: &str = "grant this user DESCRIBE_CONFIGS on the cluster"
 /// The number of partitions in a printed deletion, which must fit on a command line.
 const MAX_DELETIONS: usize = 50;
 
+/// The usual [last step](Procedure::last_step).
+pub(crate) const REPEAT: &str = "repeat this command";
+
 /// Why a broker must not lead.
 #[derive(Clone, Copy)]
 pub(crate) enum Fault<'a> {
@@ -48,14 +51,14 @@ pub(crate) struct Procedure<'a> {
     fault: Fault<'a>,
     /// Whether the broker must be drained, because Kafka's rebalancer can elect it.
     pub(crate) needs_drain: bool,
-    /// The file in which a command has demoted it.
-    saved_in: Option<&'a DrainFile>,
+    /// The restore that follows the repair, if one must.
+    pub(crate) restore: Option<DrainFile>,
+    /// Whether a command has put the broker last.
+    is_demoted: bool,
     /// Whether the user must first be allowed to read the brokers' settings.
     pub(crate) needs_broker_configs: bool,
-    /// What the operator does in the end.
-    pub(crate) last_step: &'static str,
-    /// Whether the refused command is a restore, which takes `--recopied`.
-    is_restore: bool,
+    /// What the operator does after the restore, if anything.
+    pub(crate) last_step: Option<&'static str>,
     /// The lines that offer to accept the broker as it is.
     override_lines: Vec<String>,
 }
@@ -64,14 +67,17 @@ impl<'a> Procedure<'a> {
     pub(crate) fn new(broker: BrokerId, fault: Fault<'a>, is_drained: bool) -> Self {
         // A broker with other limits may have been leading its own partitions for a long time.
         let needs_drain = !is_drained && !matches!(fault, Fault::Limits);
+
+        // Only a restore can confirm the copy after a compaction.
+        let has_compacted = matches!(fault, Fault::CleanupPolicy | Fault::Compacted(_));
         Self {
             broker,
             fault,
             needs_drain,
-            saved_in: None,
+            restore: (needs_drain || has_compacted).then(|| DrainFile::Default([broker].into())),
+            is_demoted: false,
             needs_broker_configs: false,
-            last_step: "repeat this command",
-            is_restore: false,
+            last_step: Some(REPEAT),
             override_lines: Vec::new(),
         }
     }
@@ -94,20 +100,22 @@ impl<'a> Procedure<'a> {
             _ => return None,
         };
 
-        // The other replicas of a broker with gaps may lead.
-        let saved_in = admission.saved_in.as_ref();
-        let is_demoted = saved_in.is_some() && matches!(fault, Fault::Gaps(_));
         Some(Self {
             needs_broker_configs: admission.deferral == Some(Deferral::MissingPermission),
-            saved_in,
-            ..Self::new(broker, fault, is_demoted || !cluster.prefers(broker))
+            ..Self::after(admission, fault, cluster)
         })
     }
 
-    /// Adapts the steps to a command that records a compaction in its plan.
-    pub(super) fn with_record(mut self, is_restore: bool) -> Self {
-        self.is_restore = is_restore;
-        self
+    /// Returns the procedure for the `fault` of a broker that a command may have demoted.
+    pub(crate) fn after(refusal: &Admission, fault: Fault<'a>, cluster: &Cluster) -> Self {
+        let is_demoted = refusal.saved_in.is_some();
+        let is_drained = is_demoted || !cluster.prefers(refusal.broker);
+        let procedure = Self::new(refusal.broker, fault, is_drained);
+        Self {
+            restore: refusal.saved_in.clone().or(procedure.restore.clone()),
+            is_demoted,
+            ..procedure
+        }
     }
 
     /// Ends the alternatives with the flags that accept `refusal` in the same command.
@@ -122,10 +130,10 @@ impl<'a> Procedure<'a> {
         lines.push("# see docs/guides/refused-broker.md".to_owned());
 
         let mut next = self.advice();
-        if self.saved_in.is_some() {
+        if self.is_demoted {
             next = format!(
-                "klamm has put broker {} last in the refused replica lists, so that Kafka does not \
-                 elect it there; {next}",
+                "klamm has put broker {} last in the affected replica lists, so that Kafka does \
+                 not elect it there; {next}",
                 self.broker
             );
         }
@@ -181,39 +189,24 @@ impl<'a> Procedure<'a> {
 
     fn drain_step(&self) -> (String, Vec<String>) {
         let broker = self.broker;
-        let mut comment = format!("drain broker {broker}, because Kafka's rebalancer can elect it");
-        let mut commands = vec![command::planned(&format!("drain {broker}"))];
-
-        // After the correction, only this record would reveal a compaction.
-        if matches!(self.fault, Fault::CleanupPolicy) && self.saved_in.is_none() {
-            comment += "; the dry run records a compaction in the drain's plan";
-            commands.push(command::planned(&format!("restore {broker} --dry-run")));
-        }
-        (comment, commands)
+        (
+            format!("drain broker {broker}, because Kafka's rebalancer can elect it"),
+            vec![command::planned(&format!("drain {broker}"))],
+        )
     }
 
     fn final_step(&self) -> (String, Vec<String>) {
-        let drain = self
-            .needs_drain
-            .then(|| DrainFile::Default([self.broker].into()));
-        let mut lines: Vec<_> = drain
-            .iter()
-            .chain(self.saved_in)
-            .map(saved_drains::restore_of)
-            .collect();
-        lines.dedup();
-
-        let has_restore = !lines.is_empty();
-        let comment = if has_restore {
-            format!("restore it, and then {}", self.last_step)
-        } else {
-            self.last_step.to_owned()
+        let Some(restore) = &self.restore else {
+            return (self.last_step.unwrap_or(REPEAT).to_owned(), Vec::new());
+        };
+        let comment = match self.last_step {
+            Some(last_step) => format!("restore it, and then {last_step}"),
+            None => "restore it".to_owned(),
         };
 
         // The flag is in no command, so that a pasted one never confirms a copy.
-        let is_recorded = self.may_be_compacted()
-            || (matches!(self.fault, Fault::CleanupPolicy) && self.saved_in.is_some());
-        if is_recorded && (self.is_restore || has_restore) {
+        let mut lines = vec![saved_drains::restore_of(restore)];
+        if matches!(self.fault, Fault::CleanupPolicy | Fault::Compacted(_)) {
             lines.push(format!(
                 "#    klamm cannot detect compaction, so confirm the copy: add --recopied {} to the \
                  restore",
@@ -221,10 +214,6 @@ impl<'a> Procedure<'a> {
             ));
         }
         (comment, lines)
-    }
-
-    fn may_be_compacted(&self) -> bool {
-        matches!(self.fault, Fault::Compacted(_))
     }
 
     fn repair_steps(&self) -> Vec<(String, Vec<String>)> {
@@ -282,16 +271,6 @@ impl<'a> Procedure<'a> {
             _ => Vec::new(),
         };
         lines.extend_from_slice(&self.override_lines);
-
-        // Only a restore of the plan that has the record can end it.
-        let has_restore = self.is_restore || self.saved_in.is_some();
-        if self.may_be_compacted() && !has_restore && !self.override_lines.is_empty() {
-            lines.push(
-                "#    klamm cannot detect compaction, so this command needs that flag even after \
-                 the copy"
-                    .to_owned(),
-            );
-        }
         lines
     }
 }

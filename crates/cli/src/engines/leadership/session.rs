@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{
-    Drain, DrainDeadline, ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing,
-    Poller, read_view,
+    Admission, Drain, DrainDeadline, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
+    Pacing, Poller, read_view,
 };
 use klamm_plan::policy::Overrides;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_by_order};
@@ -15,13 +15,14 @@ use tokio::time::timeout_at;
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::maintenance::{
-    advise_on_lost_plan, ended_elsewhere, leaves_only_immovable, show_next_commands,
+    leaves_only_immovable, require_kept_drains, show_new_balance, show_next_commands,
     show_stop_check, show_undo, verify_restore, warn_about_reassignment, warn_about_refills,
 };
 use super::render::Report;
+use super::restore::{plan_restore, report_no_drain};
 use super::store::{Location, Store};
 use super::{
-    Procedure, Scope, Trials, Weights, conclude, execution_problem, note_backoff, note_untested,
+    REPEAT, Scope, Trials, Weights, conclude, execution_problem, note_backoff, note_untested,
     refusal_problem, show_paced_time, warn_about_lag, warn_about_preview, warn_about_unfit,
 };
 use crate::connect::{Target, add_fallback_server, broker_target, read_problem};
@@ -30,6 +31,7 @@ use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output, show};
+use crate::ui::patterns::{TopicArg, patterns};
 use crate::ui::progress::{Progress, reading};
 use crate::ui::saved_drains;
 use crate::ui::table::plural;
@@ -92,6 +94,7 @@ pub(crate) struct Session<'a> {
     is_paced: bool,
     overrides: Overrides,
     recopied: BTreeSet<BrokerId>,
+    excluded_topics: Vec<String>,
     strict: StrictArgs,
     scope: Option<Scope>,
     weights: Option<Weights>,
@@ -116,6 +119,7 @@ impl<'a> Session<'a> {
             is_paced: args.pace.is_paced(&args.execution),
             overrides: args.overrides.overrides(),
             recopied: BTreeSet::new(),
+            excluded_topics: Vec::new(),
             target: broker_target(&args.connection, out)?,
             location,
             store: Store::new(location, &args.execution, out)?,
@@ -147,21 +151,38 @@ impl<'a> Session<'a> {
         self
     }
 
+    /// Keeps the demotion of a refused broker out of these topics.
+    pub(crate) fn excluding(mut self, topics: &[TopicArg]) -> Self {
+        self.excluded_topics = patterns(topics);
+        self
+    }
+
     pub(crate) fn run_stored(self) -> Result<Exit, Problem> {
         if let (Location::File(path), None) = (self.location, self.store.stored()) {
             let path = path.display();
             let problem = Problem::misuse(format!("plan {path} does not exist, or is empty"));
             return Err(match self.source {
-                Source::Reversed => advise_on_lost_plan(problem),
+                Source::Reversed => problem.next(
+                    "check the path. If the plan of a drain is lost, pass the broker's id instead",
+                ),
                 _ => problem.next("pass a file that was saved with --plan"),
             });
         }
 
         let is_applied = self.source == Source::Stored;
         let out = self.out;
-        self.run(async |_, view, stored, _| {
-            let plan = stored.expect("a missing plan has been reported").clone();
+        let location = self.location;
+        self.run(async |admin, view, stored, _| {
+            let plan = match (location, stored) {
+                (Location::Drain(selection), _) => {
+                    let brokers = selection.resolve(admin).await?;
+                    return plan_restore(brokers, stored, &view.cluster, out);
+                }
+                (_, stored) => stored.expect("a missing plan has been reported").clone(),
+            };
+
             if is_applied && *plan.operation() == Operation::Balance {
+                require_kept_drains(&plan, &view.cluster)?;
                 let effect = "This saved balance can give leadership to a broker that is being \
                               retired";
                 warn_about_reassignment(view, effect, out);
@@ -189,6 +210,9 @@ impl<'a> Session<'a> {
                 let view = self.observe(&admin).await?;
                 let read_at = Instant::now();
                 self.open_default_file(&admin, &view).await?;
+                if self.source != Source::Stored {
+                    self.store.close_stale(&view.cluster);
+                }
                 let stored = self.store.stored();
                 let planned: Planned = planner(&admin, &view, stored, &self.options())
                     .await?
@@ -278,18 +302,18 @@ impl<'a> Session<'a> {
         match (self.source, plan.state()) {
             // A second restore could undo a later drain that happens to have the same targets.
             (Source::Reversed, State::Restored) => {
-                self.out.talk("the plan has already been restored");
-                self.show(&Report::empty("restore", self.args.dry_run))?;
                 self.confirm_copies(&mut plan, cluster)?;
-                self.finish_restore(&plan, cluster)?;
+                report_no_drain(self.store.brokers(), &plan, &self.recopied, self.out);
+                self.show(&Report::empty("restore", self.args.dry_run))?;
+                match self.store.brokers() {
+                    Some(_) => self.store.discard(),
+                    None => self.finish_restore(&plan, cluster)?,
+                }
                 return Ok(None);
             }
             (Source::Reversed, State::Planned) => {
                 return Err(Problem::failure("this plan has never been applied")
                     .next("restore the plan file of the command that made the change"));
-            }
-            (Source::Reversed, _) if plan.has_ended_elsewhere(cluster) => {
-                return Err(ended_elsewhere(&plan));
             }
             (Source::Reversed, _) => plan.begin_restore(cluster).map_err(plan_problem)?,
             _ => plan.begin_apply(cluster).map_err(plan_problem)?,
@@ -300,12 +324,16 @@ impl<'a> Session<'a> {
         if let Some(drain) = drain {
             executor = executor.with_drain(drain);
         }
+        if self.source == Source::Stored {
+            executor = executor.saved();
+        }
         executor.read_registrations().await;
         let prompts = !self.args.yes && self.out.can_ask();
         if self.args.dry_run || prompts {
             reading(admin, self.out, executor.compare_leaders(&self.options())).await;
             // The operator may correct a broker after this preview, before any run has refused it.
-            plan.set_refusals(executor.forecast(&self.options()).plan.refusals().clone());
+            let forecast = executor.forecast(&self.options());
+            plan.refusals_mut().clone_from(forecast.plan.refusals());
             self.store.save_refusals(plan.refusals())?;
         }
         if self.args.dry_run {
@@ -331,6 +359,9 @@ impl<'a> Session<'a> {
         }
         match self.source {
             Source::New => self.store.save_new(&plan)?,
+            Source::Reversed if plan.is_inferred() && self.store.is_default() => {
+                self.store.save_inferred(&plan);
+            }
             Source::Stored | Source::Reversed => self.store.save(&plan)?,
         }
         Ok(Some(executor))
@@ -343,11 +374,10 @@ impl<'a> Session<'a> {
         }
         saved_drains::confirm_copies(self.options().drain_files, &self.recopied, cluster)?;
 
-        let mut refusals = plan.refusals().clone();
-        self.recopied.iter().for_each(|&id| refusals.remove(id));
-        self.store.save_refusals(&refusals)?;
-        plan.set_refusals(refusals);
-        Ok(())
+        for &broker in &self.recopied {
+            plan.refusals_mut().confirm_copy(broker);
+        }
+        self.store.save_refusals(plan.refusals())
     }
 
     fn options(&self) -> ExecuteOptions {
@@ -362,10 +392,8 @@ impl<'a> Session<'a> {
         options.overrides = self.overrides.clone();
         options.recopied = self.recopied.clone();
         options.leader_wait = wait;
-        options.drain_files = match self.store.path() {
-            Some(own) => saved_drains::files().except(own),
-            None => saved_drains::files(),
-        };
+        options.drain_files = self.store.default_files();
+        options.excluded_topics.clone_from(&self.excluded_topics);
         options
     }
 
@@ -458,7 +486,7 @@ impl<'a> Session<'a> {
     /// Ends a complete restore, or its dry run.
     fn finish_restore(&self, plan: &Plan, cluster: &Cluster) -> Result<(), Problem> {
         let is_strict = self.strict.strict && !self.args.dry_run;
-        verify_restore(plan, cluster, self.store.path(), is_strict, self.out)?;
+        verify_restore(plan, cluster, is_strict, self.out)?;
 
         if plan.state() == State::Restored {
             self.store.discard();
@@ -467,26 +495,28 @@ impl<'a> Session<'a> {
     }
 
     fn explain_refusals(&self, execution: &Execution) {
-        for refusal in execution
-            .admissions
-            .iter()
-            .filter(|admission| admission.has_objection())
-        {
+        let plan = &execution.plan;
+        let mut refusals = execution.admissions.clone();
+        refusals.retain(Admission::has_objection);
+
+        for refusal in &mut refusals {
             add_fallback_server(&execution.view, &[refusal.broker].into());
-            let problem = refusal_problem(refusal, &execution.after);
-            let problem = match Procedure::of(refusal, &execution.after) {
-                Some(procedure) if self.store.path().is_some() => {
-                    let is_restore = execution.plan.is_restore();
-                    procedure
-                        .with_record(is_restore)
-                        .with_override(refusal)
-                        .add_to(problem)
-                }
-                _ => problem,
-            };
-            self.out.problem(&problem);
+
+            // The repetition of this restore is the one that returns the broker.
+            let is_own = plan.is_restore() && plan.drained().contains(&refusal.broker);
+            if is_own && refusal.saved_in.is_some() {
+                refusal.saved_in = self.store.name();
+            }
+            let last_step = (!is_own || refusal.saved_in.is_none()).then_some(REPEAT);
+            self.out
+                .problem(&refusal_problem(refusal, &execution.after, last_step));
         }
 
+        let is_saved_balance =
+            self.source == Source::Stored && *plan.operation() == Operation::Balance;
+        if is_saved_balance && !refusals.is_empty() {
+            show_new_balance(self.out);
+        }
         if let Some(alternative) = self.alternative {
             self.out.commands(&alternative(execution));
         }

@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use klamm_client::leadership::{PlanFile, PlanFileError};
+use klamm_client::leadership::{DrainFile, DrainFiles, PlanFile, PlanFileError};
 use klamm_plan::{BrokerId, Cluster, Plan, Refusals, View};
 
 use super::journal::{Journal, open_problem, save_problem};
-use super::maintenance::missing_drain;
 use super::{BrokerSelection, ExecutionArgs};
 use crate::ui::errors::Problem;
 use crate::ui::escape::printable;
 use crate::ui::output::Output;
 use crate::ui::table::id_list;
-use crate::ui::{command, saved_drains, state};
+use crate::ui::{command, saved_drains, state, unverified};
 
 /// Where the user wants a plan to be.
 #[derive(Clone, Copy)]
@@ -38,8 +37,6 @@ pub(super) struct Store<'a> {
     default: Option<DefaultFile>,
     /// Whether an urgent drain has had to give up its default file.
     needs_temporary_file: bool,
-    /// Whether the file holds a drain that has ended elsewhere, which the new one sets aside.
-    is_outdated: bool,
     args: &'a ExecutionArgs,
     out: &'a Output,
 }
@@ -65,7 +62,6 @@ impl<'a> Store<'a> {
             journal,
             default: None,
             needs_temporary_file: false,
-            is_outdated: false,
             args,
             out,
         })
@@ -101,24 +97,54 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Opens the default file of the drain of `brokers`, which must exist.
+    /// Opens the default file of the drain of `brokers`, which need not exist.
     pub(super) fn open_for_restore(
         &mut self,
         brokers: &BTreeSet<BrokerId>,
         cluster: &Cluster,
     ) -> Result<(), Problem> {
         let path = saved_drains::files().path(cluster, brokers);
-        let existing = path.as_deref().filter(|path| !is_missing(path));
-        self.journal = existing.map(Journal::open).transpose()?;
-        if self.stored().is_none() {
-            return Err(missing_drain(brokers, cluster));
-        }
+        self.journal = match &path {
+            Some(path) if is_missing(path) => Journal::open(path).ok(),
+            Some(path) => Some(Journal::open(path)?),
+            None => None,
+        };
 
         self.default = Some(DefaultFile {
             brokers: brokers.clone(),
             is_urgent: false,
         });
         Ok(())
+    }
+
+    /// Closes what someone else has restored, in this plan and in the default files.
+    pub(super) fn close_stale(&mut self, cluster: &Cluster) {
+        let mut doubts = self.default_files().close_stale(cluster);
+        if let Some(file) = self.file() {
+            doubts.extend(file.close_stale(cluster));
+        }
+        unverified::warn(&doubts, self.out);
+    }
+
+    /// Returns this user's default files, apart from the command's own.
+    pub(super) fn default_files(&self) -> DrainFiles {
+        match self.path() {
+            Some(own) => saved_drains::files().except(own),
+            None => saved_drains::files(),
+        }
+    }
+
+    /// Returns the brokers whose default file this is.
+    pub(super) fn brokers(&self) -> Option<&BTreeSet<BrokerId>> {
+        self.default.as_ref().map(|file| &file.brokers)
+    }
+
+    /// Returns what `klamm restore` takes for this plan.
+    pub(super) fn name(&self) -> Option<DrainFile> {
+        match self.brokers() {
+            Some(brokers) => Some(DrainFile::Default(brokers.clone())),
+            None => self.path().map(|path| DrainFile::Named(path.to_owned())),
+        }
     }
 
     pub(super) fn path(&self) -> Option<&Path> {
@@ -141,22 +167,11 @@ impl<'a> Store<'a> {
 
     /// Returns the plan that this command continues, if there is one.
     pub(super) fn stored(&self) -> Option<&Plan> {
-        let plan = self.journal.as_ref()?.stored()?;
-        (!self.is_outdated).then_some(plan)
+        self.journal.as_ref()?.stored()
     }
 
     /// Prepares a new plan to replace the stored one. A dry run saves it in a named file.
     pub(super) fn admit(&mut self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
-        let is_same_drain = |stored: &Plan| stored.operation() == plan.operation();
-        self.is_outdated = self
-            .stored()
-            .is_some_and(|stored| is_same_drain(stored) && stored.has_ended_elsewhere(cluster));
-        if let Some(outdated) = self.outdated() {
-            let mut refusals = outdated.refusals().clone();
-            refusals.add(plan.refusals());
-            plan.set_refusals(refusals);
-            return Ok(());
-        }
         let Some(journal) = &mut self.journal else {
             return Ok(());
         };
@@ -188,10 +203,25 @@ impl<'a> Store<'a> {
         if self.needs_temporary_file {
             self.save_temporarily(plan);
         } else if !self.is_default() {
-            self.set_aside_outdated()?;
             self.save(plan)?;
         }
         Ok(())
+    }
+
+    /// Saves the plan of a restore without a file, so that a repetition can continue it.
+    pub(super) fn save_inferred(&mut self, plan: &Plan) {
+        let saved = match self.journal {
+            Some(_) => self.save_default(plan),
+            None => Err(no_directory()),
+        };
+
+        if let Err(problem) = saved {
+            self.journal = None;
+            self.out.warn(&format!(
+                "{}. If this restore is interrupted, finish it with 'klamm balance'",
+                problem.summary()
+            ));
+        }
     }
 
     pub(super) fn save(&mut self, plan: &Plan) -> Result<(), Problem> {
@@ -208,11 +238,9 @@ impl<'a> Store<'a> {
     /// Deletes a default file, whose plan must have been restored. One that records a compaction
     /// stays, because nothing else shows that.
     pub(super) fn discard(&self) {
-        let has_refusals = self
-            .stored()
-            .is_some_and(|plan| !plan.refusals().is_empty());
+        let is_needless = self.stored().is_some_and(|plan| plan.refusals().is_empty());
         if self.is_default()
-            && !has_refusals
+            && is_needless
             && !self.args.dry_run
             && let Some(path) = self.path()
             && let Err(error) = fs::remove_file(path)
@@ -224,32 +252,12 @@ impl<'a> Store<'a> {
         }
     }
 
-    fn outdated(&self) -> Option<&Plan> {
-        let plan = self.journal.as_ref()?.stored()?;
-        self.is_outdated.then_some(plan)
-    }
-
-    fn set_aside_outdated(&mut self) -> Result<(), Problem> {
-        if let Some((outdated, path)) = self.outdated().zip(self.path()) {
-            let copy = unused_name(path);
-            Journal::open(&copy)?.save(outdated)?;
-            self.out.note(&format!(
-                "the replicas were reordered outside an earlier drain, which is over; its plan is \
-                 now {}",
-                copy.display()
-            ));
-        }
-        self.is_outdated = false;
-        Ok(())
-    }
-
     fn save_default(&mut self, plan: &Plan) -> Result<(), Problem> {
         let path = self.path().expect("the default file is open").to_owned();
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory).map_err(|error| save_problem(&path, &error.into()))?;
         }
 
-        self.set_aside_outdated()?;
         self.save(plan)?;
         self.out
             .talk(&format!("plan: {}", printable(&path.to_string_lossy())));
@@ -289,8 +297,8 @@ impl<'a> Store<'a> {
                 self.journal = Some(journal);
             }
             Err(problem) => self.out.warn(&format!(
-                "{}. This drain is urgent, so it continues without a plan file, and only a balance \
-                 can end it",
+                "{}. This drain is urgent, so it continues without a plan file. Its restore will \
+                 give the brokers their share, instead of their original partitions",
                 problem.summary()
             )),
         }
@@ -305,14 +313,6 @@ fn no_directory() -> Problem {
 fn is_missing(path: &Path) -> bool {
     use std::io::ErrorKind::{NotADirectory, NotFound};
     fs::metadata(path).is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory))
-}
-
-/// Returns the name under which the file at `path` is set aside.
-fn unused_name(path: &Path) -> PathBuf {
-    (1..)
-        .map(|number: u64| path.with_extension(format!("ended-{number}.json")))
-        .find(|name| !name.exists())
-        .expect("a directory has a limited number of files")
 }
 
 fn temporary_file() -> Result<PathBuf, Problem> {

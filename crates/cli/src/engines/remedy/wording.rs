@@ -107,12 +107,6 @@ fn opening(step: &Step, context: Context) -> (String, Subject) {
         Condition::Interrupted => general("if a roll or a reassignment is unfinished"),
         Condition::Drained => general("if a broker was drained"),
         Condition::NoMaintenance => general("if neither is the case"),
-        Condition::RepairedWithoutPlan => {
-            let verb = if is_plural { "are" } else { "is" };
-            general(&format!(
-                "if the maintenance is over, {name} {verb} repaired, and the plan file is lost"
-            ))
-        }
         Condition::OneControllerFailed => {
             general("if only one of three or more controllers has failed")
         }

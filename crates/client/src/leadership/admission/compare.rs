@@ -10,12 +10,13 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{BrokerStatus, ReassignmentPlan, Refusals, Unfit, View};
+use klamm_plan::{BrokerStatus, ReassignmentPlan, Refusal, Refusals, Unfit, View};
 use klamm_protocol::SmallString;
 
 pub(crate) use self::finding::{Finding, Part};
 pub(crate) use self::settings::{is_deleting, is_retention, relaxes_limit};
 use super::{Admission, AdmissionResult, AdmissionStep, Deferral, Incoming, Policy, find};
+use crate::leadership::file::drains::unconfirmed_copies;
 use crate::leadership::{DrainFile, boxed};
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -137,8 +138,11 @@ impl Comparison {
         }
     }
 
-    /// Records in `refusals` the brokers whose settings add a compaction, and compares the logs of
-    /// those whose settings delete no records. This includes what earlier commands have recorded.
+    /// Compares the logs of the brokers whose settings delete no records, and adds what earlier
+    /// commands have recorded. `refusals` are those of the command's own file.
+    ///
+    /// Once its setting is corrected, nothing shows that a broker has compacted its logs. Every
+    /// comparison therefore records that, both in `refusals` and in the broker's default file.
     pub(crate) async fn add_logs(
         &mut self,
         admin: &Admin,
@@ -149,11 +153,15 @@ impl Comparison {
     ) {
         let recorded = policy.files.recorded(&view.cluster);
         self.records = recorded.files;
+        let mut doubts = recorded.doubts;
+        doubts.extend(unconfirmed_copies(&refusals.close_stale(&view.cluster)));
+
+        // A command whose own file has the failed trial repeats that trial.
         for broker in recorded.failed {
-            self.findings.push(Finding::EarlierTrial { broker });
+            if !refusals.get(broker).is_some_and(|own| own.failed_trial) {
+                self.findings.push(Finding::EarlierTrial { broker });
+            }
         }
-        self.findings
-            .extend(recorded.unreadable.into_iter().map(Finding::Inconclusive));
 
         let mut remaining = incoming.clone();
         for (broker, compacts) in self.deleting() {
@@ -163,10 +171,15 @@ impl Comparison {
             if !compacts && was_compacted {
                 continue;
             }
+
             if remaining.remove(&broker).is_some() && compacts {
-                refusals.record_compaction(broker);
+                refusals.record(broker, &Refusal::compaction());
+                doubts.extend(policy.files.record_compaction(&view.cluster, broker).err());
             }
         }
+        refusals.note_demoted(&view.cluster);
+        self.findings
+            .extend(doubts.into_iter().map(Finding::Inconclusive));
 
         let found = logs::compare(
             admin,
@@ -206,7 +219,11 @@ impl Comparison {
             if !finding.refuses(broker, rules) {
                 admission.accepts_loss |= finding.step() == Some(AdmissionStep::Logs);
                 admission.warnings.push(finding.to_string());
-            } else if let Finding::Gaps { gaps, .. } = finding {
+                continue;
+            }
+
+            finding.add_to(&mut admission.compared);
+            if let Finding::Gaps { gaps, .. } = finding {
                 admission.gaps.clone_from(gaps);
             } else {
                 if let Finding::Compacted { replicas, .. } = finding {

@@ -1,36 +1,45 @@
-//! Records the drains that an election or a roll makes on its own, for a take-back or to evacuate
-//! a failed broker.
+//! Records the drains that a command makes on its own, for a take-back or to demote a broker.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use klamm_plan::{Cluster, DrainReason, PartitionId, Plan, Refusals, RollPlan, drain_selected};
+use klamm_plan::{
+    Cluster, DrainReason, PartitionId, Plan, Refusal, Refusals, RollPlan, drain_selected,
+};
 
 use crate::leadership::{LeadershipError, PlanFile, RollFile};
 use crate::{BrokerId, TopicPartition};
 
 /// The file in which a command records its drains, each before its first request.
 pub(crate) enum DrainRecord<'a> {
-    Election(&'a mut PlanFile),
+    /// The plan file of an election, or a default file.
+    File(&'a mut PlanFile),
     Roll(&'a mut RollPlan, &'a mut RollFile),
-    /// The plan of a running restore already has the broker's original positions.
-    Restore,
+    /// The plan of a running restore, which its caller saves.
+    Restore(&'a mut Plan),
 }
 
 impl DrainRecord<'_> {
     pub(crate) fn plan(&self) -> Option<&Plan> {
         match self {
-            Self::Election(file) => file.plan(),
+            Self::File(file) => file.plan(),
             Self::Roll(roll, _) => roll.drain(),
-            Self::Restore => None,
+            Self::Restore(plan) => Some(plan),
         }
     }
 
-    /// Returns the recorded compactions.
+    /// Returns the file that a restore takes, unless the command continues by itself.
+    pub(crate) fn path(&self) -> Option<&Path> {
+        match self {
+            Self::File(file) => Some(file.path()),
+            Self::Roll(..) | Self::Restore(_) => None,
+        }
+    }
+
     pub(crate) fn refusals(&self) -> Refusals {
         match self {
-            Self::Election(file) => file.plan().map(Plan::refusals).cloned().unwrap_or_default(),
             Self::Roll(roll, _) => roll.refusals.clone(),
-            Self::Restore => Refusals::default(),
+            _ => self.plan().map(Plan::refusals).cloned().unwrap_or_default(),
         }
     }
 
@@ -52,8 +61,40 @@ impl DrainRecord<'_> {
         cluster: &Cluster,
     ) -> Result<(), LeadershipError> {
         drain.begin_apply(cluster)?;
-        let record = drain.added_to(self.plan(), reason, cluster)?;
+        let record = match self {
+            Self::Roll(roll, _) => drain.added_to(roll.drain(), reason, cluster)?,
+            Self::File(file) => {
+                let mut record = drain.added_to(file.plan(), DrainReason::Maintenance, cluster)?;
+                if reason == DrainReason::FailedTrial {
+                    for broker in drain.drained() {
+                        record.refusals_mut().record(broker, &Refusal::trial());
+                    }
+                }
+                record
+            }
+            // A restore returns its brokers from any order, so it lacks only the other partitions.
+            Self::Restore(plan) => {
+                let mut record = plan.clone();
+                record.add_moves(drain.moves().to_vec());
+                record.refusals_mut().add(drain.refusals());
+                record
+            }
+        };
         self.save(record)
+    }
+
+    /// Records what a drain has changed, so that the file can tell when someone else has undone it.
+    pub(crate) fn finish(&mut self, after: &Cluster) -> Result<(), LeadershipError> {
+        let Some(mut plan) = self.plan().cloned() else {
+            return Ok(());
+        };
+
+        match self {
+            Self::File(_) => plan.record(after),
+            Self::Restore(_) => plan.note_demotions(after),
+            Self::Roll(..) => return Ok(()),
+        }
+        self.save(plan)
     }
 
     /// Records a drain of `broker` in the partition of a trial, and returns it. The trial has already
@@ -97,19 +138,22 @@ impl DrainRecord<'_> {
             Some(plan) => plan.clone(),
             None => klamm_plan::elect(cluster, [])?,
         };
-        plan.set_refusals(refusals);
+        *plan.refusals_mut() = refusals;
         self.save(plan)
     }
 
     fn save(&mut self, plan: Plan) -> Result<(), LeadershipError> {
         let saved = match self {
-            Self::Election(file) => file.save(&plan),
+            Self::File(file) => file.save(&plan),
             Self::Roll(roll, file) => {
-                roll.refusals.add(plan.refusals());
+                roll.refusals.add(&plan.refusals().of_deletions());
                 roll.set_drain(plan);
                 file.save(roll)
             }
-            Self::Restore => Ok(()),
+            Self::Restore(own) => {
+                **own = plan;
+                Ok(())
+            }
         };
         saved.map_err(LeadershipError::Journal)
     }

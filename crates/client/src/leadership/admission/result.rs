@@ -3,7 +3,7 @@
 use std::fmt;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Gap, Obstacle, Unfit, Unverified, View};
+use klamm_plan::{Gap, Obstacle, Refusal, Unfit, Unverified, View};
 
 use super::compare::{is_deleting, is_retention};
 use super::find;
@@ -46,9 +46,11 @@ pub struct Admission {
     pub deferral: Option<Deferral>,
     /// The compared replicas that lasting evidence refuses.
     pub unfit: Unfit,
-    /// The file whose restore returns the broker's leadership, if this run or an earlier one has
-    /// demoted or drained it.
+    /// The restore that returns the broker's leadership, if this run or an earlier one has demoted
+    /// or drained it.
     pub saved_in: Option<DrainFile>,
+    /// The lasting evidence for which a comparison has refused the broker or its replicas.
+    pub(super) compared: Box<Refusal>,
     /// The comparisons that had no result.
     pub(crate) unverified: Vec<Unverified>,
     /// What a run that is not strict needs to accept the findings of a comparison.
@@ -127,12 +129,26 @@ impl Admission {
             deferral: None,
             unfit: Unfit::default(),
             saved_in: None,
+            compared: Box::default(),
             unverified: Vec::new(),
         }
     }
 
     pub(crate) fn compared(broker: BrokerId) -> Self {
         Self::new(broker, AdmissionResult::Compared, "it had no trial")
+    }
+
+    /// Returns the refusal of the replicas of `broker` that have these sorted `gaps`.
+    pub(crate) fn of_gaps(broker: BrokerId, gaps: Vec<Gap>) -> Self {
+        let mut refusal = Self::compared(broker);
+        for gap in &gaps {
+            refusal
+                .unfit
+                .insert(gap.partition.clone(), broker, Evidence::Gap);
+        }
+        refusal.compared.has_gaps = !gaps.is_empty();
+        refusal.gaps = gaps;
+        refusal
     }
 
     pub(super) fn at(mut self, step: AdmissionStep) -> Self {
@@ -159,6 +175,7 @@ impl Admission {
         let mut other = self;
         known.accepts_loss |= other.accepts_loss;
         known.unfit.add(&other.unfit);
+        known.compared.add(&other.compared);
         known.unverified.append(&mut other.unverified);
         known.saved_in = known.saved_in.take().or(other.saved_in);
         known.gaps.append(&mut other.gaps);
@@ -194,7 +211,7 @@ impl Admission {
             is_urgent: view.needs_new_leader(find(&view.cluster, name)?),
             ..Rules::default()
         };
-        if !self.is_admitted() && rules.refuses(self.evidence(), self.broker) {
+        if !self.is_admitted() && rules.refuses(self.row(), self.broker) {
             return Some(Obstacle::NotAdmitted(self.broker));
         }
 
@@ -206,13 +223,32 @@ impl Admission {
     }
 
     /// Returns the row of the table for which the whole broker was refused.
-    fn evidence(&self) -> Evidence {
+    fn row(&self) -> Evidence {
         match self.step {
             Some(AdmissionStep::Settings) => Evidence::HarmfulSetting,
             Some(AdmissionStep::Listeners) => Evidence::BrokenListener,
             Some(AdmissionStep::Logs) => Evidence::RecordedCompaction,
             Some(_) => Evidence::FailedTrial,
             None => Evidence::Unreadable,
+        }
+    }
+
+    /// Returns the evidence that lasts until a repair, as a file records it.
+    pub(crate) fn evidence(&self) -> Refusal {
+        let mut evidence = Refusal::clone(&self.compared);
+        evidence.failed_trial |= self.result == AdmissionResult::Failed;
+        evidence
+    }
+
+    /// Whether the refusal lasts until a repair, so that the broker must go last.
+    pub fn is_lasting(&self) -> bool {
+        self.result == AdmissionResult::Drained || self.evidence() != Refusal::default()
+    }
+
+    /// Adds a warning, unless it is there already.
+    pub(crate) fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
         }
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::View;
 use klamm_plan::policy::Rules;
+use klamm_plan::{View, matches_glob};
 use tokio::time::Instant;
 
 use super::{Admission, Incoming};
@@ -25,6 +25,8 @@ pub(crate) struct Terms {
     /// The brokers that have failed a trial or a check. Only a passed trial admits them. A roll
     /// does not set this, and so restores such a broker after a trial without a result too.
     pub(crate) failed: BTreeSet<BrokerId>,
+    /// The brokers whose present leaderships do not spare them a trial.
+    pub(crate) unproven: BTreeSet<BrokerId>,
     /// The brokers that may lead without a trial or a wait, because the operator has forced them.
     pub(crate) forced: BTreeSet<BrokerId>,
     /// The partitions that the command has already seen grow.
@@ -47,6 +49,8 @@ pub(crate) struct Policy {
     pub(crate) zookeeper_topic_configs: TopicConfigs,
     /// The files in which earlier commands have recorded their refusals.
     pub(crate) files: DrainFiles,
+    /// The patterns of the topics whose replica orders a demotion must not change.
+    pub(crate) excluded_topics: Vec<String>,
     /// When an unfinished comparison of logs is abandoned, and counts as a failed read.
     pub(crate) until: Option<Instant>,
 }
@@ -73,6 +77,7 @@ impl Default for Terms {
             screened: Replicas::new(),
             admitted: BTreeSet::new(),
             failed: BTreeSet::new(),
+            unproven: BTreeSet::new(),
             forced: BTreeSet::new(),
             written: BTreeSet::new(),
             firewalled: BTreeSet::new(),
@@ -89,6 +94,7 @@ impl Policy {
             rules,
             zookeeper_topic_configs,
             files: DrainFiles::default(),
+            excluded_topics: Vec::new(),
             until: None,
         }
     }
@@ -100,8 +106,21 @@ impl Policy {
         }
     }
 
+    pub(crate) fn excluding(self, topics: &[String]) -> Self {
+        Self {
+            excluded_topics: topics.to_vec(),
+            ..self
+        }
+    }
+
+    pub(crate) fn excludes(&self, topic: &str) -> bool {
+        self.excluded_topics
+            .iter()
+            .any(|pattern| matches_glob(pattern, topic))
+    }
+
     /// Abandons the comparisons of logs after `limit`, at the latest.
-    pub(super) fn limit_to(&mut self, limit: Duration) {
+    pub(crate) fn limit_to(&mut self, limit: Duration) {
         let until = Instant::now() + limit;
         self.until = Some(self.until.map_or(until, |earlier| earlier.min(until)));
     }

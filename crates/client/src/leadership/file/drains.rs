@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified};
+use klamm_plan::{BrokerId, Cluster, Operation, Plan, Refusal, Refusals, State, Unverified};
 
 use super::{Kind, PlanFile, PlanFileError, read, require_regular};
 
@@ -19,20 +19,19 @@ const MAX_IDS_LENGTH: usize = 100;
 
 /// A directory with the default files of drains. Its methods block.
 ///
-/// The default value has no directory. A run then sees only its own file, and without one it
-/// demotes no refused broker, because nothing could undo that.
+/// The default value has no directory. A run then sees and saves only its own file.
 #[derive(Clone, Debug, Default)]
 pub struct DrainFiles {
     directory: Option<PathBuf>,
-    /// The run's own file, whose records it handles itself.
-    own: Option<PathBuf>,
+    /// The files that the run has open, and whose records it handles itself.
+    own: Vec<PathBuf>,
     recopied: BTreeSet<BrokerId>,
 }
 
-/// The file from which a broker is restored.
+/// What `klamm restore` takes to return a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrainFile {
-    /// The default file of these brokers.
+    /// The ids of these brokers, which select their default file if there is one.
     Default(BTreeSet<BrokerId>),
     /// A file that the operator has named.
     Named(PathBuf),
@@ -45,7 +44,8 @@ pub(crate) struct Recorded {
     pub(crate) failed: BTreeSet<BrokerId>,
     /// The file that drains each of these brokers, if one does.
     pub(crate) files: BTreeMap<BrokerId, DrainFile>,
-    pub(crate) unreadable: Vec<Unverified>,
+    /// The unreadable files, and the compactions that have just been closed.
+    pub(crate) doubts: Vec<Unverified>,
 }
 
 impl DrainFiles {
@@ -60,7 +60,7 @@ impl DrainFiles {
     /// Ignores the file at `path`, because it is the run's own.
     #[must_use]
     pub fn except(mut self, path: &Path) -> Self {
-        self.own = fs::canonicalize(path).ok();
+        self.own.push(path.to_owned());
         self
     }
 
@@ -100,7 +100,7 @@ impl DrainFiles {
     }
 
     /// Returns the file of the first cluster with this id in which `brokers` are drained.
-    pub fn first_path(&self, cluster_id: &str, brokers: &BTreeSet<BrokerId>) -> Option<PathBuf> {
+    fn first_path(&self, cluster_id: &str, brokers: &BTreeSet<BrokerId>) -> Option<PathBuf> {
         let ids: Vec<_> = brokers.iter().map(ToString::to_string).collect();
         let mut ids = ids.join("-");
         if ids.len() > MAX_IDS_LENGTH {
@@ -125,18 +125,40 @@ impl DrainFiles {
         }
 
         for (path, plan) in self.list(cluster) {
-            if !self.recopied.iter().any(|&id| plan.refusals().contains(id)) {
-                continue;
-            }
-
-            let mut file = PlanFile::open(path)?;
-            let mut plan = file.plan().cloned().unwrap_or(plan);
-            let mut refusals = plan.refusals().clone();
-            self.recopied.iter().for_each(|&id| refusals.remove(id));
-            plan.set_refusals(refusals);
-            file.save_default(&plan)?;
+            update(&path, &plan, |plan| {
+                for &broker in &self.recopied {
+                    plan.refusals_mut().confirm_copy(broker);
+                }
+            })?;
         }
         Ok(())
+    }
+
+    /// [Closes](Plan::close_stale) the stale files, and returns a warning for each compaction that
+    /// ends with them.
+    pub fn close_stale(&self, cluster: &Cluster) -> Vec<Unverified> {
+        let files = self.list(cluster).into_iter();
+        files
+            .flat_map(|(path, mut plan)| close_stale(&path, &mut plan, cluster))
+            .collect()
+    }
+
+    /// Returns how a restore names the file at `path`, which holds `plan`.
+    pub fn name_of(&self, path: &Path, plan: &Plan) -> DrainFile {
+        let is_in_directory = path
+            .parent()
+            .zip(self.directory.as_deref())
+            .is_some_and(|(parent, directory)| is_same_path(parent, directory));
+        let is_default = path.file_name().is_some_and(|name| {
+            name.to_string_lossy()
+                .starts_with(&prefix(plan.cluster_id()))
+        });
+
+        if is_in_directory && is_default {
+            DrainFile::Default(plan.drained())
+        } else {
+            DrainFile::Named(path.to_owned())
+        }
     }
 
     /// Whether a file of any cluster holds a refused broker. This needs no request.
@@ -147,56 +169,89 @@ impl DrainFiles {
             .any(|path| read_plan(path).is_ok_and(holds_refusal))
     }
 
-    /// Opens the file of a drain of `broker` alone, if there is a directory.
+    /// Opens the file of a drain of `broker` alone, and closes what is stale in it.
     pub(crate) fn open(
         &self,
         cluster: &Cluster,
         broker: BrokerId,
-    ) -> Result<Option<PlanFile>, PlanFileError> {
-        let Some((directory, path)) = self
+    ) -> Result<PlanFile, PlanFileError> {
+        let path = self.path(cluster, &[broker].into());
+        let (directory, path) = self
             .directory
             .as_ref()
-            .zip(self.path(cluster, &[broker].into()))
-        else {
-            return Ok(None);
-        };
-
+            .zip(path)
+            .ok_or(PlanFileError::NoDirectory)?;
         fs::create_dir_all(directory)?;
-        PlanFile::open(path).map(Some)
+
+        let mut file = PlanFile::open(path)?;
+        file.close_stale(cluster);
+        Ok(file)
     }
 
+    /// Records a compaction in the file of `broker`, unless that is the run's own.
+    pub(crate) fn record_compaction(
+        &self,
+        cluster: &Cluster,
+        broker: BrokerId,
+    ) -> Result<(), Unverified> {
+        let path = self.path(cluster, &[broker].into());
+        let Some(path) = path.filter(|path| !self.is_own(path)) else {
+            return Ok(());
+        };
+        if read_plan(&path).is_ok_and(|plan| plan.refusals().may_be_compacted(broker)) {
+            return Ok(());
+        }
+
+        let saved = self.open(cluster, broker).and_then(|mut file| {
+            let stored = file.plan().cloned();
+            let mut plan = stored.unwrap_or_else(|| Plan::without_changes(cluster, broker));
+            plan.refusals_mut().record(broker, &Refusal::compaction());
+            plan.refusals_mut().note_demoted(cluster);
+            file.save(&plan)
+        });
+        saved.map_err(|error| {
+            let subject = format!("that later commands know of the compaction on broker {broker}");
+            let reason = format!("failed to save {}: {error}", path.display());
+            Unverified::new(None, subject, reason)
+        })
+    }
+
+    /// Returns the evidence that is not stale.
     pub(crate) fn recorded(&self, cluster: &Cluster) -> Recorded {
         let mut recorded = Recorded::default();
         for (path, plan) in self.read_all(cluster) {
-            let plan = match plan {
+            let mut plan = match plan {
+                Ok(plan) if plan.refusals().is_empty() => continue,
                 Ok(plan) => plan,
                 Err(error) => {
                     let subject = format!("the refusals in {}", path.display());
                     let item = Unverified::new(None, subject, error.to_string());
-                    recorded.unreadable.push(item);
+                    recorded.doubts.push(item);
                     continue;
                 }
             };
+            recorded
+                .doubts
+                .extend(close_stale(&path, &mut plan, cluster));
 
-            let mut compacted: BTreeSet<_> = cluster.brokers.keys().copied().collect();
-            compacted
-                .retain(|id| plan.refusals().may_be_compacted(*id) && !self.recopied.contains(id));
-
-            // A broker that has got its leaders back elsewhere has been accepted there.
-            let mut failed = plan.failed_leaders();
-            if !failed.is_empty() && plan.has_ended_elsewhere(cluster) {
-                failed.clear();
-            }
-
-            for id in &(&compacted | &failed) & &plan.drained() {
+            for (broker, refusal) in plan.refusals().iter() {
+                let is_compacted = refusal.may_be_compacted && !self.recopied.contains(&broker);
+                recorded.compacted.extend(is_compacted.then_some(broker));
                 recorded
-                    .files
-                    .insert(id, DrainFile::Default(plan.drained()));
+                    .failed
+                    .extend(refusal.failed_trial.then_some(broker));
+
+                if (is_compacted || refusal.failed_trial) && plan.drained().contains(&broker) {
+                    let name = DrainFile::Default(plan.drained());
+                    recorded.files.insert(broker, name);
+                }
             }
-            recorded.compacted.extend(compacted);
-            recorded.failed.extend(failed);
         }
         recorded
+    }
+
+    fn is_own(&self, path: &Path) -> bool {
+        self.own.iter().any(|own| is_same_path(own, path))
     }
 
     /// Reads the files that belong to `cluster`, and those that may because they are unreadable.
@@ -204,7 +259,6 @@ impl DrainFiles {
         &'a self,
         cluster: &'a Cluster,
     ) -> impl Iterator<Item = (PathBuf, Result<Plan, PlanFileError>)> + 'a {
-        let is_own = |path: &Path| self.own.is_some() && fs::canonicalize(path).ok() == self.own;
         let is_current = |path: &Path, plan: &Plan| match plan.operation() {
             Operation::Drain(brokers) => {
                 let is_in_place = self.path(cluster, brokers).as_deref() == Some(path);
@@ -215,14 +269,14 @@ impl DrainFiles {
 
         self.paths(&prefix(&cluster.id))
             .into_iter()
-            .filter(move |path| !is_own(path))
+            .filter(|path| !self.is_own(path))
             .filter_map(move |path| match read_plan(&path) {
                 Ok(plan) if !is_current(&path, &plan) => None,
                 result => Some((path, result)),
             })
     }
 
-    /// Lists the files whose names begin with `prefix`, except those that were set aside.
+    /// Lists the files whose names begin with `prefix`. Earlier releases have left `.ended-` copies.
     fn paths(&self, prefix: &str) -> Vec<PathBuf> {
         let entries = self.directory.iter().flat_map(fs::read_dir).flatten();
 
@@ -240,6 +294,20 @@ impl DrainFiles {
 }
 
 impl PlanFile {
+    /// [Closes](Plan::close_stale) what is stale in the stored plan, and returns a warning for each
+    /// compaction that ends. If the file cannot be written, a later command closes it again.
+    pub fn close_stale(&mut self, cluster: &Cluster) -> Vec<Unverified> {
+        let Some(mut plan) = self.plan.clone() else {
+            return Vec::new();
+        };
+
+        let closed = plan.close_stale(cluster);
+        if self.plan.as_ref() != Some(&plan) && self.save(&plan).is_err() {
+            self.plan = Some(plan);
+        }
+        unconfirmed_copies(&closed)
+    }
+
     /// Saves the `plan` of a [default file](DrainFiles), or deletes that file if the plan has been
     /// restored and records no compaction.
     pub fn save_default(&mut self, plan: &Plan) -> Result<(), PlanFileError> {
@@ -251,6 +319,50 @@ impl PlanFile {
         self.plan = None;
         Ok(self.file.sync_directory()?)
     }
+}
+
+/// Returns a warning for each compaction among the `closed` refusals.
+pub(crate) fn unconfirmed_copies(closed: &Refusals) -> Vec<Unverified> {
+    let compacted = closed
+        .iter()
+        .filter(|(_, refusal)| refusal.may_be_compacted);
+    compacted
+        .map(|(broker, _)| {
+            let subject = format!("that broker {broker} has copied its compacted replicas again");
+            let reason = "it has been restored elsewhere, so this host no longer refuses it";
+            Unverified::new(None, subject, reason)
+        })
+        .collect()
+}
+
+/// Closes what is stale in `plan`, and in its default file at `path`. If that file is locked or
+/// cannot be written, a later command closes it again.
+fn close_stale(path: &Path, plan: &mut Plan, cluster: &Cluster) -> Vec<Unverified> {
+    let _ = update(path, plan, |stored| drop(stored.close_stale(cluster)));
+    unconfirmed_copies(&plan.close_stale(cluster))
+}
+
+/// Applies `change` to the default file at `path`. It takes the lock only if that changes the plan
+/// which was `read` from it.
+fn update(path: &Path, read: &Plan, change: impl Fn(&mut Plan)) -> Result<(), PlanFileError> {
+    let mut changed = read.clone();
+    change(&mut changed);
+    if changed == *read {
+        return Ok(());
+    }
+
+    let mut file = PlanFile::open(path)?;
+    let Some(mut plan) = file.plan().cloned() else {
+        return Ok(());
+    };
+    change(&mut plan);
+    file.save_default(&plan)
+}
+
+/// Either path may not exist yet.
+fn is_same_path(a: &Path, b: &Path) -> bool {
+    let resolve = |path| fs::canonicalize(path).or_else(|_| std::path::absolute(path));
+    matches!((resolve(a), resolve(b)), (Ok(a), Ok(b)) if a == b)
 }
 
 /// A cluster id can end like a list of brokers, but has no dot in a file's name.

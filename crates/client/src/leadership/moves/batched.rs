@@ -54,6 +54,9 @@ pub struct WaveOptions {
     /// The default files of drains, in which earlier commands have recorded compactions and failed
     /// trials. An election without a plan file saves its demotions there.
     pub drain_files: DrainFiles,
+    /// The names or patterns of the topics that the caller has excluded. The demotion of a refused
+    /// broker changes none of their replica orders.
+    pub excluded_topics: Vec<String>,
 }
 
 impl WaveOptions {
@@ -63,7 +66,9 @@ impl WaveOptions {
             overrides: self.overrides.clone(),
             is_urgent: false,
         };
-        Policy::new(rules, TopicConfigs::AfterProbe).with_files(&self.drain_files)
+        Policy::new(rules, TopicConfigs::AfterProbe)
+            .with_files(&self.drain_files)
+            .excluding(&self.excluded_topics)
     }
 }
 
@@ -79,6 +84,7 @@ impl Default for WaveOptions {
             wait: Duration::ZERO,
             checks_only_selected: false,
             drain_files: DrainFiles::default(),
+            excluded_topics: Vec::new(),
             overrides: Overrides::default(),
         }
     }

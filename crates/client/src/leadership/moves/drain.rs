@@ -179,7 +179,7 @@ impl<'a> Drain<'a> {
             previous,
             &self.is_selected,
         )?;
-        plan.set_refusals(refusals);
+        *plan.refusals_mut() = refusals;
         Ok(plan)
     }
 
@@ -239,7 +239,8 @@ impl<'a> Drain<'a> {
     /// Adds the other brokers that `previous` drains to the avoided ones. So it does with a broker
     /// whose settings harm one of the moving partitions, because it may be refused for all of them.
     fn last_resorts(&self, cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
-        let drained = previous.map(Plan::drained_in_full).unwrap_or_default();
+        let mut drained = previous.map(Plan::drained).unwrap_or_default();
+        drained.retain(|&id| previous.is_some_and(|plan| plan.holds_back(id)));
         let mut avoided = &drained & &cluster.broker_ids();
 
         for ((topic, index), broker, evidence) in cluster.unfit.iter() {

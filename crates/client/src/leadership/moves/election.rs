@@ -87,10 +87,6 @@ pub struct Election<'a> {
     plan_file: Option<PlanFile>,
     /// The policy of the current run.
     policy: Policy,
-    /// The compactions that this run has found, if it has no plan file.
-    refusals: Refusals,
-    /// The evidence that has kept [`Self::return_demoted`] from returning a broker.
-    still_unfit: Vec<Admission>,
     /// Recorded at the start, because a timeout closes the connection that shows it.
     uses_zookeeper: bool,
 }
@@ -113,8 +109,6 @@ impl<'a> Election<'a> {
             admissions: Vec::new(),
             plan_file: None,
             policy: WaveOptions::default().policy(),
-            refusals: Refusals::default(),
-            still_unfit: Vec::new(),
             uses_zookeeper: admin.client.pool().has_zookeeper_broker(),
         }
     }
@@ -127,18 +121,15 @@ impl<'a> Election<'a> {
         self
     }
 
-    /// Runs [`Self::select`], [`Self::return_demoted`], [`Self::run`], [`Self::elect_hidden`] and
-    /// [`Self::conclude`], and returns [`Self::is_complete`]. A failed partition yields `Ok(false)`,
-    /// so check the value.
+    /// Runs [`Self::select`], [`Self::run`], [`Self::elect_hidden`] and [`Self::conclude`], and
+    /// returns [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
     pub async fn elect(
         &mut self,
         selection: &impl Selection,
         options: WaveOptions,
         mut notify: impl FnMut(Event),
     ) -> Result<bool, LeadershipError> {
-        let mut selected = self.select(selection, &options, &mut notify).await?;
-        let returned = self.return_demoted(selection, &options).await?;
-        selected.partitions.extend(returned);
+        let selected = self.select(selection, &options, &mut notify).await?;
 
         let includes_hidden = selection.includes_hidden_topics() && !options.strict;
         self.run(&selected.partitions, options, notify).await?;
@@ -189,19 +180,23 @@ impl<'a> Election<'a> {
     /// or has a dead group coordinator. For a strict run, that holds for every selected partition,
     /// and no faulty broker may lead one. An unclean election skips a partition that has a
     /// [better replica](Self::compare_replicas).
+    ///
+    /// A preferred election puts a broker last if lasting evidence refuses it. It first restores
+    /// such a broker if `options` accept that evidence, or if it had only gaps and does not appear
+    /// drained.
     pub async fn run(
         &mut self,
         partitions: &[TopicPartition],
         options: WaveOptions,
-        notify: impl FnMut(Event),
+        mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
         let sorted = self.begin(partitions, &options);
         let is_preferred = self.election_type == ElectionType::Preferred;
         let is_strict = options.strict;
         let counts_all = is_strict && !options.checks_only_selected;
 
-        // A demoted broker is compared again for its other partitions. A drained one is refused.
-        let EarlierRefusals { drained, demoted } = self.read_refusals(&options).await?;
+        let review = Box::pin(self.review_records(&options, &mut notify));
+        let EarlierRefusals { drained, demoted } = review.await?;
         self.admissions = drained;
 
         let result = if sorted.is_empty() {
@@ -639,23 +634,20 @@ impl PacedWork for Election<'_> {
     }
 
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
-        self.plan_file.as_mut().map(DrainRecord::Election)
+        self.plan_file.as_mut().map(DrainRecord::File)
     }
 
     fn refusals(&self) -> Refusals {
-        self.plan().map_or(&self.refusals, Plan::refusals).clone()
+        self.plan().map(Plan::refusals).cloned().unwrap_or_default()
     }
 
     fn save_refusals(&mut self, refusals: Refusals) -> Result<(), LeadershipError> {
         match (&mut self.plan_file, &self.view) {
             (Some(file), Some(view)) => {
-                DrainRecord::Election(file).save_refusals(refusals, &view.cluster)
+                DrainRecord::File(file).save_refusals(refusals, &view.cluster)
             }
-            // The broker's demotion saves them in its default file.
-            _ => {
-                self.refusals = refusals;
-                Ok(())
-            }
+            // The comparison has saved them in the default files.
+            _ => Ok(()),
         }
     }
 

@@ -9,7 +9,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::policy::{Evidence, Rules};
-use klamm_plan::{BrokerStatus, DrainReason, Move, Partition, PartitionId, PlanError, Unfit, View};
+use klamm_plan::{BrokerStatus, Move, Partition, PartitionId, Plan, PlanError, Unfit, View};
 use tokio::time::Instant;
 
 use super::paced::PacedWork;
@@ -25,7 +25,8 @@ use crate::{Admin, BrokerId};
 /// The drain of failed brokers. It is not paced, because clients may be failing.
 pub(crate) struct Evacuation {
     pub(crate) brokers: BTreeSet<BrokerId>,
-    pub(crate) reason: DrainReason,
+    /// Whether they have just failed as leaders, so that their partitions cannot commit.
+    pub(crate) has_stalled: bool,
     /// Whether to ignore lag, because the brokers will soon remove the other replicas from their
     /// ISRs.
     pub(crate) is_urgent: bool,
@@ -38,15 +39,16 @@ pub(crate) struct Evacuation {
 }
 
 impl Evacuation {
-    /// Drains the selected partitions, except those that [need their leader](Self::kept). `latest`
-    /// is the command's last view. Returns `None` if the cluster no longer has any of the brokers.
-    pub(crate) async fn run(
+    /// Plans the drain of the selected partitions, except those that [need their leader](Self::kept).
+    /// `latest` is the command's last view. Returns the plan with its view, or `None` if the cluster
+    /// no longer has any of the brokers.
+    pub(crate) async fn plan(
         &self,
         admin: &Admin,
-        mut record: DrainRecord<'_>,
+        record: Option<&DrainRecord<'_>>,
         latest: &View,
         is_selected: impl Fn(&str, &Partition) -> bool + Send + Sync,
-    ) -> Result<Option<Execution>, LeadershipError> {
+    ) -> Result<Option<(Plan, View)>, LeadershipError> {
         let view = self.read_view(admin, latest).await?;
 
         // This includes a broker that is down, because its service manager may start it again.
@@ -68,14 +70,13 @@ impl Evacuation {
             until: Some(Instant::now() + MAX_DELAY),
             ..self.policy.clone()
         };
-        let planning = drain.plan_with(admin, &view, record.plan(), policy, record.refusals());
+        let previous = record.and_then(DrainRecord::plan);
+        let refusals = record.map(DrainRecord::refusals).unwrap_or_default();
+        let planning = drain.plan_with(admin, &view, previous, policy, refusals);
         let mut plan = boxed(planning).await?;
         plan.retain_moves(|change| !self.refuses_successor(change, &view, drain.unfit()));
         drop(drain);
-
-        record.begin(&mut plan, self.reason, &view.cluster)?;
-        let executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
-        self.execute(executor).await.map(Some)
+        Ok(Some((plan, view)))
     }
 
     /// Whether `change` would promote an unfit replica that the table of refusals rules out.
@@ -87,9 +88,9 @@ impl Evacuation {
 
         // A leader whose followers have stalled does not work either. A broker that has failed or
         // compacted is no better than such a leader, so only a gap can be accepted.
-        let has_stalled = self.is_urgent && self.reason == DrainReason::FailedTrial;
         let partition = view.cluster.partition(&change.topic, change.partition);
-        let is_failing = has_stalled || partition.is_some_and(|found| view.needs_new_leader(found));
+        let is_failing =
+            self.has_stalled || partition.is_some_and(|found| view.needs_new_leader(found));
         let rules = Rules {
             is_urgent: is_failing && evidence == Evidence::Gap,
             ..self.policy.rules.clone()
@@ -97,10 +98,14 @@ impl Evacuation {
         rules.refuses(evidence, successor)
     }
 
-    fn execute<'a>(
+    /// Executes the result of [`Self::plan`], which the caller has begun and recorded.
+    pub(crate) fn execute<'a>(
         &self,
-        mut executor: Executor<'a>,
+        admin: &'a Admin,
+        plan: Plan,
+        view: View,
     ) -> BoxFuture<'a, Result<Execution, LeadershipError>> {
+        let mut executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
         let options = ExecuteOptions {
             batch_size: NonZeroUsize::MAX,
             leader_wait: Some(Duration::ZERO),

@@ -129,10 +129,9 @@ pub(super) fn ruled_out<W: PacedWork>(
         return Some(obstacle);
     }
 
-    // The rest of such a plan would not reach its goal, and would have to be undone.
-    let refusal = objections.values().find(|found| !found.is_admitted())?;
-    let is_skipped = work.is_refused_as_whole() && !is_urgent(work, change);
-    is_skipped.then_some(Obstacle::NotAdmitted(refusal.broker))
+    let mut refusals = objections.values();
+    let refusal = refusals.find(|objection| work.is_held_back(change, objection))?;
+    (!is_urgent(work, change)).then_some(Obstacle::NotAdmitted(refusal.broker))
 }
 
 /// Whether `change` elects a leader for a partition that has no working one.

@@ -60,13 +60,14 @@ impl Reassigner<'_> {
     ) -> Result<(), ReassignError> {
         let result = self.run_rounds(timeout, &mut notify).await;
         let stopped = Box::pin(self.stop_dir_moves()).await;
-        if let Err(error) = result {
+        if let Err(mut error) = result {
             if let Err(error) = stopped {
                 notify(ReassignEvent::Retrying(error));
             }
             if error.causes_back_out() {
                 self.abort(&mut notify).await;
             }
+            self.demote_refused(&mut error).await;
             return Err(error);
         }
         stopped?;

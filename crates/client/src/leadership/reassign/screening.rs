@@ -8,18 +8,47 @@ use klamm_plan::{Partition, PartitionId, ReassignmentPlan, Unfit};
 
 use super::originals::{compare_originals, describe};
 use super::{ReassignError, Reassigner};
-use crate::BrokerId;
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
 use crate::leadership::admission::{
     Comparison, Finding, Incoming, Policy, Role, compare, split_by_urgency,
 };
+use crate::leadership::moves::demotion::demote;
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::{Admission, Deferral, topic_partition};
+use crate::leadership::{Admission, Deferral, LeadershipError, observe, topic_partition};
+use crate::{BrokerId, TopicSelection};
 
 impl Reassigner<'_> {
     /// Describes the findings that have not stopped the run.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// Puts the brokers last that `error` has refused for lasting evidence, and notes the result
+    /// there. [`Self::run`] does this itself. Call it after [`Self::prepare`] has failed, unless that
+    /// was a preview.
+    pub async fn demote_refused(&mut self, error: &mut ReassignError) {
+        let refusals = match error {
+            ReassignError::Incompatible(refusals) => &mut refusals[..],
+            ReassignError::Leadership(LeadershipError::NotAdmitted(refusal)) => {
+                std::slice::from_mut(&mut **refusal)
+            }
+            _ => return,
+        };
+
+        let policy = self.policy();
+        for refusal in refusals {
+            demote(self.admin, &self.view, &policy, refusal, None).await;
+        }
+
+        // A compaction in the journal ends once its demoted broker is restored. If this fails, that
+        // record only lasts longer.
+        let mut journal = self.file.journal().clone();
+        if !journal.refusals.is_empty()
+            && let Ok(cluster) = observe(self.admin, &TopicSelection::All).await
+        {
+            journal.refusals.note_demoted(&cluster);
+            let _ = self.save(journal);
+        }
     }
 
     /// Puts the unfit followers last in the `targets` that change a partition.

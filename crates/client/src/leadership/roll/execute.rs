@@ -138,7 +138,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let elections = count_elections(&plan, &view);
         let read_at = Instant::now().into_std();
 
-        plan.set_refusals(self.roll.plan.refusals.clone());
+        plan.refusals_mut().clone_from(&self.roll.plan.refusals);
         let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
         let terms = Terms {
             // The partitions of a trial were screened before it began.

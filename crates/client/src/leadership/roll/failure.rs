@@ -8,6 +8,8 @@
 //! The unverified brokers of the failed one's step are drained too. So are the restarted brokers of
 //! a later step that await their trial, unless a partition needs one as its successor.
 //!
+//! A broker that the roll has not restarted is demoted as by any other command, outside the plan.
+//!
 //! A failed restart command, or a group coordinator that is still loading, causes no drain.
 
 use std::collections::BTreeSet;
@@ -19,6 +21,7 @@ use super::leaders::is_drained;
 use super::run::Run;
 use super::{RollEvent, RollWait, StopCause, WaitReason};
 use crate::leadership::admission::DrainRecord;
+use crate::leadership::moves::demotion::demote;
 use crate::leadership::moves::evacuation::Evacuation;
 use crate::leadership::{Admission, AdmissionResult, AdmissionStep, LeadershipError};
 
@@ -63,8 +66,46 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return self.fail_admission(refusal);
         }
 
+        self.note_refusals(std::slice::from_ref(refusal));
         let detail = refusal.to_string();
         self.stop(node, StopCause::NotAdmitted(successor), detail)
+    }
+
+    /// Notes the lasting refusals among `admissions`, at which the run is about to stop. The plan
+    /// itself keeps the state of an unfinished node.
+    pub(super) fn note_refusals(&mut self, admissions: &[Admission]) {
+        for refusal in admissions.iter().filter(|found| found.is_lasting()) {
+            let state = self.roll.plan.node(refusal.broker).map(|node| node.state);
+            if state != Some(RollState::Restarted) {
+                refusal.clone().merge_into(&mut self.roll.refused);
+            }
+        }
+    }
+
+    /// Demotes the [noted](Self::note_refusals) brokers.
+    pub(super) async fn demote_refused(&mut self) {
+        for mut refusal in std::mem::take(&mut self.roll.refused) {
+            let policy = self.roll.policy();
+            let latest = self.roll.latest_view();
+            demote(self.roll.admin, latest, &policy, &mut refusal, None).await;
+            self.report_demotion(&refusal);
+
+            if let Some(StopCause::Refused(cause)) = &mut self.roll.stop_cause
+                && cause.broker == refusal.broker
+            {
+                cause.saved_in.clone_from(&refusal.saved_in);
+            }
+            self.roll.refused.push(refusal);
+        }
+    }
+
+    /// Reports the warnings of a demotion.
+    pub(super) fn report_demotion(&mut self, refusal: &Admission) {
+        let mut warnings = Admission::compared(refusal.broker);
+        warnings.warnings.clone_from(&refusal.warnings);
+        if !warnings.warnings.is_empty() {
+            self.emit(RollEvent::Screened(warnings));
+        }
     }
 
     /// Returns the error that ends the run at `node`, without blaming that node. The first cause is
@@ -216,16 +257,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     fn evacuation(&self, brokers: BTreeSet<BrokerId>) -> Evacuation {
         let is_not_replicating = !self.failed_with(StopCause::NotReplicating).is_empty();
-        let is_not_written = !self.failed_with(StopCause::NotWritten).is_empty();
-        let reason = if is_not_replicating || is_not_written {
-            DrainReason::FailedTrial
-        } else {
-            DrainReason::FailedCheck
-        };
 
         Evacuation {
             brokers,
-            reason,
+            has_stalled: is_not_replicating,
             is_urgent: is_not_replicating,
             lagging: self.failed_with(StopCause::Expired(WaitReason::NotInSync)),
             unverified: self.roll.select(|node| node.state == RollState::Restarted),
@@ -244,16 +279,27 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let is_selected = |topic: &str, partition: &Partition| {
             is_drained(is_checked, &evacuation.brokers, topic, partition)
         };
-        let record = DrainRecord::Roll(&mut self.roll.plan, self.file);
+        let has_failed_trial = [StopCause::NotReplicating, StopCause::NotWritten]
+            .into_iter()
+            .any(|cause| !self.failed_with(cause).is_empty());
+        let reason = if has_failed_trial {
+            DrainReason::FailedTrial
+        } else {
+            DrainReason::FailedCheck
+        };
 
-        let execution = evacuation
-            .run(self.roll.admin, record, &latest, is_selected)
-            .await?;
-        let Some(execution) =
-            execution.filter(|execution| execution.plan.drained().contains(&node))
-        else {
+        let admin = self.roll.admin;
+        let mut record = DrainRecord::Roll(&mut self.roll.plan, self.file);
+        let planning = evacuation.plan(admin, Some(&record), &latest, is_selected);
+        let Some((mut plan, view)) = planning.await? else {
             return Ok(None);
         };
+        record.begin(&mut plan, reason, &view.cluster)?;
+
+        let execution = evacuation.execute(admin, plan, view).await?;
+        if !execution.plan.drained().contains(&node) {
+            return Ok(None);
+        }
 
         let still_led = execution.view.leaderships(&[node].into());
         let mut summary = match still_led.len() {

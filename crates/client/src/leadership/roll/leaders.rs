@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{DrainReason, Partition, PartitionId, Refusals, Unverified, View};
+use klamm_plan::{DrainReason, Gap, Partition, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
 use super::execute::{Purpose, Setback};
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
-use crate::leadership::moves::demotion::Demoter;
-use crate::leadership::{Drain, LeadershipError, Poller, boxed, postcondition, read_view};
+use crate::leadership::moves::demotion::demote;
+use crate::leadership::{
+    Admission, Drain, LeadershipError, Poller, boxed, postcondition, read_view,
+};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
@@ -175,31 +177,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     async fn demote_incomplete(&mut self, brokers: &BTreeSet<BrokerId>) {
         let latest = self.view.clone();
         for &broker in brokers {
-            let is_preferred = |(topic, index): &PartitionId| {
-                let partition = latest.cluster.partition(topic, *index);
+            let is_preferred = |gap: &Gap| {
+                let partition = latest.cluster.partition(&gap.partition.0, gap.partition.1);
                 partition.is_some_and(|partition| needs_election(partition, &[broker].into()))
             };
-            let gaps = self.roll.gaps.iter().filter(|gap| gap.broker == broker);
-            let refused: BTreeSet<_> = gaps
-                .map(|gap| gap.partition.clone())
-                .filter(is_preferred)
-                .collect();
-            if refused.is_empty() {
+            let mut gaps = self.roll.gaps.clone();
+            gaps.retain(|gap| gap.broker == broker);
+            if !gaps.iter().any(is_preferred) {
                 continue;
             }
 
-            let demoter = Demoter {
-                admin: self.roll.admin,
-                latest: &latest,
-                policy: &self.roll.policy(),
-                refusals: &Refusals::default(),
-            };
-            let demotion = demoter.reorder(broker, &refused, &[], self.drain_record());
-            if let Err(error) = boxed(demotion).await {
-                let subject = format!("that Kafka's rebalancer cannot elect broker {broker}");
-                let item = Unverified::new(Some(broker), subject, error.to_string());
-                self.emit(RollEvent::Inconclusive(item));
-            }
+            let mut refusal = Admission::of_gaps(broker, gaps);
+            let (admin, policy) = (self.roll.admin, self.roll.policy());
+            let own = Some(self.drain_record());
+            demote(admin, &latest, &policy, &mut refusal, own).await;
+            self.report_demotion(&refusal);
         }
     }
 
@@ -235,11 +227,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let all_topics = self.roll.views.view().unwrap_or(&self.view);
         let stranded = self.roll.plan.stranded_partitions(all_topics);
         let is_selected = |topic: &str, index| !stranded.contains(&(topic.into(), index));
-        let Some(plan) = self.roll.plan.plan_restore(brokers, is_selected) else {
+        let Some(mut plan) = self.roll.plan.plan_restore(brokers, is_selected) else {
             return Ok(true);
         };
 
         let view = self.roll.view_for_return().await?;
+        if let Some(drain) = self.roll.plan.drain() {
+            plan.yield_first_place(drain.excess(&view.cluster));
+        }
         self.execute(plan, view, Purpose::Move).await?;
 
         // The brokers count as drained until they could also join the stranded partitions.

@@ -134,7 +134,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         // The caller has accepted what these brokers lack so far. Any later record is the restart's.
         for &id in step.intersection(&roll.options.forced_brokers) {
             if !roll.is_touched(id) {
-                roll.plan.refusals.remove(id);
+                roll.plan.refusals.confirm_copy(id);
             }
         }
 

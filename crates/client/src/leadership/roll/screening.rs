@@ -57,6 +57,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .cloned();
 
         if let Some(refusal) = refusal.as_ref().filter(|refusal| refusal.step.is_some()) {
+            self.note_refusals(&admissions);
             return Err(self.refuse(refusal.clone(), stopping).into());
         }
 
@@ -91,6 +92,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if let Some(node) = stopping
             && let Some(&Gap { broker: first, .. }) = found.first()
         {
+            self.note_refusals(admissions);
+
             // One cure must complete the roll, so it includes the successors of the later steps.
             for admission in Box::pin(self.roll.compare_leaders()).await {
                 found.extend(admission.gaps);
@@ -199,6 +202,12 @@ impl Roll<'_> {
         screen(self.admin, &view, &incoming, &policy, &mut refusals).await
     }
 
+    /// Returns the brokers that the last run has refused and put last, apart from the nodes that it
+    /// has restarted. Each needs its own restore.
+    pub fn refused(&self) -> &[Admission] {
+        &self.refused
+    }
+
     /// Returns the brokers that would take over from `step`, in its drain or else at its stop.
     fn forecast_successors(&self, step: &BTreeSet<BrokerId>, view: &View) -> Incoming {
         let brokers = step & &view.cluster.broker_ids();
@@ -237,8 +246,15 @@ impl Roll<'_> {
             is_urgent: false,
         };
         let files = self.options.drain_files.clone();
+        let topics = self.latest_view().cluster.topics.keys();
+        let excluded: Vec<_> = topics
+            .filter(|topic| !(self.is_checked)(topic))
+            .map(ToString::to_string)
+            .collect();
+
         Policy::new(rules, TopicConfigs::Always)
             .with_files(&files.with_recopied(&self.options.recopied))
+            .excluding(&excluded)
     }
 
     /// Iterates over the limits that the roll has only relaxed, from one common value. A correction

@@ -47,7 +47,7 @@ pub enum Mitigation {
     LevelFactors,
     /// Spread the replicas of each partition over the racks.
     SpreadRacks,
-    /// Restore the plan of a drain.
+    /// Restore a drained broker.
     RestoreDrain,
     /// Leave brokers drained, because the nodes differ as they do when a roll has rejected one.
     KeepDrained,
@@ -194,8 +194,7 @@ fn elects_any(correction: &Correction, brokers: &BTreeSet<BrokerId>, view: &View
     }
 }
 
-/// Only a plan file records why a broker was drained. A balance also erases the trace by which a
-/// new roll recognizes a rejected broker, so it is the last resort.
+/// A restore erases the trace by which a new roll recognizes a rejected broker.
 fn end_drain(drained: &BTreeSet<BrokerId>, nodes_differ: bool) -> Vec<Step> {
     let step = |mitigation| Step::new(Action::Mitigate(mitigation), drained.clone());
     if nodes_differ {
@@ -205,7 +204,6 @@ fn end_drain(drained: &BTreeSet<BrokerId>, nodes_differ: bool) -> Vec<Step> {
     vec![
         step(Mitigation::RestoreDrain),
         resume(Some(Correction::Reorder)),
-        step(Mitigation::Correct(vec![Correction::Reorder])).when(Condition::RepairedWithoutPlan),
     ]
 }
 

@@ -247,8 +247,6 @@ pub enum Condition {
     Drained,
     /// No broker was drained, and no roll or reassignment is unfinished.
     NoMaintenance,
-    /// The drained broker's maintenance is over, its fault is repaired, and its plan file is lost.
-    RepairedWithoutPlan,
 }
 
 /// What an [`Action`] can lose.

@@ -1,7 +1,7 @@
 //! Decides which replicas a balance may choose as a partition's leader.
 //!
 //! A preferred replica that may not lead loses its place, with a warning, in a partition whose
-//! leader must change. In a weighted balance, a drained broker takes over only from an excluded or
+//! leader must change. A drained broker takes over only from an excluded or
 //! faulty leader that has no other in-sync replica.
 //!
 //! Metadata omits the rack of a broker that is down. While one is, it therefore suffices that one

@@ -6,7 +6,7 @@ use klamm_protocol::BrokerId;
 
 use super::{BalanceOptions, plan_balance, sampled_weights};
 use crate::leaders::drain::inference::drained_unless_busy;
-use crate::{Cluster, LoadSample, Move, Operation, Plan, PlanError, State, Step};
+use crate::{Cluster, LoadSample, Move, Operation, Plan, PlanError, State, Step, staying_behind};
 
 impl Plan {
     /// Whether an interrupted balance can finish within the `options`, with a result that a new one
@@ -57,5 +57,20 @@ impl Plan {
             }
         }
         counts
+    }
+
+    /// Fails if this is a saved balance that elects a broker which [stays behind](staying_behind).
+    /// Another host may have refused that broker since the balance was planned.
+    pub fn require_kept_drains(&self, cluster: &Cluster) -> Result<(), PlanError> {
+        if self.operation != Operation::Balance {
+            return Ok(());
+        }
+
+        let mut drained = staying_behind(cluster);
+        drained.retain(|&id| self.moves.iter().any(|change| change.target[0] == id));
+        if drained.is_empty() {
+            return Ok(());
+        }
+        Err(PlanError::ElectsDrained(drained.into_iter().collect()))
     }
 }

@@ -6,6 +6,7 @@
 //! | Inference | Rules out | Used to |
 //! | --- | --- | --- |
 //! | [`drained_by_order`] | Nothing | Avoid a new leader |
+//! | [`staying_behind`] | A broker that is merely first in no list | Give it no leadership |
 //! | [`Cluster::drained_below_share`] | Too few partitions to lead more | See if a drain has ended |
 //! | [`View::drained_to_report`] | The same, hidden partitions, and new replicas | Report a risk |
 //! | [`drained_unless_busy`] | An empty broker, or at least the mean load | Keep a drain in a balance |
@@ -34,11 +35,48 @@ pub fn drained_by_order(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<
     drained_among(cluster.brokers.keys().copied().collect(), cluster, previous)
 }
 
-fn drained_among(
-    brokers: BTreeSet<BrokerId>,
+/// Returns the brokers that a drain or a demotion has put last, as far as the lists of replicated
+/// partitions show. Such a broker is last in all its lists, or in at least 80% of ten or more, not
+/// counting other such brokers.
+///
+/// Another host may have refused it, so it stays behind until a command names it.
+pub fn staying_behind(cluster: &Cluster) -> BTreeSet<BrokerId> {
+    staying_behind_before(cluster, None)
+}
+
+/// Like [`staying_behind`], but ignores the changes of the `previous` plan.
+pub(super) fn staying_behind_before(
     cluster: &Cluster,
     previous: Option<&Plan>,
 ) -> BTreeSet<BrokerId> {
+    let lists = replicated_lists(cluster, previous);
+    let first: BTreeSet<_> = lists.iter().map(|list| list[0]).collect();
+
+    put_last(&lists, |id, count| {
+        let is_always_last = count.last == count.lists && !first.contains(&id);
+        is_always_last || count.is_usually_last()
+    })
+}
+
+/// Implements [`drained_by_order`] for `brokers`, which may be down.
+pub(crate) fn drained_among(
+    mut brokers: BTreeSet<BrokerId>,
+    cluster: &Cluster,
+    previous: Option<&Plan>,
+) -> BTreeSet<BrokerId> {
+    let lists = replicated_lists(cluster, previous);
+    let first: BTreeSet<_> = lists.iter().map(|list| list[0]).collect();
+    let usually_last = put_last(&lists, |_, count| count.is_usually_last());
+
+    brokers.retain(|id| !first.contains(id) || usually_last.contains(id));
+    brokers
+}
+
+/// Returns the lists of the replicated partitions, as they were before the `previous` plan.
+fn replicated_lists<'a>(
+    cluster: &'a Cluster,
+    previous: Option<&'a Plan>,
+) -> Vec<&'a Vec<BrokerId>> {
     let originals: BTreeMap<_, _> = previous
         .into_iter()
         .filter(|plan| plan.state != State::Restored)
@@ -47,40 +85,52 @@ fn drained_among(
         .map(|change| ((&change.topic, change.partition), &change.original))
         .collect();
 
-    let lists: Vec<_> = cluster
+    cluster
         .partitions()
         .map(|(name, _, partition)| {
             let original = originals.get(&(name, partition.index)).copied();
             original.unwrap_or(&partition.replicas)
         })
         .filter(|list| list.len() > 1)
-        .collect();
-
-    let mut never_first = brokers.clone();
-    for list in &lists {
-        never_first.remove(&list[0]);
-    }
-
-    // Only the latest drain leaves its broker last, so each pass uncovers the drain before it.
-    let mut demoted = BTreeSet::new();
-    let mut latest = usually_last(&lists, &demoted);
-    while !latest.is_empty() {
-        demoted.append(&mut latest);
-        latest = usually_last(&lists, &demoted);
-    }
-    demoted.retain(|id| brokers.contains(id));
-
-    &never_first | &demoted
+        .collect()
 }
 
-/// Returns the brokers that are last in most of their lists, once `ignored` are removed from them.
-fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
-    #[derive(Default)]
-    struct Count {
-        lists: usize,
-        last: usize,
-    }
+/// The lists of one broker.
+#[derive(Clone, Copy, Default)]
+struct Count {
+    lists: usize,
+    /// Those in which it is last.
+    last: usize,
+}
 
+impl Count {
+    fn is_usually_last(self) -> bool {
+        self.lists >= MIN_LISTS && self.last * 100 >= self.lists * DRAINED_PERCENT
+    }
+}
+
+/// Returns the brokers whose count satisfies `is_last`. Only the latest drain leaves its broker
+/// last, so each pass uncovers the drain before it.
+fn put_last(
+    lists: &[&Vec<BrokerId>],
+    is_last: impl Fn(BrokerId, Count) -> bool,
+) -> BTreeSet<BrokerId> {
+    let mut found = BTreeSet::new();
+    loop {
+        let mut counts = count_lists(lists, &found);
+        counts.retain(|&id, count| is_last(id, *count));
+        if counts.is_empty() {
+            return found;
+        }
+        found.extend(counts.into_keys());
+    }
+}
+
+/// Counts the lists of each broker, once `ignored` are removed from them.
+fn count_lists(
+    lists: &[&Vec<BrokerId>],
+    ignored: &BTreeSet<BrokerId>,
+) -> BTreeMap<BrokerId, Count> {
     let mut counts = BTreeMap::<BrokerId, Count>::new();
     for list in lists {
         let replicas = list.iter().filter(|id| !ignored.contains(id));
@@ -94,11 +144,7 @@ fn usually_last(lists: &[&Vec<BrokerId>], ignored: &BTreeSet<BrokerId>) -> BTree
             count.last += usize::from(distance_from_end == 0);
         }
     }
-
-    counts.retain(|_, count| {
-        count.lists >= MIN_LISTS && count.last * 100 >= count.lists * DRAINED_PERCENT
-    });
-    counts.into_keys().collect()
+    counts
 }
 
 impl Cluster {

@@ -1,7 +1,7 @@
 //! The record of the drains that an election or a roll makes on its own.
 //!
-//! All of them share one [`Plan`], which lists every replica order that they may have set, and why
-//! each broker was drained. The reason decides what the broker must prove before its restore.
+//! All of them share one [`Plan`], which lists every replica order that they may have set. That of a
+//! roll also says why each node was drained, which decides what it must prove before its restore.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Cluster, Operation, Plan, PlanError, State};
 
-/// Why a broker was drained. The more serious reasons compare as greater.
+/// Why a roll has drained a broker. The more serious reasons compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -31,7 +31,7 @@ pub enum DrainReason {
 pub enum RestoreCondition {
     /// No more than any other broker that leads nothing.
     None,
-    /// A paced restore needs a trial that passes. An unpaced restore overrides that.
+    /// Its restore needs a trial that passes, unless the broker is forced.
     PassedTrial,
     /// Only a roll may restore the broker, after it has compared the broker's logs.
     CompleteLog,
@@ -68,20 +68,17 @@ impl Plan {
         Some(recorded.unwrap_or(DrainReason::Maintenance))
     }
 
-    /// Returns the brokers that were drained because they failed. A paced restore returns their
-    /// leadership only after a successful trial.
+    /// Returns the brokers that were drained because they failed. A restore returns their leadership
+    /// only after a successful trial.
     pub fn failed_leaders(&self) -> BTreeSet<BrokerId> {
         let mut failed = self.drained();
         failed.retain(|&id| {
             let condition = self.drain_reason(id).map(DrainReason::restore_condition);
+            let refusal = self.refusals.get(id);
             condition != Some(RestoreCondition::None)
+                || refusal.is_some_and(|found| found.failed_trial)
         });
         failed
-    }
-
-    /// Records that a drained `broker` has failed its trial, so that its restore needs a passed one.
-    pub fn record_failed_trial(&mut self, broker: BrokerId) {
-        self.raise_reason(broker, DrainReason::FailedTrial);
     }
 
     /// Returns one plan that restores both this drain, which must have begun, and `record`. The
@@ -102,8 +99,8 @@ impl Plan {
             // The brokers of the earlier drain stay drained, unless they have left the cluster.
             let earlier = &previous.drained() & &cluster.broker_ids();
             let brokers = &self.drained() | &earlier;
-            merged.extend_drain(&brokers, previous);
-            previous.extend_drain(&brokers, self);
+            merged.operation = Operation::Drain(brokers.clone());
+            previous.operation = Operation::Drain(brokers);
         }
         if let Some(previous) = &previous {
             merged.supersede(previous, cluster)?;
@@ -111,16 +108,6 @@ impl Plan {
 
         merged.unselected_leaders = merged.count_unselected_leaders(cluster);
         Ok(merged)
-    }
-
-    /// Makes this a drain of `brokers`. Those that it gains keep their demotions of `other`.
-    fn extend_drain(&mut self, brokers: &BTreeSet<BrokerId>, other: &Self) {
-        for (&id, demotion) in &other.demotions {
-            if brokers.contains(&id) && !self.drains(id) {
-                self.demotions.insert(id, demotion.clone());
-            }
-        }
-        self.operation = Operation::Drain(brokers.clone());
     }
 
     /// Records why this plan drains `broker`, unless it has a more serious reason already.

@@ -13,7 +13,9 @@ use super::NOT_STARTED;
 use crate::commands::reassignments::generate::refusal;
 use crate::commands::reassignments::{MAX_NAMED, by_cause, explain_stuck};
 use crate::connect::{add_fallback_server, read_problem};
-use crate::engines::leadership::{Procedure, not_serving_advice, refusal_problem, stall_advice};
+use crate::engines::leadership::{
+    Procedure, REPEAT, not_serving_advice, refusal_problem, stall_advice,
+};
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
 use crate::ui::table::abridged;
@@ -73,7 +75,7 @@ pub(super) fn of_execution(error: ReassignError, view: &View) -> Problem {
         }
         ReassignError::Leadership(LeadershipError::NotAdmitted(admission)) => {
             add_fallback_server(view, &[admission.broker].into());
-            return refusal_problem(admission, &view.cluster);
+            return refusal_problem(admission, &view.cluster, Some(REPEAT));
         }
         ReassignError::Leadership(LeadershipError::NotServing { broker, .. }) => {
             (STOPPED, not_serving_advice(*broker))
@@ -143,8 +145,9 @@ fn incompatible(what: &str, refusals: &[Admission], view: &View) -> Problem {
     for refusal in refusals {
         details.extend((!refusal.is_admitted()).then(|| refusal.detail.clone()));
         details.extend((!refusal.gaps.is_empty()).then(|| Gap::describe(&refusal.gaps)));
+        details.extend(refusal.warnings.iter().cloned());
         if let Some(mut procedure) = Procedure::of(refusal, &view.cluster) {
-            procedure.last_step = "repeat this command with the same journal";
+            procedure.last_step = Some("repeat this command with the same journal");
             procedures.push(procedure);
         }
     }

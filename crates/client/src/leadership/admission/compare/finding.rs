@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Expectation, Gap, Unverified};
+use klamm_plan::{Expectation, Gap, Refusal, Unverified};
 use klamm_protocol::SmallString;
 
 use super::is_retention;
@@ -44,8 +44,8 @@ pub(crate) enum Finding {
         evidence: Evidence,
         item: Unverified,
     },
-    /// klamm cannot probe a listener on a present leader either, as behind a firewall, or cannot
-    /// read a default file.
+    /// klamm cannot probe a listener on a present leader either, as behind a firewall, or has a
+    /// doubt about a file.
     Inconclusive(Unverified),
 }
 
@@ -77,6 +77,24 @@ impl Finding {
             Self::EarlierTrial { .. } => Some(Evidence::FailedTrial),
             Self::Unverified { evidence, .. } => Some(*evidence),
             Self::Inconclusive(_) => None,
+        }
+    }
+
+    /// Adds this finding to the evidence that a file records, if it lasts.
+    pub(super) fn add_to(&self, refusal: &mut Refusal) {
+        match self {
+            Self::Setting {
+                key,
+                enables_compaction,
+                ..
+            } => {
+                refusal.settings.insert((*key).to_owned());
+                refusal.may_be_compacted |= enables_compaction;
+            }
+            Self::Gaps { .. } => refusal.has_gaps = true,
+            Self::Compacted { .. } => refusal.may_be_compacted = true,
+            Self::EarlierTrial { .. } => refusal.failed_trial = true,
+            Self::Listener { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => {}
         }
     }
 

@@ -14,8 +14,8 @@ use crate::leadership::read::retention::{LogError, LogQuery, LogReport, Referenc
 use crate::leadership::{boxed, session};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
-/// Compares the `incoming` replicas. A broker's record in `refusals` ends once no replica of it is
-/// suspect. Other files have recorded a compaction of the `compacted` brokers.
+/// Compares the `incoming` replicas. A compaction in `refusals` ends once no replica of its broker
+/// is suspect. Other files have recorded a compaction of the `compacted` brokers.
 pub(super) async fn compare(
     admin: &Admin,
     view: &View,
@@ -58,7 +58,7 @@ pub(super) async fn compare(
             }
         }
         if findings.len() == known && is_responding(view, broker) {
-            refusals.remove(broker);
+            refusals.confirm_copy(broker);
         }
     }
     findings

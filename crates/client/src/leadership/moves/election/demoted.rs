@@ -1,176 +1,109 @@
 //! The brokers that an election has refused, in this run or in an earlier one.
 //!
 //! Their record is the election's plan file, or without one the default files. Every run fails while
-//! a record holds a refused broker, so that an alert stays on. A run can end a demotion, but never
-//! a drain, because it may be scheduled.
+//! a record holds a refused broker, so that an alert stays on. Only a restore ends that, on any host.
+//!
+//! An election runs that restore itself if its overrides name the evidence. It also does so for gaps,
+//! which expire, unless the broker appears drained, because the election may be a scheduled one.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use klamm_plan::{Cluster, Move, Obstacle, Plan, View, drained_by_order};
+use klamm_plan::{Cluster, Move, Plan, Refusal, drained_by_order};
+use tokio::time::Instant;
 
-use super::{Election, Selection};
-use crate::leadership::admission::{Policy, incoming_of, screen};
-use crate::leadership::moves::batched::Work;
-use crate::leadership::moves::demotion::{Demoter, Storage, set_orders};
+use super::Election;
+use crate::leadership::admission::{DrainRecord, Policy};
+use crate::leadership::moves::demotion::demote;
 use crate::leadership::moves::paced::PacedWork;
 use crate::leadership::{
-    Admission, AdmissionResult, DrainFile, LeadershipError, Outcome, PlanFile, ViewOptions,
-    WaveOptions, boxed, observe, read_view, topic_partition,
+    Admission, AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError,
+    Outcome, PlanFile, WaveOptions, boxed, observe, read_view, topic_partition,
 };
-use crate::{BrokerId, ElectionType, TopicPartition, TopicSelection};
+use crate::{BrokerId, ElectionType, TopicSelection};
 
 /// The brokers that the records hold.
 #[derive(Default)]
 pub(super) struct EarlierRefusals {
     /// Those that must not be elected before their restore.
     pub(super) drained: Vec<Admission>,
+    /// Those that are compared again for the partitions which still prefer them.
     pub(super) demoted: Vec<Admission>,
 }
 
-/// A file that may hold refused brokers.
-struct Record {
-    plan: Plan,
-    /// The path of a default file. The election's own file is already open.
-    default_path: Option<PathBuf>,
-}
-
 impl Election<'_> {
-    /// Makes a demoted broker the preferred leader again in the selected partitions where it now
-    /// passes its comparison. Returns those partitions, which the caller must add to the run.
-    ///
-    /// The broker must not [appear drained](drained_by_order), unless `options` accept the evidence
-    /// for which it was demoted. A broker that was drained, or has failed a trial, needs a restore.
-    pub async fn return_demoted(
-        &mut self,
-        selection: &impl Selection,
-        options: &WaveOptions,
-    ) -> Result<Vec<TopicPartition>, LeadershipError> {
-        self.still_unfit.clear();
-        let mut returned = Vec::new();
-        if self.election_type != ElectionType::Preferred {
-            return Ok(returned);
-        }
-
-        for record in self.read_records(options).await? {
-            let demoted = &record.plan.drained() - &record.plan.drained_in_full();
-            if demoted.is_empty() {
-                continue;
-            }
-
-            // A restore that is running has the lock, and makes the same changes.
-            let mut default_file = match record.default_path.map(PlanFile::open) {
-                Some(Err(_)) => continue,
-                opened => opened.and_then(Result::ok),
-            };
-            for broker in demoted {
-                let attempt = self.return_broker(broker, default_file.as_mut(), selection, options);
-                returned.extend(Box::pin(attempt).await?);
-            }
-        }
-        Ok(returned)
-    }
-
     /// Returns a refusal for each broker that an earlier run has drained or demoted. This changes
     /// nothing.
     pub async fn earlier_refusals(
         &self,
         options: &WaveOptions,
     ) -> Result<Vec<Admission>, LeadershipError> {
-        let EarlierRefusals { drained, demoted } = self.read_refusals(options).await?;
+        let Some(cluster) = self.observe_for_records(options).await? else {
+            return Ok(Vec::new());
+        };
+
+        let EarlierRefusals { drained, demoted } = self.list_refusals(&cluster, options);
         Ok([drained, demoted].concat())
     }
 
-    pub(super) async fn read_refusals(
-        &self,
+    /// Closes the stale records, and restores those that are due. Returns the refusals that remain,
+    /// with the decisions of those restores.
+    pub(super) async fn review_records(
+        &mut self,
         options: &WaveOptions,
+        notify: &mut impl FnMut(Event),
     ) -> Result<EarlierRefusals, LeadershipError> {
-        let mut refusals = EarlierRefusals::default();
-        for Record { plan, default_path } in self.read_records(options).await? {
-            // A default file can also hold a drain for maintenance, which is no fault.
-            let (drained, file) = match self.plan_file.as_ref().filter(|_| default_path.is_none()) {
-                Some(own) => (
-                    plan.drained_in_full(),
-                    DrainFile::Named(own.path().to_owned()),
-                ),
-                None => (plan.failed_leaders(), DrainFile::Default(plan.drained())),
-            };
-            let refusal = |broker, result, verb| {
-                let detail =
-                    format!("an earlier run has {verb} it, and that plan has not been restored");
-                let mut refusal = Admission::new(broker, result, detail);
-                refusal.saved_in = Some(file.clone());
-                refusal
-            };
+        let Some(cluster) = self.observe_for_records(options).await? else {
+            return Ok(EarlierRefusals::default());
+        };
+        self.unverified.extend(match &mut self.plan_file {
+            Some(file) => file.close_stale(&cluster),
+            None => options.drain_files.close_stale(&cluster),
+        });
 
-            for broker in &plan.refused_brokers() - &drained {
-                // A gap refuses only its replica.
-                let result = if plan.is_demoted_for_gaps(broker) {
-                    AdmissionResult::Compared
-                } else {
-                    AdmissionResult::Drained
-                };
-                refusals.demoted.push(refusal(broker, result, "demoted"));
+        let mut decisions = Vec::new();
+        for (path, plan) in self.list_records(&cluster, options) {
+            if is_restore_due(&plan, &cluster, options) {
+                decisions.extend(Box::pin(self.restore(path, options, notify)).await?);
             }
-            for broker in drained {
-                let result = AdmissionResult::Drained;
-                refusals.drained.push(refusal(broker, result, "drained"));
+        }
+
+        // A decision has the latest evidence, so it replaces the recorded one.
+        let mut refusals = self.list_refusals(&cluster, options);
+        for decision in decisions {
+            let is_same = |recorded: &Admission| recorded.broker == decision.broker;
+            if refusals.drained.iter().any(is_same) {
+                decision.merge_into(&mut refusals.drained);
+            } else {
+                decision.merge_into(&mut refusals.demoted);
             }
         }
         Ok(refusals)
     }
 
-    /// Adds the brokers that are still `demoted` to the run's admissions, with the latest evidence.
+    /// Adds the brokers that are still `demoted` to the run's admissions.
     pub(super) fn report_demoted(&mut self, demoted: Vec<Admission>) {
         for recorded in demoted {
-            let is_same = |other: &Admission| other.broker == recorded.broker;
-            if let Some(refusal) = self.admissions.iter_mut().find(|found| is_same(found))
-                && !refusal.is_admitted()
-            {
-                refusal.saved_in = refusal.saved_in.take().or(recorded.saved_in);
-                continue;
+            let latest = self
+                .admissions
+                .iter_mut()
+                .find(|found| found.broker == recorded.broker && !found.is_admitted());
+            match latest {
+                Some(refusal) if refusal.is_lasting() => {}
+                Some(refusal) => refusal.saved_in = recorded.saved_in,
+                None => recorded.merge_into(&mut self.admissions),
             }
-
-            let latest = self.still_unfit.iter().find(|found| is_same(found));
-            let mut refusal = latest.unwrap_or(&recorded).clone();
-            refusal.saved_in = recorded.saved_in;
-            refusal.merge_into(&mut self.admissions);
         }
     }
 
-    /// Demotes or drains a broker that the run has just refused.
+    /// Demotes a broker that the run has just refused.
     pub(super) async fn demote_refused(&mut self, broker: BrokerId) {
-        let refused = self
-            .outcomes
-            .iter()
-            .filter(|(_, outcome)| match outcome {
-                Outcome::Skipped(Obstacle::NotAdmitted(id) | Obstacle::Gap(id)) => *id == broker,
-                _ => false,
-            })
-            .map(|(name, _)| Self::partition(name))
-            .collect();
+        let latest = self.view.as_ref().expect("a refusal has a view");
+        let own = self.plan_file.as_mut().map(DrainRecord::File);
 
-        let refusals = self.refusals();
-        let demoter = Demoter {
-            admin: self.admin,
-            latest: self.view.as_ref().expect("a refusal has a view"),
-            policy: &self.policy,
-            refusals: &refusals,
-        };
-        if let Some(refusal) = self
-            .admissions
-            .iter_mut()
-            .find(|found| found.broker == broker)
-        {
-            demoter
-                .demote(
-                    refusal,
-                    &refused,
-                    self.plan_file
-                        .as_mut()
-                        .map_or(Storage::DefaultFile, Storage::OwnFile),
-                )
-                .await;
+        let mut admissions = self.admissions.iter_mut();
+        if let Some(refusal) = admissions.find(|found| found.broker == broker) {
+            demote(self.admin, latest, &self.policy, refusal, own).await;
         }
     }
 
@@ -214,127 +147,147 @@ impl Election<'_> {
         policy
     }
 
-    /// Reads the plan file, or else the default files. This sends a request only if one of those
-    /// holds a refused broker.
-    async fn read_records(&self, options: &WaveOptions) -> Result<Vec<Record>, LeadershipError> {
-        if self.plan_file.is_some() {
-            let record = |plan: &Plan| Record {
-                plan: plan.clone(),
-                default_path: None,
-            };
-            return Ok(self.plan().map(record).into_iter().collect());
+    /// Reads the metadata of all topics, but only if a record holds a broker.
+    async fn observe_for_records(
+        &self,
+        options: &WaveOptions,
+    ) -> Result<Option<Cluster>, LeadershipError> {
+        let has_record = match self.plan() {
+            _ if self.election_type != ElectionType::Preferred => false,
+            Some(plan) => !plan.drained().is_empty(),
+            None => self.plan_file.is_none() && options.drain_files.may_hold_refusals(),
+        };
+        if !has_record {
+            return Ok(None);
         }
 
-        let files = &options.drain_files;
-        if self.election_type != ElectionType::Preferred || !files.may_hold_refusals() {
-            return Ok(Vec::new());
-        }
-
-        let cluster = observe(self.admin, &TopicSelection::All).await?;
-        let mut records = Vec::new();
-        for (path, plan) in files.list(&cluster) {
-            if !plan.has_ended_elsewhere(&cluster) {
-                let default_path = Some(path);
-                records.push(Record { plan, default_path });
-            }
-        }
-        Ok(records)
+        Ok(Some(observe(self.admin, &TopicSelection::All).await?))
     }
 
-    /// Implements [`Self::return_demoted`] for one broker. Without a `default_file`, its record is
-    /// the election's own.
-    async fn return_broker(
+    /// Returns the plan file, or else the default files, each with what is not stale in its plan.
+    fn list_records(&self, cluster: &Cluster, options: &WaveOptions) -> Vec<(PathBuf, Plan)> {
+        let mut records = match self.plan_file.as_ref().zip(self.plan()) {
+            Some((file, plan)) => vec![(file.path().to_owned(), plan.clone())],
+            None => options.drain_files.list(cluster),
+        };
+        for (_, plan) in &mut records {
+            plan.close_stale(cluster);
+        }
+        records
+    }
+
+    fn list_refusals(&self, cluster: &Cluster, options: &WaveOptions) -> EarlierRefusals {
+        let mut refusals = EarlierRefusals::default();
+        for (path, plan) in self.list_records(cluster, options) {
+            for broker in plan.drained() {
+                // A default file can also hold a drain for maintenance, which is no fault.
+                let is_own_drain =
+                    self.plan_file.is_some() && !plan.is_restore() && plan.holds_back(broker);
+                let (list, result, detail) = match plan.refusals().get(broker) {
+                    Some(evidence) if evidence.has_only_gaps() => {
+                        let result = AdmissionResult::Compared;
+                        (&mut refusals.demoted, result, describe(evidence))
+                    }
+                    Some(evidence) if !evidence.failed_trial => {
+                        let result = AdmissionResult::Drained;
+                        (&mut refusals.demoted, result, describe(evidence))
+                    }
+                    None if !is_own_drain => continue,
+                    _ => {
+                        let result = AdmissionResult::Drained;
+                        (&mut refusals.drained, result, "drained it".to_owned())
+                    }
+                };
+
+                let detail = format!("an earlier run has {detail}, and it has not been restored");
+                let mut refusal = Admission::new(broker, result, detail);
+                refusal.saved_in = Some(options.drain_files.name_of(&path, &plan));
+                list.push(refusal);
+            }
+        }
+        refusals
+    }
+
+    /// Runs the ordinary restore of the record at `path`, and returns its decisions.
+    async fn restore(
         &mut self,
-        broker: BrokerId,
-        default_file: Option<&mut PlanFile>,
-        selection: &impl Selection,
+        path: PathBuf,
         options: &WaveOptions,
-    ) -> Result<Vec<TopicPartition>, LeadershipError> {
-        let is_default = default_file.is_some();
-        let file = default_file.or(self.plan_file.as_mut());
-        let Some((mut record, file)) = file.and_then(|file| Some((file.plan()?.clone(), file)))
+        notify: &mut impl FnMut(Event),
+    ) -> Result<Vec<Admission>, LeadershipError> {
+        let is_default = self.plan_file.is_none();
+        // A restore that is running has the lock, and makes the same changes.
+        let mut default_file = is_default.then(|| PlanFile::open(&path).ok()).flatten();
+        let file = self.plan_file.as_mut().or(default_file.as_mut());
+        let Some((mut plan, file)) = file.and_then(|file| Some((file.plan()?.clone(), file)))
         else {
             return Ok(Vec::new());
         };
-        let mut policy = options.policy();
-        policy.files = policy.files.except(file.path());
 
-        let mut view = read_view(self.admin, ViewOptions::METADATA)
-            .await?
-            .for_moves();
-        record.verify_cluster(&view.cluster)?;
+        let view = boxed(read_view(self.admin, Default::default())).await?;
+        plan.begin_restore(&view.cluster)?;
+        let mut executor = Executor::with_view(self.admin, plan, view, Instant::now().into_std());
 
-        let mut refusals = record.refusals().clone();
-        let is_accepted = record.is_demotion_accepted(broker, &options.overrides);
-        if is_accepted {
-            refusals.remove(broker);
-        }
-
-        let mut plan = selected_return(&record, broker, &view.cluster, selection);
-        let incoming = incoming_of(&plan, &view);
-        let results = boxed(screen(self.admin, &view, &incoming, &policy, &mut refusals)).await;
-
-        // Only a complete comparison shows that the recorded evidence has ended.
-        let is_compared = results.iter().all(|result| result.unverified.is_empty());
-        let appears_drained = drained_by_order(&view.cluster, None).contains(&broker);
-        let may_return = is_accepted || (is_compared && !appears_drained);
-
-        let refusal = results.into_iter().find(Admission::has_objection);
-        plan.retain_moves(|change| may_return && passes(change, refusal.as_ref(), &view));
-        self.still_unfit.extend(refusal);
-
-        let mut returned = Vec::new();
-        if !plan.moves().is_empty() {
-            let execution = set_orders(self.admin, plan, view, &policy).await?;
-            for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
-                returned
-                    .extend((*outcome == Outcome::Changed).then(|| topic_partition(&change.id())));
-            }
-            view = execution.view;
-        }
-
-        // An override that has returned nothing accepts nothing.
-        record.settle_demotion(broker, &view.cluster);
-        if record.drained().contains(&broker) {
-            refusals.add(record.refusals());
-        }
-        record.set_refusals(refusals);
-
-        let saved = match is_default {
-            _ if file.plan() == Some(&record) => Ok(()),
-            true => file.save_default(&record),
-            false => file.save(&record),
+        let options = ExecuteOptions {
+            batch_size: options.batch_size,
+            pause: options.pause,
+            strict: options.strict,
+            overrides: options.overrides.clone(),
+            pace: options.pace,
+            leader_wait: options.leader_wait,
+            drain_files: options.drain_files.clone().except(&path),
+            excluded_topics: options.excluded_topics.clone(),
+            ..Default::default()
         };
+        let result = executor.run_saving(options, Some(&mut *file), notify).await;
+        let execution = executor.finish();
+
+        let saved = if is_default {
+            file.save_default(&execution.plan)
+        } else {
+            file.save(&execution.plan)
+        };
+        self.add_elections(&execution);
         saved.map_err(LeadershipError::Journal)?;
-        Ok(returned)
+
+        match result {
+            Ok(()) | Err(LeadershipError::NotAdmitted(_)) => Ok(execution.admissions),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Adds the leader changes of a restore to this election's outcomes.
+    fn add_elections(&mut self, execution: &Execution) {
+        for change in execution.plan.moves() {
+            let leader =
+                |cluster: &Cluster| cluster.partition(&change.topic, change.partition)?.leader;
+            let new_leader = leader(&execution.after);
+            if new_leader != leader(&execution.before) && new_leader == Some(change.original[0]) {
+                self.outcomes
+                    .insert(topic_partition(&change.id()), Outcome::Changed);
+            }
+        }
     }
 }
 
-/// Plans the return of the demoted partitions that `selection` would elect after it.
-fn selected_return(
-    record: &Plan,
-    broker: BrokerId,
-    cluster: &Cluster,
-    selection: &impl Selection,
-) -> Plan {
-    let mut plan = record.plan_return(broker, cluster);
-    let selected = selection.partitions(&plan.forecast(cluster), ElectionType::Preferred);
-    let selected: BTreeSet<_> = selected.into_iter().collect();
+/// Whether an election with `options` restores `plan`. That returns all its brokers, so each must
+/// qualify.
+fn is_restore_due(plan: &Plan, cluster: &Cluster, options: &WaveOptions) -> bool {
+    let drained = drained_by_order(cluster, None);
+    let may_return = |&broker: &BrokerId| match plan.refusals().get(broker) {
+        _ if !cluster.brokers.contains_key(&broker) => false,
+        Some(evidence) if evidence.is_accepted(broker, &options.overrides) => true,
+        Some(evidence) => evidence.has_only_gaps() && !drained.contains(&broker),
+        None => !plan.holds_back(broker),
+    };
 
-    // A broker that a failover has elected needs only its place in the list.
-    plan.retain_moves(|change| {
-        let partition = cluster.partition(&change.topic, change.partition);
-        let is_leader = partition.is_some_and(|partition| partition.leader == Some(broker));
-        is_leader || selected.contains(&topic_partition(&change.id()))
-    });
-    plan
+    !plan.refused_brokers().is_empty() && plan.drained().iter().all(may_return)
 }
 
-/// Whether `refusal` has nothing against the partition of `change`. No outage is urgent here,
-/// because the partition keeps its other replicas.
-fn passes(change: &Move, refusal: Option<&Admission>, view: &View) -> bool {
-    let partition = view.cluster.partition(&change.topic, change.partition);
-    let has_working_leader = partition.is_some_and(|found| !view.needs_new_leader(found));
-    let name = topic_partition(&change.id());
-    has_working_leader && refusal.is_none_or(|refusal| refusal.obstacle(view, &name).is_none())
+/// Says what an earlier run has done because of `evidence`.
+fn describe(evidence: &Refusal) -> String {
+    let mut reasons: Vec<_> = evidence.settings.iter().map(String::as_str).collect();
+    reasons.extend(evidence.may_be_compacted.then_some("a compaction"));
+    reasons.extend(evidence.has_gaps.then_some("gaps"));
+    format!("put it last because of {}", reasons.join(" and "))
 }

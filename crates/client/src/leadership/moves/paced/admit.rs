@@ -39,7 +39,7 @@ pub(super) async fn admit_proven<W: PacedWork>(
 ) {
     let mut proven = work.view().proven_leaders(|_, _| true);
     proven.retain(|id| !terms.admitted.contains(id) && !terms.failed.contains(id));
-    proven.retain(|&id| !is_refused(work, id));
+    proven.retain(|&id| !terms.unproven.contains(&id) && !is_refused(work, id));
 
     let mut incoming = BTreeMap::<_, Vec<_>>::new();
     for change in changes {

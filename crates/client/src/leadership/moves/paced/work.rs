@@ -49,8 +49,8 @@ pub(crate) trait PacedWork: Work {
         false
     }
 
-    /// Whether the refusal of one broker rules out all changes, except the urgent ones.
-    fn is_refused_as_whole(&self) -> bool {
+    /// Whether `objection` rules out a `change` that does not elect its broker.
+    fn is_held_back(&self, _change: &Self::Change, _objection: &Admission) -> bool {
         false
     }
 

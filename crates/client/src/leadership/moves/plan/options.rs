@@ -48,6 +48,9 @@ pub struct ExecuteOptions {
     /// The default files of drains, in which earlier commands have recorded compactions and failed
     /// trials. The run saves the demotion of a refused broker there.
     pub drain_files: DrainFiles,
+    /// The names or patterns of the topics that the caller has excluded. The demotion of a refused
+    /// broker changes none of their replica orders.
+    pub excluded_topics: Vec<String>,
 }
 
 impl ExecuteOptions {
@@ -58,7 +61,9 @@ impl ExecuteOptions {
             is_urgent: false,
         };
         let files = self.drain_files.clone().with_recopied(&self.recopied);
-        Policy::new(rules, TopicConfigs::Always).with_files(&files)
+        Policy::new(rules, TopicConfigs::Always)
+            .with_files(&files)
+            .excluding(&self.excluded_topics)
     }
 }
 
@@ -75,6 +80,7 @@ impl Default for ExecuteOptions {
             leader_wait: None,
             recovery_wait: RECOVERY_WAIT,
             drain_files: DrainFiles::default(),
+            excluded_topics: Vec::new(),
         }
     }
 }

@@ -46,8 +46,11 @@ impl Executor<'_> {
         self.is_take_back = terms.is_take_back;
         terms.forced.extend(&options.overrides.brokers);
         self.forced.clone_from(&terms.forced);
+        if self.plan.is_inferred() {
+            terms.unproven.extend(self.plan.drained());
+        }
         for &broker in &options.recopied {
-            self.refusals.remove(broker);
+            self.refusals_mut().confirm_copy(broker);
         }
 
         self.verify(&self.view.cluster).await?;
@@ -113,7 +116,7 @@ impl Executor<'_> {
             open.contains(&(topic.clone(), partition.index))
         });
 
-        let refusals = &mut self.refusals;
+        let refusals = Arc::make_mut(&mut self.plan).refusals_mut();
         let mut results =
             compare_followers(self.admin, &self.view, &followers, policy, refusals).await;
         results.retain(|result| !result.unfit.is_empty());
@@ -121,11 +124,12 @@ impl Executor<'_> {
             Arc::make_mut(&mut self.plan).sort_unfit(&unfit_of(&results), cluster);
         }
         self.followers = results;
+        self.refuse_unrepaired();
     }
 
     /// Returns the refusals to record, and the decisions that the run has made so far.
     pub(crate) fn screening(&self) -> (Refusals, Vec<Admission>) {
-        (self.refusals.clone(), self.admissions.clone())
+        (self.plan.refusals().clone(), self.admissions.clone())
     }
 
     async fn wait_for_replicas(

@@ -1,0 +1,120 @@
+//! Ends the run of a plan: it tests the postcondition, and records what has been changed.
+
+use std::collections::BTreeMap;
+
+use klamm_plan::{Cluster, Move, Operation, Partition, Plan, State, Step, View};
+use klamm_protocol::SmallString;
+
+use super::{Executor, id};
+use crate::TopicPartition;
+use crate::leadership::moves::batched::Work;
+use crate::leadership::moves::screening::require_admitted;
+use crate::leadership::request::Outcome;
+use crate::leadership::{Execution, LeadershipError, postcondition};
+
+impl Executor<'_> {
+    /// Ends a run that has made its changes.
+    pub(super) async fn conclude(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
+        require_admitted(&self.admissions)?;
+
+        if self.is_take_back {
+            return Ok(());
+        }
+        self.verify_result(is_strict).await
+    }
+
+    pub(super) fn has_new_leader(&self, change: &Move) -> bool {
+        let leader = |cluster: &Cluster| cluster.partition(&change.topic, change.partition)?.leader;
+        leader(&self.before) != leader(&self.view.cluster)
+    }
+
+    /// Tests the postcondition on the partitions whose leader the plan has changed. A strict run
+    /// counts all partitions of its plan.
+    pub(super) async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
+        let mut counted = self.plan.elected(&self.view.cluster);
+        for change in self.plan.moves() {
+            if is_strict || self.has_new_leader(change) {
+                counted.insert(Self::partition(change));
+            }
+        }
+
+        // The plan of a repeated balance is empty, so a strict balance counts the whole cluster.
+        let counts_all = is_strict && *self.plan.operation() == Operation::Balance;
+        let counts = |topic: &SmallString, partition: &Partition| {
+            counts_all || counted.contains(&(topic.clone(), partition.index))
+        };
+        let warnings = postcondition::verify(self.admin, &self.view, counts).await?;
+
+        self.view.unverified.extend(warnings);
+        self.awaits_postcondition = false;
+        Ok(())
+    }
+
+    /// Consumes the executor and returns the result, even if the run is incomplete. The caller
+    /// should save the returned plan, which records the completed partition changes. Without that
+    /// record, a later run could repeat those changes or undo newer changes made by other plans.
+    pub fn finish(self) -> Execution {
+        self.execution(self.view.clone(), &self.requested)
+    }
+
+    pub(super) fn execution(
+        &self,
+        view: View,
+        requested: &BTreeMap<TopicPartition, Outcome>,
+    ) -> Execution {
+        let after = view.cluster.clone();
+        let outcomes = self
+            .plan
+            .moves()
+            .iter()
+            .map(|change| self.outcome(change, &after, requested.get(&id(change))))
+            .collect();
+
+        let mut plan = Plan::clone(&self.plan);
+        if self.is_verified {
+            plan.record(&after);
+        }
+
+        // The repetition of a finished plan does not verify all of its elections, and so could
+        // succeed during the outage.
+        if self.awaits_postcondition {
+            match plan.state() {
+                State::Restored => plan = Plan::clone(&self.plan),
+                State::Applied => plan
+                    .begin_apply(&after)
+                    .expect("the run has verified the cluster id"),
+                _ => {}
+            }
+        }
+
+        Execution {
+            plan,
+            before: self.before.clone(),
+            after,
+            outcomes,
+            view,
+            lagging_leaders: self.lagging_leaders.clone(),
+            admissions: self.admissions.clone(),
+            followers: self.followers.clone(),
+        }
+    }
+
+    /// The state of the cluster `after` the run decides. The `requested` outcome only explains a
+    /// change that has not happened.
+    fn outcome(&self, change: &Move, after: &Cluster, requested: Option<&Outcome>) -> Outcome {
+        let was_done = || {
+            requested != Some(&Outcome::Changed)
+                && self.plan.step(change, &self.before) == Step::Done
+        };
+        match self.plan.step(change, after) {
+            Step::Done if was_done() => Outcome::NotNeeded,
+            Step::Done => Outcome::Changed,
+            Step::Blocked(obstacle) => Outcome::Skipped(obstacle),
+            Step::Change { .. } => match requested {
+                Some(known @ (Outcome::Failed(_) | Outcome::Skipped(_))) => known.clone(),
+                Some(_) => Outcome::Unknown,
+                None => Outcome::Pending,
+            },
+        }
+    }
+}

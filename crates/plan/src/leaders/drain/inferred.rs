@@ -1,0 +1,160 @@
+//! Plans the restore of brokers whose drain has no file on this host.
+//!
+//! The result is a drain as it could have been made. Its targets are the present lists, and its
+//! originals give each broker its share of the preferred leaders and of the follower positions.
+//! No leader moves between other brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+
+use super::inference::{drained_among, staying_behind};
+use crate::leaders::share::{Offer, choose, lists_of, share_of};
+use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State, Topic};
+
+impl Plan {
+    /// Returns an applied drain of `brokers`, whose restore returns their leadership. It is
+    /// [restored](State::Restored) if they are not drained. `cluster` must have all topics.
+    ///
+    /// A broker that one of the `records` drains, as with its rack, gets the recorded positions. Any
+    /// other gets its share of each topic. If it does not [appear drained](crate::drained_by_order),
+    /// that holds only for the topics in which it is last in every list. The plan has the evidence
+    /// of all `records` against its brokers.
+    pub fn infer_drain(
+        cluster: &Cluster,
+        brokers: &BTreeSet<BrokerId>,
+        records: &[Self],
+    ) -> Result<Self, PlanError> {
+        cluster.require_brokers(brokers)?;
+        let behind = staying_behind(cluster);
+        let drained = &drained_among(cluster.broker_ids(), cluster, None) | &behind;
+
+        let mut restored = cluster.clone();
+        for &broker in brokers {
+            let mut moves = Vec::new();
+            if let Some(record) = records.iter().find(|record| record.holds_back(broker)) {
+                moves = record.moves_that_return(&[broker].into(), &restored);
+            }
+            if moves.is_empty() {
+                let others = &behind - &[broker].into();
+                moves = share_moves(&restored, broker, drained.contains(&broker), &others);
+            }
+
+            for change in moves {
+                if let Some(partition) = restored.partition_mut(&change.topic, change.partition) {
+                    partition.replicas = change.original;
+                }
+            }
+        }
+
+        let mut moves = Vec::new();
+        for ((name, topic, now), (.., then)) in cluster.partitions().zip(restored.partitions()) {
+            moves.extend(Move::new(name, topic, now).applied_to(then.replicas.clone()));
+        }
+
+        let mut plan = Self::new(cluster, Operation::Drain(brokers.clone()), moves);
+        plan.state = if plan.moves.is_empty() {
+            State::Restored
+        } else {
+            State::Applied
+        };
+        plan.is_inferred = true;
+        for (broker, refusal) in records.iter().flat_map(|record| record.refusals.iter()) {
+            if brokers.contains(&broker) {
+                plan.refusals.record(broker, refusal);
+            }
+        }
+        plan.unselected_leaders = plan.count_unselected_leaders(cluster);
+        Ok(plan)
+    }
+
+    /// Whether this drain was [inferred](Self::infer_drain). Its brokers may have been refused on
+    /// another host, so its restore attempts a trial even if they lead other partitions.
+    pub fn is_inferred(&self) -> bool {
+        self.is_inferred
+    }
+}
+
+/// Returns the moves whose restore gives `broker` its share. It passes those that stay `behind`.
+fn share_moves(
+    cluster: &Cluster,
+    broker: BrokerId,
+    appears_drained: bool,
+    behind: &BTreeSet<BrokerId>,
+) -> Vec<Move> {
+    let mut offers = Vec::new();
+    let mut total_due = 0.0;
+    for (name, topic) in &cluster.topics {
+        let lists = || lists_of(broker, &topic.partitions);
+        let (held, mut others): (Vec<_>, Vec<_>) =
+            lists().partition(|partition| partition.replicas[0] == broker);
+        let due = share_of(lists()) - held.len() as f64;
+        total_due += due;
+
+        // A demotion for a setting omits the topics that have their own value.
+        let is_last = |partition: &Partition| partition.replicas.last() == Some(&broker);
+        let is_demoted = due >= 1.0 && lists().all(is_last);
+        if due > 0.0 && (appears_drained || is_demoted) {
+            others.retain(|partition| !partition.reassigning);
+            offers.push(Offer {
+                topic: name,
+                partitions: others,
+                due,
+            });
+        }
+    }
+
+    let offered: f64 = offers.iter().map(|offer| offer.due).sum();
+    let chosen = choose(cluster, &offers, offered.min(total_due).round() as usize);
+    if chosen.is_empty() {
+        return Vec::new();
+    }
+
+    let mut moves = Vec::new();
+    let mut followed = BTreeMap::<usize, usize>::new();
+    for offer in &offers {
+        let topic = &cluster.topics[offer.topic];
+        let keeps_positions = prefers(topic, broker);
+
+        for partition in &offer.partitions {
+            let list = &partition.replicas;
+            let position = if chosen.contains(&(offer.topic.clone(), partition.index)) {
+                0
+            } else if keeps_positions {
+                continue;
+            } else {
+                let count = followed.entry(list.len()).or_default();
+                *count += 1;
+                follower_position(list, *count, behind)
+            };
+
+            let original = advance(list, broker, position);
+            moves.extend(Move::new(offer.topic, topic, partition).applied_to(original));
+        }
+    }
+    moves
+}
+
+/// A topic that prefers a drained broker anywhere is newer than the drain.
+fn prefers(topic: &Topic, broker: BrokerId) -> bool {
+    lists_of(broker, &topic.partitions).any(|partition| partition.replicas[0] == broker)
+}
+
+/// Returns the position of a follower in its `count`th list of this length. The positions take
+/// turns, except that it precedes the brokers that stay `behind`.
+fn follower_position(list: &[BrokerId], count: usize, behind: &BTreeSet<BrokerId>) -> usize {
+    let in_turn = (count - 1) % (list.len() - 1) + 1;
+    let first_behind = (1..list.len()).find(|&position| behind.contains(&list[position]));
+    first_behind.map_or(in_turn, |position| position.min(in_turn))
+}
+
+/// Returns `list` with `broker` at `position`, unless it is further ahead already.
+fn advance(list: &[BrokerId], broker: BrokerId, position: usize) -> Vec<BrokerId> {
+    let mut order = list.to_vec();
+    if let Some(present) = order.iter().position(|&id| id == broker)
+        && position < present
+    {
+        order[position..=present].rotate_right(1);
+    }
+    order
+}

@@ -1,0 +1,181 @@
+//! Counts the preferred leaders that a drained broker has, had and should have, and chooses the
+//! partitions that return to it. Only replicated partitions count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::{BrokerId, SmallString};
+use serde::{Deserialize, Serialize};
+
+use super::drain::inference::drained_among;
+use crate::{Cluster, Partition, PartitionId};
+
+/// A broker has about its preferred leaders again at this percentage of them.
+const REGAINED_PERCENT: usize = 80;
+
+/// What a broker had before its drain or its demotion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with topics and leaders")]
+pub(crate) struct Baseline {
+    /// Other topics say nothing, because they may be new or may not have been selected.
+    pub(crate) topics: BTreeSet<String>,
+    /// The number of their partitions that preferred the broker, or 0 if that is unknown.
+    pub(crate) leaders: usize,
+}
+
+/// The partitions of one topic that a broker could take over.
+pub(crate) struct Offer<'a> {
+    pub(crate) topic: &'a SmallString,
+    pub(crate) partitions: Vec<&'a Partition>,
+    /// How many of them it should get.
+    pub(crate) due: f64,
+}
+
+/// Partitions by their present preferred leader.
+type ByHolder<'a> = BTreeMap<BrokerId, Vec<(&'a SmallString, i32)>>;
+
+impl Baseline {
+    /// The baseline of a broker whose earlier leaders are unknown.
+    pub(crate) fn of_all_topics(broker: BrokerId, cluster: &Cluster) -> Self {
+        let hosted = cluster
+            .topics
+            .iter()
+            .filter(|(_, topic)| lists_of(broker, &topic.partitions).next().is_some());
+
+        Self {
+            topics: hosted.map(|(name, _)| name.to_string()).collect(),
+            leaders: 0,
+        }
+    }
+
+    /// Returns this baseline if `broker` has replicas in its topics, and is first in none of them.
+    pub(crate) fn if_demoted(self, broker: BrokerId, cluster: &Cluster) -> Option<Self> {
+        let lists: Vec<_> = self.lists(broker, cluster).collect();
+        let is_first = lists.iter().any(|list| list.replicas[0] == broker);
+        (!lists.is_empty() && !is_first).then_some(self)
+    }
+
+    /// Whether `broker` has about its leaders again, or its share if that is less.
+    pub(crate) fn is_regained(&self, broker: BrokerId, cluster: &Cluster) -> bool {
+        let share = share_of(self.lists(broker, cluster)).round() as usize;
+        let expected = match self.leaders {
+            0 => share,
+            recorded => recorded.min(share),
+        };
+
+        self.count_leaders(broker, cluster) * 100 >= expected.max(1) * REGAINED_PERCENT
+    }
+
+    /// Counts the partitions that prefer `broker` now. This omits those whose other replicas appear
+    /// drained, because their restore will take them back.
+    pub(crate) fn count_leaders(&self, broker: BrokerId, cluster: &Cluster) -> usize {
+        let mut preferred: Vec<_> = self.lists(broker, cluster).collect();
+        preferred.retain(|partition| partition.replicas[0] == broker);
+        if preferred.is_empty() {
+            return 0;
+        }
+
+        let drained = drained_among(cluster.broker_ids(), cluster, None);
+        preferred
+            .iter()
+            .filter(|partition| {
+                !partition.replicas[1..]
+                    .iter()
+                    .all(|id| drained.contains(id))
+            })
+            .count()
+    }
+
+    fn lists<'a>(
+        &self,
+        broker: BrokerId,
+        cluster: &'a Cluster,
+    ) -> impl Iterator<Item = &'a Partition> {
+        self.topics
+            .iter()
+            .filter_map(|name| cluster.topics.get(name.as_str()))
+            .flat_map(move |topic| lists_of(broker, &topic.partitions))
+    }
+}
+
+/// Iterates over the replicated `partitions` that have a replica on `broker`.
+pub(crate) fn lists_of(
+    broker: BrokerId,
+    partitions: &[Partition],
+) -> impl Iterator<Item = &Partition> {
+    partitions.iter().filter(move |partition| {
+        partition.replicas.len() > 1 && partition.replicas.contains(&broker)
+    })
+}
+
+/// Returns how many of `partitions` each of their replicas would lead in an even placement.
+pub(crate) fn share_of<'a>(partitions: impl Iterator<Item = &'a Partition>) -> f64 {
+    let mut lists_by_length = BTreeMap::<usize, usize>::new();
+    for partition in partitions {
+        *lists_by_length.entry(partition.replicas.len()).or_default() += 1;
+    }
+
+    // One division for each length keeps a whole share exact.
+    lists_by_length
+        .into_iter()
+        .map(|(length, lists)| lists as f64 / length as f64)
+        .sum()
+}
+
+/// Chooses up to `count` partitions of the `offers`. Each topic gives the whole part of what is due,
+/// and some give one more. They come from the brokers that have the most preferred leaders.
+pub(crate) fn choose(
+    cluster: &Cluster,
+    offers: &[Offer<'_>],
+    count: usize,
+) -> BTreeSet<PartitionId> {
+    let mut totals = BTreeMap::<BrokerId, usize>::new();
+    for (.., partition) in cluster.partitions() {
+        if let Some(holder) = partition.preferred_leader() {
+            *totals.entry(holder).or_default() += 1;
+        }
+    }
+
+    let mut chosen = BTreeSet::new();
+    let mut rest = ByHolder::new();
+    for offer in offers {
+        let mut open = ByHolder::new();
+        for partition in &offer.partitions {
+            let held = open.entry(partition.replicas[0]).or_default();
+            held.push((offer.topic, partition.index));
+        }
+
+        for _ in 0..(offer.due as usize).min(count - chosen.len()) {
+            let holder = open
+                .iter_mut()
+                .max_by_key(|(id, held)| (held.len(), totals[*id]));
+            if let Some((id, held)) = holder
+                && let Some((topic, index)) = held.pop()
+            {
+                totals.entry(*id).and_modify(|total| *total -= 1);
+                chosen.insert((topic.clone(), index));
+            }
+        }
+
+        if offer.due.fract() > 0.0 {
+            for (holder, held) in open {
+                rest.entry(holder).or_default().extend(held);
+            }
+        }
+    }
+
+    let mut rounded_up = BTreeSet::new();
+    while chosen.len() < count {
+        rest.retain(|_, held| !held.is_empty());
+        let Some((id, held)) = rest.iter_mut().max_by_key(|(id, _)| totals[*id]) else {
+            break;
+        };
+
+        if let Some((topic, index)) = held.pop()
+            && rounded_up.insert(topic)
+        {
+            totals.entry(*id).and_modify(|total| *total -= 1);
+            chosen.insert((topic.clone(), index));
+        }
+    }
+    chosen
+}
