@@ -81,12 +81,31 @@ fn weighted_balance_evens_out_the_other_brokers() {
 }
 
 #[test]
-fn balance_by_counts_ends_the_drain() {
-    let before = drained_and_uneven();
-    let result = plan_balance(&before, None, &with_drains(&before)).unwrap();
+fn balance_by_counts_keeps_a_drain() {
+    let mut before = drained_and_uneven();
+    before.topics.insert("new".into(), ring(3, 3));
+    let mut options = BalanceOptions::default();
+    options.keep_drains(&before, false);
 
-    assert!(result.plan.takeovers(&before).contains_key(&DRAINED));
-    assert_eq!((result.drained, result.kept_drains), (ids(&[3]), ids(&[])));
+    let result = plan_balance(&before, None, &options).unwrap();
+    assert!(!result.plan.takeovers(&before).contains_key(&DRAINED));
+    assert_eq!(result.kept_drains, ids(&[3]));
+}
+
+#[test]
+fn balance_by_counts_repairs_a_broker_that_is_merely_never_first() {
+    let lists = [&[1, 3, 2][..], &[2, 3, 1], &[1, 2, 3], &[2, 1, 3]].repeat(3);
+    let before = cluster(3, &lists);
+    let mut options = BalanceOptions::default();
+    options.keep_drains(&before, false);
+
+    let plan = balance(&before, &options).unwrap();
+    assert_eq!(plan.takeovers(&before), [(DRAINED, 4)].into());
+    assert_eq!(plan.require_kept_drains(&before), Ok(()));
+    assert_eq!(
+        plan.require_kept_drains(&after_drain(&before)),
+        Err(PlanError::ElectsDrained(vec![DRAINED]))
+    );
 }
 
 #[test]

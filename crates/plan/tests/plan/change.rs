@@ -379,7 +379,7 @@ fn reverted_retention_blocks_other_stops_until_the_logs_are_complete() {
     }
     plan.nodes[0].fail("it lacks records".to_owned());
     assert!(plan.obstacle(&ids(&[2]), &view, &view).is_some());
-    plan.refusals.remove(BrokerId(1));
+    plan.refusals.confirm_copy(BrokerId(1));
     assert!(plan.obstacle(&ids(&[2]), &view, &view).is_none());
 }
 

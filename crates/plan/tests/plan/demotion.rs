@@ -1,10 +1,10 @@
-//! The demotion of a refused broker, and its end.
-
-use std::collections::BTreeSet;
+//! The demotion of a refused broker, and the end of its evidence.
 
 use klamm_plan::policy::Overrides;
-use klamm_plan::{BrokerId, Cluster, DrainReason, Plan, State, Step};
+use klamm_plan::{BrokerId, Cluster, DrainReason, Plan, Refusal, Refusals, State, Step};
 
+use crate::balance::{fail_over, ring};
+use crate::drain_inferred::restore_without_file;
 use crate::{apply, cluster, ids, partitions, restore};
 
 const REFUSED: BrokerId = BrokerId(2);
@@ -19,111 +19,86 @@ fn restarted() -> Cluster {
     cluster
 }
 
-fn demote(cluster: &Cluster, compared: &Cluster, settings: &[&str]) -> Plan {
-    let refused: BTreeSet<_> = (0..4).map(|index| ("t".into(), index)).collect();
-    let plan = Plan::demotion(cluster, compared, REFUSED, &refused, settings);
+/// Like [`restarted`], with an even topic of twelve partitions.
+fn restarted_ring() -> Cluster {
+    let mut cluster = cluster(3, &[]);
+    cluster.topics.insert("t".into(), ring(3, 12));
+    fail_over(&mut cluster, 2);
+    cluster
+}
+
+fn harmful_setting() -> Refusal {
+    let mut refusal = Refusal::default();
+    refusal.settings.insert(KEY.to_owned());
+    refusal
+}
+
+fn demote(cluster: &Cluster, broker: BrokerId, evidence: &Refusal) -> Plan {
+    let mut plan = Plan::demotion(cluster, broker, |_, _| true);
+    plan.refusals_mut().record(broker, evidence);
     Plan::from_json(&plan.to_json()).unwrap()
 }
 
 #[test]
-fn demotion_puts_the_leader_first_and_elects_nothing() {
+fn demotion_puts_the_broker_last_and_elects_nothing() {
     let before = restarted();
-    let mut plan = demote(&before, &before, &[KEY]);
+    let mut plan = demote(&before, REFUSED, &harmful_setting());
     let reorder = Step::Change {
         reorder: true,
         elect: false,
     };
-    assert_eq!(plan.moves().len(), 3);
     for change in plan.moves() {
-        assert_eq!(change.target, ids::<Vec<_>>(&[3, 1, 2]));
         assert_eq!(plan.step(change, &before), reorder);
     }
 
     let after = apply(&mut plan, &before);
+    let lists: Vec<_> = partitions(&after).map(|found| &found.replicas).collect();
+    let [led_by_3, led_by_1] = [[3, 1, 2], [1, 3, 2]].map(|list| ids::<Vec<_>>(&list));
+    assert_eq!(lists, [&led_by_3, &led_by_3, &led_by_3, &led_by_1]);
+
     let restored = restore(&mut plan, &after);
     assert!(partitions(&restored).all(|partition| partition.is_led_by_preferred()));
     assert_eq!(restored.leader_counts()[&REFUSED], 3);
+    assert!(plan.refusals().is_empty());
 }
 
 #[test]
-fn demotion_skips_a_partition_that_has_changed_since_the_comparison() {
-    let compared = restarted();
-    let mut now = compared.clone();
-    now.partition_mut("t", 0).unwrap().replicas = ids(&[2, 3, 1]);
-    now.partition_mut("t", 1).unwrap().leader = Some(BrokerId(1));
+fn demotion_skips_led_offline_reassigned_and_uncovered_partitions() {
+    let mut now = restarted();
+    now.partition_mut("t", 0).unwrap().leader = Some(REFUSED);
+    now.partition_mut("t", 1).unwrap().leader = None;
     now.partition_mut("t", 2).unwrap().reassigning = true;
 
-    assert_eq!(demote(&now, &compared, &[KEY]).moves(), []);
+    assert_eq!(
+        Plan::demotion(&now, REFUSED, |_, index| index < 3).moves(),
+        []
+    );
 }
 
 #[test]
-fn return_ends_the_demotion_with_its_last_partition() {
-    let before = restarted();
-    let mut record = demote(&before, &before, &[]);
-    let mut now = apply(&mut record, &before);
-    assert!(record.is_demoted_for_gaps(REFUSED));
-
-    for index in 0..3 {
-        assert_eq!(record.refused_brokers(), [REFUSED].into());
-        let mut plan = record.plan_return(REFUSED, &now);
-        plan.retain_moves(|change| change.partition == index);
-        now = plan.forecast(&now);
-        record.settle_demotion(REFUSED, &now);
-    }
-    assert_eq!(record.state(), State::Restored);
-    assert_eq!(now, before);
-}
-
-#[test]
-fn only_an_override_of_the_recorded_evidence_accepts_a_demotion() {
-    let before = restarted();
+fn only_an_override_of_the_recorded_evidence_accepts_a_refusal() {
     let expecting = |key: &str| {
         let mut overrides = Overrides::default();
         overrides.keys = [key.parse().unwrap()].into_iter().collect();
         overrides
     };
 
-    let for_setting = demote(&before, &before, &[KEY]);
-    assert!(for_setting.is_demotion_accepted(REFUSED, &expecting("log.retention.*")));
-    assert!(!for_setting.is_demotion_accepted(REFUSED, &expecting("message.max.bytes")));
+    let mut refusal = harmful_setting();
+    assert!(refusal.is_accepted(REFUSED, &expecting("log.retention.*")));
+    assert!(!refusal.is_accepted(REFUSED, &expecting("message.max.bytes")));
+    refusal.add(&Refusal::trial());
+    assert!(!refusal.is_accepted(REFUSED, &expecting(KEY)));
 
-    let for_gaps = demote(&before, &before, &[]);
-    assert!(!for_gaps.is_demotion_accepted(REFUSED, &expecting(KEY)));
-    assert!(!for_gaps.is_demotion_accepted(REFUSED, &Overrides::default()));
-}
-
-#[test]
-fn drain_in_the_same_file_makes_a_demotion_need_its_restore() {
-    let before = restarted();
-    let mut demotion = demote(&before, &before, &[KEY]);
-    let demoted = apply(&mut demotion, &before);
-    let drain_of = |cluster, id| klamm_plan::drain(cluster, &ids(&[id]), &[].into(), None).unwrap();
-    assert_eq!(demotion.drained_in_full(), [].into());
-
-    let mut later = drain_of(&demoted, 2);
-    later.supersede(&demotion, &demoted).unwrap();
-    let mut earlier = drain_of(&before, 2);
-    earlier.begin_apply(&before).unwrap();
-    let added = demotion.added_to(Some(&earlier), DrainReason::Maintenance, &demoted);
-    for plan in [later, added.unwrap()] {
-        assert_eq!(plan.drained_in_full(), [REFUSED].into());
-        assert_eq!(plan.refused_brokers(), [REFUSED].into());
-    }
-
-    // The drain of another broker leaves it only demoted.
-    let mut other = drain_of(&demoted, 1);
-    other.begin_apply(&demoted).unwrap();
-    let both = other
-        .added_to(Some(&demotion), DrainReason::FailedTrial, &demoted)
-        .unwrap();
-    assert_eq!(both.drained_in_full(), ids(&[1]));
-    assert_eq!(both.refused_brokers(), ids(&[1, 2]));
+    let mut for_gaps = Refusal::default();
+    for_gaps.has_gaps = true;
+    assert!(!for_gaps.is_accepted(REFUSED, &expecting(KEY)));
+    assert!(!for_gaps.is_accepted(REFUSED, &Overrides::default()));
 }
 
 #[test]
 fn drain_of_the_successor_does_not_end_a_demotion() {
     let before = restarted();
-    let mut record = demote(&before, &before, &[KEY]);
+    let mut record = demote(&before, REFUSED, &harmful_setting());
     let mut now = apply(&mut record, &before);
 
     // The drain of broker 3 keeps the refused broker last.
@@ -132,12 +107,89 @@ fn drain_of_the_successor_does_not_end_a_demotion() {
         partition.replicas = [1, 3, 2].map(BrokerId).into();
         partition.leader = Some(BrokerId(1));
     }
-    record.settle_demotion(REFUSED, &now);
+    record.close_stale(&now);
     assert_eq!(record.refused_brokers(), [REFUSED].into());
 
     let restored = restore(&mut record, &now);
     for index in 0..3 {
         let replicas = &restored.partition("t", index).unwrap().replicas;
         assert_eq!(replicas[..], [2, 1, 3].map(BrokerId));
+    }
+}
+
+#[test]
+fn restore_on_another_host_ends_every_kind_of_evidence() {
+    for evidence in [harmful_setting(), Refusal::compaction(), Refusal::trial()] {
+        let before = restarted_ring();
+        let mut record = demote(&before, REFUSED, &evidence);
+        let mut demoted = apply(&mut record, &before);
+
+        // Kafka gives the broker leaders in a new topic, which show nothing.
+        demoted.topics.insert("new".into(), ring(3, 120));
+        assert!(record.close_stale(&demoted).is_empty());
+        assert_eq!(record.refused_brokers(), [REFUSED].into());
+
+        let restored = restore_without_file(&demoted, &[2]);
+        assert!(record.close_stale(&restored).contains(REFUSED));
+        assert_eq!(record.state(), State::Restored);
+        assert!(record.refusals().is_empty());
+    }
+}
+
+#[test]
+fn evidence_stays_if_its_broker_was_never_seen_behind() {
+    // The command was killed between its save and its first reorder.
+    let before = restarted_ring();
+    let mut record = demote(&before, REFUSED, &Refusal::compaction());
+
+    assert!(record.close_stale(&before).is_empty());
+    assert_eq!(record.refused_brokers(), [REFUSED].into());
+}
+
+#[test]
+fn restore_with_the_file_does_not_end_a_compaction() {
+    let before = restarted_ring();
+    let mut record = demote(&before, REFUSED, &Refusal::compaction());
+    let demoted = apply(&mut record, &before);
+
+    restore(&mut record, &demoted);
+    assert!(record.refusals().may_be_compacted(REFUSED));
+}
+
+#[test]
+fn evidence_in_the_file_of_another_command_ends_with_the_restore() {
+    let before = restarted_ring();
+    let demoted = apply(&mut demote(&before, REFUSED, &harmful_setting()), &before);
+    let mut journal = Refusals::default();
+    journal.record(REFUSED, &Refusal::compaction());
+
+    assert!(journal.close_stale(&demoted).is_empty());
+    let closed = journal.close_stale(&restore_without_file(&demoted, &[2]));
+    assert!(closed.may_be_compacted(REFUSED) && journal.is_empty());
+}
+
+#[test]
+fn shared_file_closes_one_broker_at_a_time() {
+    let mut now = cluster(4, &[]);
+    now.topics.insert("t".into(), ring(4, 24));
+    let mut record = None;
+    for broker in [2, 4] {
+        fail_over(&mut now, broker);
+        let plan = demote(&now, BrokerId(broker), &harmful_setting());
+        let merged = plan.added_to(record.as_ref(), DrainReason::Maintenance, &now);
+        now = plan.forecast(&now);
+        record.insert(merged.unwrap()).record(&now);
+    }
+    let mut record = record.unwrap();
+
+    now = restore_without_file(&now, &[2]);
+    record.close_stale(&now);
+    assert_eq!(record.refused_brokers(), ids(&[4]));
+    assert!(!record.holds_back(REFUSED));
+
+    let restored = restore(&mut record, &now);
+    assert_eq!(restored.leader_counts()[&BrokerId(4)], 6);
+    for (old, new) in partitions(&now).zip(partitions(&restored)) {
+        assert!([old.leader, Some(BrokerId(4))].contains(&new.leader));
     }
 }

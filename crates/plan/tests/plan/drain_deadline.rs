@@ -36,8 +36,10 @@ fn without_evidence_the_first_in_sync_replica_takes_over() {
 }
 
 #[test]
-fn compared_and_proven_successor_is_preferred() {
-    assert_eq!(successors(&demoted(), &[2, 3], &[3], &[]), [3; 4]);
+fn compared_and_proven_successor_is_preferred_unless_it_stays_behind() {
+    let mixed = cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[1, 3, 2]]);
+    assert_eq!(successors(&mixed, &[2, 3], &[3], &[]), [3; 3]);
+    assert_eq!(successors(&demoted(), &[2, 3], &[3], &[]), [2; 4]);
 }
 
 #[test]

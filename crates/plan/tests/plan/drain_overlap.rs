@@ -22,7 +22,8 @@ fn drain(file: &mut Option<Plan>, cluster: &Cluster, broker: i32) -> Cluster {
 
 fn undo(file: &mut Option<Plan>, cluster: &Cluster) -> Cluster {
     let plan = file.as_mut().unwrap();
-    assert!(!plan.has_ended_elsewhere(cluster));
+    plan.close_stale(cluster);
+    assert_ne!(plan.state(), State::Restored);
     let after = restore(plan, cluster);
     assert_eq!(plan.state(), State::Restored);
     after
@@ -267,4 +268,23 @@ fn drain_takes_back_what_it_has_given_to_a_rival() {
     assert_eq!(partition.replicas[..], [4, 2, 3].map(BrokerId));
     assert_eq!(partition.leader, Some(BrokerId(4)));
     assert_eq!(restore(&mut second, &now), before);
+}
+
+#[test]
+fn repeated_drain_records_the_list_that_it_really_replaces() {
+    let before = cluster(3, &[&[1, 2, 3], &[3, 1, 2]]);
+    let mut first = klamm_plan::drain(&before, &ids(&[1]), &ids(&[3]), None).unwrap();
+    let drained = apply(&mut first, &before);
+    assert_eq!(order(&drained), [2, 3, 1]);
+
+    // The drain of broker 2 is saved, but the restore of broker 1 comes before its first change.
+    let mut interrupted = klamm_plan::drain(&drained, &ids(&[2]), &[].into(), None).unwrap();
+    interrupted.begin_apply(&drained).unwrap();
+    let restored = restore(&mut first, &drained);
+
+    let mut second =
+        klamm_plan::drain(&restored, &ids(&[2]), &[].into(), Some(&interrupted)).unwrap();
+    second.supersede(&interrupted, &restored).unwrap();
+    let drained = apply(&mut second, &restored);
+    assert_eq!(restore(&mut second, &drained), before);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use klamm_plan::policy::Evidence;
 use klamm_plan::{
     BalanceOptions, BrokerId, Cluster, Gap, LogLimits, Plan, RecordSearch, TimedOffset,
 };
@@ -41,7 +42,9 @@ fn with_gaps(lists: &[&[i32]]) -> Cluster {
         gap.partition = (name.clone(), partition.index);
         gaps.extend((partition.leader != Some(FOLLOWER)).then_some(gap));
     }
-    cluster.mark_incomplete(&gaps);
+    for gap in gaps {
+        cluster.unfit.insert(gap.partition, FOLLOWER, Evidence::Gap);
+    }
     cluster
 }
 

@@ -9,9 +9,10 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::TemporaryConfig::{FollowerRate, LeaderRate, LeaderReplicas};
+use klamm_plan::policy::Evidence;
 use klamm_plan::{
-    BrokerStatus, Gap, LogDir, PartitionId, PlacementObstacle, Reassignment, ReassignmentJournal,
-    ReassignmentPlan, ReassignmentSchedule, ReassignmentState, ScheduleOptions, TimedOffset, View,
+    BrokerStatus, LogDir, PartitionId, PlacementObstacle, Reassignment, ReassignmentJournal,
+    ReassignmentPlan, ReassignmentSchedule, ReassignmentState, ScheduleOptions, View,
 };
 
 use super::*;
@@ -308,12 +309,8 @@ fn unadmitted_leader_hands_its_partition_back() {
 
 impl Run {
     fn avoid_gap_of(&mut self, broker: i32) {
-        let covered = TimedOffset {
-            offset: 0,
-            timestamp_ms: 0,
-        };
-        let gap = Gap::find(BrokerId(broker), id(0), covered, 1, 0).unwrap();
-        self.view.cluster.mark_incomplete(&[gap]);
+        let unfit = &mut self.view.cluster.unfit;
+        unfit.insert(id(0), BrokerId(broker), Evidence::Gap);
         self.schedule.avoid_gaps(&self.view);
     }
 }

@@ -6,8 +6,8 @@
 //! reassignment, which adds brokers 2 and 3 to the only replica of `u-0`.
 
 use klamm_plan::{
-    BrokerId, Cluster, ConfigValues, DrainReason, Hazard, Plan, ReassignmentJournal, RollPhase,
-    RollPlan, TemporaryConfig, View,
+    BrokerId, Cluster, ConfigValues, DrainReason, Hazard, Plan, ReassignmentJournal, Refusal,
+    RollPhase, RollPlan, TemporaryConfig, View,
 };
 use serde_json::Value;
 
@@ -24,7 +24,13 @@ fn cluster(assignment: &[&[i32]]) -> Cluster {
 }
 
 /// Parses a file without the keys that now say why its brokers are drained.
-fn without_reasons(text: &str) -> Value {
+pub(crate) fn without_reasons(text: &str) -> Value {
+    const KEYS: [&str; 4] = [
+        "checksum",
+        "needs_trial",
+        "drain_reasons",
+        "refused_brokers",
+    ];
     let mut document = crate::without_node_records(text);
     let pointer = if document["drain"].is_null() {
         ""
@@ -36,7 +42,7 @@ fn without_reasons(text: &str) -> Value {
         .unwrap()
         .as_object_mut()
         .unwrap();
-    drain.retain(|key, _| !["checksum", "needs_trial", "drain_reasons"].contains(&key.as_str()));
+    drain.retain(|key, _| !KEYS.contains(&key.as_str()));
     document
 }
 
@@ -103,10 +109,7 @@ fn election_drain_needs_a_trial_and_restores() {
     let text = include_str!("9f86752c/elect-drain.json");
     let mut plan = Plan::from_json(text).unwrap();
     assert_eq!(without_reasons(&plan.to_json()), without_reasons(text));
-    assert_eq!(
-        plan.drain_reason(BrokerId(1)),
-        Some(DrainReason::FailedTrial)
-    );
+    assert_eq!(plan.refusals().get(BrokerId(1)), Some(&Refusal::trial()));
     assert_eq!(plan.failed_leaders(), ids(&[1]));
     let drained = cluster(&[&[2, 3, 1], &[2, 3, 1], &[3, 2, 1]]);
     assert_eq!(restore(&mut plan, &drained), cluster(ORIGINAL));

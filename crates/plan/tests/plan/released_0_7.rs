@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use klamm_plan::{
     BrokerId, Cluster, ConfigValues, DrainReason, PartitionId, Plan, Reassignment,
-    ReassignmentJournal, ReassignmentSchedule, RollPhase, RollPlan, ScheduleOptions,
+    ReassignmentJournal, ReassignmentSchedule, Refusal, RollPhase, RollPlan, ScheduleOptions,
     TemporaryConfig, View,
 };
 use serde_json::Value;
 
+use crate::released_0_6::without_reasons;
 use crate::{ids, restore};
 
 const ORIGINAL: &[&[i32]] = &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
@@ -92,11 +93,8 @@ fn failed_roll_keeps_its_drain_reason() {
 fn election_drain_keeps_its_reason_and_restores() {
     let text = include_str!("b8078a97/elect-drain.json");
     let mut plan = Plan::from_json(text).unwrap();
-    assert_eq!(plan.to_json(), text);
-    assert_eq!(
-        plan.drain_reason(BrokerId(1)),
-        Some(DrainReason::FailedTrial)
-    );
+    assert_eq!(without_reasons(&plan.to_json()), without_reasons(text));
+    assert_eq!(plan.refusals().get(BrokerId(1)), Some(&Refusal::trial()));
     let drained = cluster(&[&[2, 3, 1], &[2, 3, 1], &[3, 2, 1]]);
     assert_eq!(restore(&mut plan, &drained), cluster(ORIGINAL));
 }

@@ -114,10 +114,8 @@ fn drained_broker_gets_leadership_only_after_its_repair() {
 
     for view in [drained(), with_new_topic] {
         assert_eq!(view.drained_to_report(), ids(&[3]));
-        assert_eq!(
-            leadership_changes(&advice(&view, &Profiles::new())),
-            [Some(Condition::RepairedWithoutPlan)]
-        );
+        assert_eq!(leadership_changes(&advice(&view, &Profiles::new())), []);
+        assert!(advises(&view, Mitigation::RestoreDrain));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Comparisons without a result, and the topic configs that a command reads in ZooKeeper mode.
 //! Broker 2 is the preferred leader of `t-0`, and broker 1 leads it.
 
-use klamm_client::leadership::{LeadershipError, PlanFile, find_gaps};
+use klamm_client::leadership::{LeadershipError, PlanFile, find_unfit};
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
@@ -161,7 +161,8 @@ async fn drain_describes_no_topic_while_zookeeper_is_down() {
 
     let admin = site.cluster.admin().await;
     let view = read_view(&admin, Default::default()).await.unwrap();
-    assert_eq!(find_gaps(&admin, &view, |_, _| true).await, []);
+    let options = ExecuteOptions::default();
+    assert_eq!(find_unfit(&admin, &view, &options, |_, _| true).await, []);
 
     let plan = plan::drain(&view.cluster, &[BrokerId(1)].into(), &[].into(), None).unwrap();
     let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());

@@ -1,4 +1,4 @@
-//! A drain that another plan has ended.
+//! The file of a drain whose broker has received leaders from someone else.
 
 use fastrand::Rng;
 use klamm_plan::{BalanceOptions, BrokerId, Cluster, Plan, drain, drain_selected};
@@ -35,6 +35,12 @@ fn drained(cluster: &Cluster, broker: i32) -> (Plan, Cluster) {
     (plan, after)
 }
 
+fn is_stale(plan: &Plan, cluster: &Cluster) -> bool {
+    let mut closed = plan.clone();
+    closed.close_stale(cluster);
+    closed.state() != plan.state()
+}
+
 /// Gives `t-0`, which broker 1 has led, to its second replica.
 fn after_transfer(cluster: &Cluster) -> Cluster {
     let second = cluster.partition("t", 0).unwrap().replicas[1];
@@ -46,21 +52,20 @@ fn late_restore_after_a_balance_does_not_overload_the_broker() {
     let mut ended = 0;
     for seed in 0..200 {
         let (plan, after) = drained(&scattered(seed), 1);
-        assert!(!plan.has_ended_elsewhere(&after), "seed {seed}");
+        assert!(!is_stale(&plan, &after), "seed {seed}");
 
         let mut balance = balance(&after, &BalanceOptions::default()).unwrap();
         let balanced = apply(&mut balance, &after);
-        let is_ended = plan.has_ended_elsewhere(&balanced);
+        let is_ended = is_stale(&plan, &balanced);
         ended += usize::from(is_ended);
-        if !is_ended {
-            let led = |cluster: &Cluster| cluster.leader_counts()[&DRAINED];
-            let most = led(&scattered(seed)).max(led(&balanced));
-            let restored = restore(&mut plan.clone(), &balanced);
-            assert!(led(&restored) <= most + 1, "seed {seed}");
-        }
+
+        let led = |cluster: &Cluster| cluster.leader_counts()[&DRAINED];
+        let most = led(&scattered(seed)).max(led(&balanced));
+        let restored = restore(&mut plan.clone(), &balanced);
+        assert!(led(&restored) <= most, "seed {seed}");
 
         let undone = restore(&mut balance, &balanced);
-        assert!(!plan.has_ended_elsewhere(&undone), "seed {seed}");
+        assert!(!is_stale(&plan, &undone), "seed {seed}");
     }
     assert!(ended > 100, "{ended}");
 }
@@ -70,7 +75,7 @@ fn later_drain_of_another_broker_does_not_end_a_drain() {
     for seed in 0..200 {
         let (plan, after) = drained(&scattered(seed), 1);
         let (_, both) = drained(&after, 2);
-        assert!(!plan.has_ended_elsewhere(&both), "seed {seed}");
+        assert!(!is_stale(&plan, &both), "seed {seed}");
     }
 }
 
@@ -80,10 +85,10 @@ fn later_drain_does_not_end_a_drain_whose_broker_it_needs() {
     let (mut plan, after) = drained(&before, 2);
     let (_, both) = drained(&after, 3);
     assert!(both.prefers(BrokerId(2)));
-    assert!(!plan.has_ended_elsewhere(&both));
+    assert!(!is_stale(&plan, &both));
 
     let partly_restored = restore(&mut plan, &both);
-    assert!(!plan.has_ended_elsewhere(&partly_restored));
+    assert!(!is_stale(&plan, &partly_restored));
 }
 
 #[test]
@@ -93,7 +98,7 @@ fn drain_of_one_topic_is_judged_by_that_topic() {
     let mut plan = drain_selected(&before, &ids(&[1]), &[].into(), None, is_selected).unwrap();
     let after = after_transfer(&apply(&mut plan, &before));
 
-    assert!(!plan.has_ended_elsewhere(&after));
+    assert!(!is_stale(&plan, &after));
 }
 
 #[test]
@@ -104,12 +109,44 @@ fn leaders_that_a_drain_has_not_selected_do_not_end_it() {
     let after = after_transfer(&apply(&mut plan, &before));
 
     let stored = Plan::from_json(&plan.to_json()).unwrap();
-    assert!(!stored.has_ended_elsewhere(&after));
+    assert!(!is_stale(&stored, &after));
 }
 
 #[test]
 fn restored_drain_has_not_ended_elsewhere() {
     let (mut plan, after) = drained(&two_rings(), 1);
     let later = after_transfer(&restore(&mut plan, &after));
-    assert!(!plan.has_ended_elsewhere(&later));
+    assert!(!is_stale(&plan, &later));
+}
+
+#[test]
+fn restore_returns_only_what_its_broker_lacks() {
+    let (mut plan, mut now) = drained(&two_rings(), 1);
+    for index in [1, 2, 4] {
+        now = apply(&mut transfer(&now, "t", index, DRAINED).unwrap(), &now);
+    }
+    assert!(!is_stale(&plan, &now));
+
+    assert_eq!(restore(&mut plan, &now).leader_counts()[&DRAINED], 8);
+}
+
+#[test]
+fn interrupted_drain_and_restore_end_with_the_original_lists() {
+    let before = two_rings();
+    let (_, after) = drained(&before, 1);
+
+    // Only the first partition has its drained order.
+    let mut now = before.clone();
+    *now.partition_mut("t", 0).unwrap() = after.partition("t", 0).unwrap().clone();
+
+    let mut interrupted_drain = drain(&before, &ids(&[1]), &[].into(), None).unwrap();
+    interrupted_drain.begin_apply(&before).unwrap();
+    let (mut interrupted_restore, _) = drained(&before, 1);
+    interrupted_restore.begin_restore(&after).unwrap();
+
+    for mut plan in [interrupted_drain, interrupted_restore] {
+        plan.record(&now);
+        assert!(!is_stale(&plan, &now));
+        assert_eq!(restore(&mut plan, &now), before);
+    }
 }
