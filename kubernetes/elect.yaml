@@ -1,6 +1,6 @@
 # Returns leadership to restarted brokers. See docs/guides/kubernetes.md.
 ---
-# The plan file records the drain of a broker that has failed its trial, so it must outlive the pod.
+# The plan file has the evidence against a refused broker, so it must outlive the pod.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
