@@ -49,6 +49,7 @@ spec:
             - name: KLAMM_BOOTSTRAP_SERVER
               value: kafka-0.kafka-headless:9092,kafka-1.kafka-headless:9092,kafka-2.kafka-headless:9092
             - {name: KLAMM_COMMAND_CONFIG, value: /etc/klamm/client.properties}
+            - {name: XDG_STATE_HOME, value: /var/lib/klamm}
           volumeMounts:
             - {name: plans, mountPath: /var/lib/klamm}
             - {name: client, mountPath: /etc/klamm, readOnly: true}

@@ -59,13 +59,24 @@ const EVEN: &[&[i32]] = &[
 /// With this setting, leaders move a few at a time, and without long pauses.
 const SHORT_BACKOFF: &[(&str, &str)] = &[("replica.fetch.backoff.ms", "50")];
 const NEW_LEADER_FAILED: &str = "broker 3 does not serve its new partitions";
-const SKEWED: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 12];
+const SKEWED: &[&[i32]] = &led_by_first::<12>();
 
 /// Three brokers and a topic `t`. In commands, `@` stands for a scratch directory.
 struct Fixture {
     cluster: EmbeddedCluster,
     config: ClientConfig,
     admin: Admin,
+}
+
+/// Lists that prefer broker 1. The followers take turns, so that neither stays behind in a balance.
+const fn led_by_first<const N: usize>() -> [&'static [i32]; N] {
+    let mut lists = [&[1, 2, 3] as &[i32]; N];
+    let mut index = 1;
+    while index < N {
+        lists[index] = &[1, 3, 2];
+        index += 2;
+    }
+    lists
 }
 
 fn ids(ids: &[i32]) -> Vec<BrokerId> {
@@ -562,7 +573,7 @@ async fn invalid_plan_files_and_arguments_leave_leaders_and_replica_order_unchan
         (
             "elect --election-type preferred --all-topic-partitions --plan @p",
             1,
-            "that plan has not been restored",
+            "it has not been restored",
         ),
         (
             "elect --election-type unclean --all-topic-partitions --wait 1s",

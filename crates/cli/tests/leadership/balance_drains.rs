@@ -3,8 +3,6 @@
 use super::*;
 use crate::support::{Finished, start_with_env};
 
-const REFILL_WARNING: &str = "warning: broker 3 appears drained, but this balance makes it";
-
 impl Fixture {
     /// Runs a command in the scratch directory, and asserts that it succeeds.
     async fn run_in_scratch(&self, line: &str) -> Finished {
@@ -38,29 +36,43 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn weighted_balance_keeps_a_drain_and_prints_how_to_end_it() {
+async fn every_balance_keeps_a_drain_and_prints_its_restore() {
     let f = Fixture::new(EVEN).await;
     f.write_to_each_partition().await;
     f.demote(3).await;
 
-    for weight in ["size", "bytes --sample 10ms"] {
+    let mut finished = None;
+    for weight in ["size", "bytes --sample 10ms", "count"] {
         let line = f.line(&format!("balance --weight {weight}"));
-        let finished = f.run_in_scratch(&line).await;
-        let is_named = finished.stderr.contains("broker 3 still appears drained");
-        assert!(is_named, "{finished}");
+        let finished = finished.insert(f.run_in_scratch(&line).await);
+        for text in ["broker 3 still appears drained", "repair that first"] {
+            assert!(finished.stderr.contains(text), "{finished}");
+        }
         assert_eq!(f.counts().await, [3, 3, 0]);
-
-        let preview = f.run_printed(&finished, "balance").await;
-        assert!(preview.stderr.contains(REFILL_WARNING), "{preview}");
     }
+
+    f.run_printed(&finished.unwrap(), "restore").await;
+    assert_eq!(f.counts().await, [2, 2, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn balance_names_a_drained_broker_before_its_prompt_and_in_its_result() {
-    let f = Fixture::new(EVEN).await;
+async fn saved_balance_does_not_end_a_later_drain() {
+    let f = Fixture::new(SKEWED).await;
+    f.run("balance --plan @p --dry-run").await;
     f.demote(3).await;
 
-    let preview = f.run("balance --plan @p --dry-run --json").await;
+    let before = f.partitions().await;
+    f.expect("apply @p", 1, "appears drained").await;
+    assert_eq!(f.partitions().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn balance_names_a_broker_without_leaders_before_its_prompt_and_in_its_result() {
+    let lists = [[1, 3, 2].as_slice(), &[2, 3, 1], &[1, 2, 3]].repeat(2);
+    let f = Fixture::new(&lists).await;
+    f.run("balance --plan @p --dry-run").await;
+
+    let preview = f.run("apply @p --dry-run --json").await;
     assert!(preview.contains(r#""refilled":[3]"#), "{preview}");
 
     let mut terminal = Terminal::start(&f.line("apply @p"), (200, 24));
@@ -70,11 +82,6 @@ async fn balance_names_a_drained_broker_before_its_prompt_and_in_its_result() {
     let (status, output) = terminal.end().await;
     let is_named = output.contains("broker 3 appeared drained, and gained leadership");
     assert!(status.success() && is_named, "{output}");
-
-    for command in ["balance --dry-run", "restore @p"] {
-        let finished = f.run_in_scratch(&f.line(command)).await;
-        assert!(!finished.to_string().contains("drained"), "{finished}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,9 +99,7 @@ async fn reused_file_is_named_and_does_not_block_the_way_out_of_a_drain() {
     let late = "balance --weight bytes --sample 1h --plan @balance.json";
     f.expect(late, 1, "refusing to overwrite").await;
 
-    fs::copy(f.expand("@balance.json"), f.expand("@end-drain.json")).unwrap();
     let election = f.run_in_scratch(&f.line("elect --all")).await;
-    let preview = f.run_printed(&election, "balance").await;
-    f.run_printed(&preview, "apply").await;
+    f.run_printed(&election, "restore").await;
     assert_eq!(f.counts().await, [2, 2, 2]);
 }

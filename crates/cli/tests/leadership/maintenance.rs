@@ -19,7 +19,7 @@ async fn restore_of_a_repeated_drain_reports_the_drained_broker() {
         // The plan now counts as restored, but a retry must not succeed.
         ("restore @second --strict", 1, STILL_DRAINED),
         ("restore @third", 0, STILL_DRAINED),
-        ("restore @lost", 2, "klamm balance --plan"),
+        ("restore @lost", 2, "pass the broker's id"),
     ] {
         f.expect(command, status, text).await;
     }
@@ -29,7 +29,7 @@ async fn restore_of_a_repeated_drain_reports_the_drained_broker() {
     f.expect("restore @fourth --strict", 1, STILL_DRAINED).await;
     f.revive(1).await;
 
-    f.run("balance").await;
+    f.run("restore 1").await;
     assert_eq!(f.counts().await, [2, 2, 2]);
     f.run("restore @second --strict").await;
 }

@@ -74,13 +74,8 @@ async fn advice_keeps_a_drained_broker_drained() {
     f.run("drain 1 --plan @p").await;
     f.expect("check", 0, "broker 1 is in sync, but leads no")
         .await;
-    let (before, commands) = (f.partitions().await, advised(&f, "").await);
-    assert_eq!(commands, [f.line("klamm balance --dry-run --strict")]);
-    let preview = klamm(commands[0].strip_prefix("klamm ").unwrap()).await;
-    assert_eq!(preview.code, Some(0), "{preview}");
-    assert_eq!(f.partitions().await, before);
-    f.run("restore @p").await;
     assert_eq!(advised(&f, "").await, [""; 0]);
+    f.expect("check", 0, "klamm restore 1 ").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Broker 1 leads 60 partitions, which takes several waves to change.
-const MANY: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 60];
+const MANY: &[&[i32]] = &led_by_first::<60>();
 const ELECT: &str = "elect --election-type preferred --all-topic-partitions";
 
 impl Fixture {

@@ -170,3 +170,19 @@ async fn drain_chooses_the_fit_successor_and_puts_the_unfit_one_last() {
         assert_eq!(f.partitions().await[0].replicas, ids(&[1, 3, 2]));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_that_sees_a_compaction_records_it() {
+    for command in ["check --stop 1", "drain 2 --dry-run", "drain 2 --plan @p"] {
+        let f = Fixture::with_differing_successor("log.cleanup.policy", "compact").await;
+        let producer = Producer::connect(f.config.clone(), Default::default()).await;
+        let record = ProducerRecord::new("t").partition(0).value("x");
+        let producer = producer.unwrap();
+        producer.send(record).await.unwrap().await.unwrap();
+
+        klamm(&f.line(command)).await;
+        f.set_on_broker_2("log.cleanup.policy", "delete").await;
+        let transfer = "transfer --topic t --partition 0 --to 2";
+        f.expect(transfer, 1, "may have compacted").await;
+    }
+}

@@ -94,8 +94,10 @@ async fn repeated_drain_keeps_its_plan_until_the_restore() {
     assert_eq!(f.partitions().await, before);
     assert_eq!(host.saved(), [""; 0]);
 
-    let again = host.expect(&f, "restore 1", 1, "no saved drain").await;
-    assert!(again.stderr.contains("klamm balance --plan"), "{again}");
+    host.expect(&f, "restore 1", 0, "broker 1 is not drained")
+        .await;
+    assert_eq!(f.partitions().await, before);
+    assert_eq!(host.saved(), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,23 +113,19 @@ async fn interrupted_drain_and_restore_keep_the_plan() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_of_other_brokers_lists_the_saved_drains() {
+async fn restore_finds_its_brokers_in_the_files_of_other_sets() {
     let (f, host) = (quick(EVEN).await, Host::new());
     let before = f.partitions().await;
 
-    for (drains, restore) in [
-        (&["drain 1 2"][..], "restore 2"),
-        (&["drain 1", "drain 2"], "restore 1,2"),
+    for commands in [
+        ["drain 1 2", "restore 2", "restore 1"],
+        ["drain 1", "drain 2", "restore 1,2"],
     ] {
-        for drain in drains {
-            host.run(&f, drain).await;
+        for command in commands {
+            let finished = host.run(&f, command).await;
+            assert!(!finished.stderr.contains("no file on this"), "{finished}");
         }
 
-        let refusal = host.expect(&f, restore, 1, "no saved drain").await;
-        assert_eq!(f.counts().await, [0, 0, 6]);
-
-        let count = host.run_printed_restores(&refusal.stderr).await;
-        assert_eq!(count, drains.len(), "{refusal}");
         for (now, before) in f.partitions().await.iter().zip(&before) {
             assert_eq!(
                 (now.leader, now.replicas[0]),
@@ -158,8 +156,7 @@ async fn each_cluster_has_its_own_plan() {
     let host = Host::new();
 
     host.run(&first, "drain 1").await;
-    let refusal = host.expect(&second, "restore 1", 1, "no saved").await;
-    assert!(!refusal.stderr.contains("klamm restore"), "{refusal}");
+    host.expect(&second, "restore 1", 0, "is not drained").await;
 
     host.run(&second, "drain 1").await;
     for (f, counts) in [(first, [2, 2, 2]), (second, [12, 0, 0])] {
@@ -188,25 +185,22 @@ async fn existing_file_wins_over_a_broker_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_that_has_ended_elsewhere_is_not_restored_and_is_set_aside() {
-    let (f, host) = (quick(EVEN).await, Host::new());
-    host.run(&f, "drain 1").await;
+async fn any_host_restores_a_drain_and_the_first_file_closes_itself() {
+    let (f, first) = (quick(&EVEN.repeat(2)).await, Host::new());
 
-    // Another tool returns one original leadership, and adds a new one.
-    f.reassign(0, &[1, 2, 3]).await;
-    f.reassign(1, &[1, 2, 3]).await;
-    f.elect_preferred().await;
-    let ended = f.partitions().await;
+    for late_command in ["restore 1", "drain 1"] {
+        first.run(&f, "drain 1").await;
+        let second = Host::new();
+        second.expect(&f, "restore 1", 0, "repair that first").await;
+        assert_eq!(f.counts().await, [4, 4, 4]);
+        assert_eq!(second.saved(), [""; 0]);
+        let restored = f.partitions().await;
 
-    host.expect(&f, "restore 1", 1, "has ended elsewhere").await;
-    host.run(&f, "drain 1 --dry-run").await;
-    assert_eq!(f.partitions().await, ended);
-    assert_eq!(host.saved(), ["1.json"]);
-
-    host.expect(&f, "drain 1", 0, ".1.ended-1.json").await;
-    host.run(&f, "restore 1").await;
-    assert_eq!(f.partitions().await, ended);
-    assert_eq!(host.saved(), ["1.ended-1.json"]);
+        first.run(&f, late_command).await;
+        first.run(&f, "restore 1").await;
+        assert_eq!(f.partitions().await, restored);
+        assert_eq!(first.saved(), [""; 0]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -259,14 +253,14 @@ async fn clusters_with_the_same_id_keep_their_own_drains() {
     host.run(&f, "restore 1").await;
     fs::write(&path, other.to_string()).unwrap();
 
-    host.expect(&f, "restore 1", 1, "another cluster").await;
+    host.expect(&f, "restore 1", 0, "is not drained").await;
     host.run(&f, "drain 1").await;
     assert_eq!(host.saved(), ["1.cluster-2.json", "1.json"]);
     assert_eq!(fs::read_to_string(&path).unwrap(), other.to_string());
 
     // The other cluster's restore frees the first name.
     fs::remove_file(&path).unwrap();
-    host.expect(&f, "restore 2", 1, "klamm restore 1").await;
+    host.expect(&f, "check", 0, "klamm restore 1").await;
     host.run(&f, "drain 1").await;
     host.run(&f, "restore 1").await;
     assert_eq!(f.partitions().await, before);

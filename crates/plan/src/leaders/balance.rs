@@ -150,7 +150,9 @@ pub fn plan_balance(
     let drained = drained_unless_busy(cluster, weights.as_ref(), options);
     let mut kept_drains = drained.clone();
 
-    let rules = Rules::new(cluster, options, &kept_drains, weights.is_some())?;
+    // A busy broker needs no restore, but may still have been refused.
+    let closed = &drained | &(&options.drained & &staying_behind(cluster));
+    let rules = Rules::new(cluster, options, &closed, weights.is_some())?;
     let mut waiting = BTreeMap::new();
     let problem = Problem::with_waiting(cluster, |name, partition, candidates| {
         let awaited = rules.list_candidates(name, partition, candidates);

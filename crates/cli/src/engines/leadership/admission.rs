@@ -289,8 +289,8 @@ pub(crate) fn refusal_problem(
         .filter(|_| admission.stranded.is_none())
     {
         let next = format!(
-            "the broker stays last in its replica lists; {}. See docs/guides/refused-broker.md. \
-             This command then checks it again, and restores its leaders:",
+            "the broker stays drained; {}. See docs/guides/refused-broker.md. This command then \
+             checks it again, and restores its leaders:",
             repair(admission)
         );
         let mut lines = vec![saved_drains::restore_of(file)];

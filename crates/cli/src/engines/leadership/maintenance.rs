@@ -153,8 +153,8 @@ pub(super) fn require_kept_drains(plan: &Plan, cluster: &Cluster) -> Result<(), 
     plan.require_kept_drains(cluster).map_err(|error| {
         Problem::failure("nothing was changed")
             .because(error.to_string())
-            .next("plan a new balance, which keeps the drain, and prints its restore:")
-            .commands(vec![preview_balance()])
+            .next("run the balance itself with the same options, instead of a saved plan:")
+            .commands(vec![new_balance("")])
     })
 }
 
@@ -164,7 +164,7 @@ pub(super) fn show_new_balance(out: &Output) {
         "a part of a saved balance could overload a broker. To balance before the repair, plan \
          again with the same options:",
     );
-    out.commands(&[preview_balance()]);
+    out.commands(&[new_balance(" --dry-run")]);
 }
 
 /// Warns of each of the `drained` brokers that a balance is about to give leadership.
@@ -220,12 +220,12 @@ fn unrestored_brokers(plan: &Plan, cluster: &Cluster) -> BTreeSet<BrokerId> {
 }
 
 /// An existing file could refuse the balance, or keep the dry run from saving it.
-fn preview_balance() -> String {
+fn new_balance(flags: &str) -> String {
     let mut file = "balance.json".to_owned();
     let mut number = 1;
     while Path::new(&file).exists() {
         number += 1;
         file = format!("balance-{number}.json");
     }
-    command::planned(&format!("balance --plan {file} --dry-run"))
+    command::planned(&format!("balance --plan {file}{flags}"))
 }

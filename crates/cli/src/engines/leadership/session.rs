@@ -334,7 +334,8 @@ impl<'a> Session<'a> {
             // The operator may correct a broker after this preview, before any run has refused it.
             let forecast = executor.forecast(&self.options());
             plan.refusals_mut().clone_from(forecast.plan.refusals());
-            self.store.save_refusals(plan.refusals())?;
+            self.store
+                .save_refusals(plan.refusals(), &forecast.before)?;
         }
         if self.args.dry_run {
             let forecast = executor.forecast(&self.options());
@@ -377,7 +378,7 @@ impl<'a> Session<'a> {
         for &broker in &self.recopied {
             plan.refusals_mut().confirm_copy(broker);
         }
-        self.store.save_refusals(plan.refusals())
+        self.store.save_refusals(plan.refusals(), cluster)
     }
 
     fn options(&self) -> ExecuteOptions {

@@ -185,8 +185,26 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Updates only the refusals of the stored plan, if there is one.
-    pub(super) fn save_refusals(&mut self, refusals: &Refusals) -> Result<(), Problem> {
+    /// Updates only the refusals in the file. A default file is created for a compaction.
+    pub(super) fn save_refusals(
+        &mut self,
+        refusals: &Refusals,
+        cluster: &Cluster,
+    ) -> Result<(), Problem> {
+        // A comparison writes the default files of all other brokers.
+        let brokers = self.brokers().filter(|brokers| brokers.len() == 1);
+        if let Some(&broker) = brokers.and_then(BTreeSet::first)
+            && refusals.may_be_compacted(broker)
+            && self
+                .journal
+                .as_ref()
+                .is_some_and(|journal| journal.stored().is_none())
+        {
+            let mut plan = Plan::without_changes(cluster, broker);
+            plan.refusals_mut().clone_from(refusals);
+            return self.save_default(&plan);
+        }
+
         self.journal
             .as_mut()
             .map_or(Ok(()), |journal| journal.save_refusals(refusals))

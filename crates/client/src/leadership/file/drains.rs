@@ -143,6 +143,16 @@ impl DrainFiles {
             .collect()
     }
 
+    /// Notes which refused brokers a run has left first in no list, so that their restore on another
+    /// host ends their evidence. If that cannot be saved, the evidence only lasts longer.
+    pub(crate) fn note_demoted(&self, cluster: &Cluster) {
+        for (path, plan) in self.list(cluster) {
+            let _ = update(&path, &plan, |plan| {
+                plan.refusals_mut().note_demoted(cluster)
+            });
+        }
+    }
+
     /// Returns how a restore names the file at `path`, which holds `plan`.
     pub fn name_of(&self, path: &Path, plan: &Plan) -> DrainFile {
         let is_in_directory = path

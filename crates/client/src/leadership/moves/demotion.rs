@@ -106,6 +106,8 @@ impl Demotion<'_> {
             self.refusal
                 .warn(describe_lost_record(self.refusal.broker, error));
         }
+        self.policy.files.note_demoted(&execution.after);
+
         if let Some(cause) =
             first_omission(&execution).or_else(|| still_stranded(&execution, self.refusal))
         {

@@ -275,6 +275,8 @@ impl Reassigner<'_> {
             overrides: self.options.overrides.clone(),
             is_urgent: false,
         };
-        Policy::new(rules, TopicConfigs::Always).with_files(&self.options.drain_files)
+        Policy::new(rules, TopicConfigs::Always)
+            .with_files(&self.options.drain_files)
+            .excluding(&self.options.goal.excluded_topics)
     }
 }

@@ -57,13 +57,18 @@ impl Executor<'_> {
             has_changed_own_moves |= is_own;
         }
 
-        // A compaction in this plan ends once its demoted broker is restored, also with another file.
+        // A compaction ends once its broker is restored, also with another file.
         let has_demoted = self.admissions.iter().any(Admission::is_lasting);
-        if has_demoted
-            && !self.plan.refusals().is_empty()
+        let drains_refused = self
+            .drained()
+            .iter()
+            .any(|&id| self.plan.refusals().contains(id));
+        let has_evidence = !self.plan.refusals().is_empty();
+        if (drains_refused || (has_demoted && has_evidence))
             && let Ok(cluster) = observe(self.admin, &TopicSelection::All).await
         {
             self.refusals_mut().note_demoted(&cluster);
+            policy.files.note_demoted(&cluster);
         }
 
         // The plan must not record those partitions as restored. Without a new view, it records none.

@@ -1,6 +1,5 @@
 //! What the execution of a plan does before its first change: it verifies the plan, waits for its
-//! replicas, puts the unfit followers last, and compares the brokers that it promotes. A refusal thus
-//! leaves nothing to undo.
+//! replicas, puts the unfit followers last, and compares the brokers that it promotes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

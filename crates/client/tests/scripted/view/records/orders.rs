@@ -105,7 +105,8 @@ impl Site {
         let mut plan = planner(&view.cluster);
         plan.begin_apply(&view.cluster).unwrap();
 
-        let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());
+        let mut executor =
+            Executor::with_view(&admin, plan, view, Instant::now().into_std()).saved();
         executor.compare_leaders(&options).await;
         let forecast = executor.forecast(&options);
 
@@ -137,7 +138,7 @@ fn assert_refused(result: Result<(), LeadershipError>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refused_plan_changes_no_order() {
+async fn refused_saved_balance_changes_no_order() {
     for (pace, strict) in [(false, false), (false, true), (true, false), (true, true)] {
         let site = Site::new([&[1, 3], &[1, 3], &[1, 2]]);
         let balance = |cluster: &_| {
@@ -242,7 +243,8 @@ async fn follower_that_becomes_preferred_without_an_election_is_compared() {
         let (result, _) = site.apply(options(pace, true), |_| drain.clone()).await;
 
         assert_refused(result);
-        assert!(site.reordered().is_empty(), "{:?}", site.reordered());
+        let metadata = site.cluster.metadata();
+        assert_eq!(metadata.topics[0].partitions[0].replica_nodes, [1, 3, 2]);
     }
 }
 
