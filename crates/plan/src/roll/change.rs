@@ -13,6 +13,7 @@ mod expect;
 mod profile;
 mod release;
 mod risks;
+mod security;
 mod validate;
 mod value;
 
@@ -39,6 +40,9 @@ pub struct Change {
     pub before: String,
     /// The new value, in the same form.
     pub after: String,
+    /// The listeners whose [security](Hazard::ListenerSecurity) this changes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub listeners: BTreeSet<String>,
 }
 
 /// The kinds of [`Change`].
@@ -74,6 +78,9 @@ pub enum Hazard {
     LostRack,
     /// The node no longer enforces ACLs.
     LostAuthorizer,
+    /// An existing listener has another protocol or `ssl.client.auth`, or has lost a SASL mechanism.
+    /// That can lock its applications out, or admit clients without a login.
+    ListenerSecurity,
     /// See [`ChangeKind::Overridden`].
     Overridden,
 }
@@ -99,6 +106,14 @@ impl NodeProfile {
 
             changes.extend(effective_change(key, before, self));
             changes.extend(overridden_change(key, before, self));
+        }
+
+        for (key, listener) in security::changed_security(before, self) {
+            let is_cause =
+                |change: &&mut Change| change.key == key && change.kind != ChangeKind::Overridden;
+            if let Some(change) = changes.iter_mut().find(is_cause) {
+                change.listeners.insert(listener);
+            }
         }
 
         changes.sort();
@@ -148,6 +163,7 @@ impl Change {
             key: key.to_owned(),
             before: before.to_owned(),
             after: after.to_owned(),
+            listeners: BTreeSet::new(),
         })
     }
 
@@ -168,6 +184,7 @@ impl Change {
             (_, "log.cleanup.policy") if adds_policy() => Some(Hazard::ShorterRetention),
             (_, "broker.rack") if after.is_empty() => Some(Hazard::LostRack),
             (_, "authorizer.class.name") if after.is_empty() => Some(Hazard::LostAuthorizer),
+            _ if !self.listeners.is_empty() => Some(Hazard::ListenerSecurity),
             _ => None,
         }
     }
@@ -216,6 +233,7 @@ impl fmt::Display for Hazard {
             Self::NewDirectory => "a new log directory",
             Self::LostRack => "no rack",
             Self::LostAuthorizer => "no authorizer",
+            Self::ListenerSecurity => "other security on a listener",
             Self::Overridden => "a file value without effect",
         })
     }

@@ -120,7 +120,8 @@ impl ListenerBaseline {
     }
 
     /// Like [`Self::compare`], for a voter. Only its own baseline counts, because klamm's trust
-    /// store and network need not suit all controllers.
+    /// store and network need not suit all controllers. It also reports a new protocol, because a
+    /// controller's settings are often unreadable.
     pub fn compare_voter(
         &self,
         voter: BrokerId,
@@ -130,7 +131,21 @@ impl ListenerBaseline {
         let own = self.of(voter).map(|listeners| (voter.0, listeners.clone()));
         let without_peers = Self(own.into_iter().collect());
 
-        without_peers.compare_as("controller", voter, current, |other| other == name)
+        let mut doubts =
+            without_peers.compare_as("controller", voter, current, |other| other == name)?;
+
+        let before = self.of(voter).and_then(|listeners| listeners.get(name));
+        if let Some((before, now)) = before.zip(current.get(name))
+            && before.protocol != now.protocol
+        {
+            let subject = format!("listener {name} of controller {voter}");
+            let reason = format!(
+                "its protocol changed from {} to {}",
+                before.protocol, now.protocol
+            );
+            doubts.push(Unverified::new(Some(voter), subject, reason));
+        }
+        Ok(doubts)
     }
 
     fn compare_as(
@@ -217,15 +232,6 @@ impl Listener {
             if !is_harmless {
                 doubts.push(format!("{address}: {detail}"));
             }
-        }
-
-        if let Some(before) = before
-            && before.protocol != self.protocol
-        {
-            doubts.push(format!(
-                "its protocol changed from {} to {}",
-                before.protocol, self.protocol
-            ));
         }
 
         Ok(doubts)

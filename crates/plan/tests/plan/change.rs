@@ -15,7 +15,7 @@ const DEFAULTS: &str = "default:log.retention.hours=168 default:log.retention.mi
     default:authorizer.class.name= level=33 directory=A";
 
 /// Parses words of the form `[SOURCE:]KEY[=VALUE]`. A key without a value is sensitive.
-fn profile(words: &str) -> NodeProfile {
+pub(crate) fn profile(words: &str) -> NodeProfile {
     let (mut settings, mut facts) = (Vec::new(), BTreeMap::new());
     for word in DEFAULTS.split(' ').chain(words.split_whitespace()) {
         let (key, value) = word
@@ -25,7 +25,9 @@ fn profile(words: &str) -> NodeProfile {
             Some(("default", key)) => settings.push((SettingSource::Default, key, value)),
             Some(("cluster", key)) => settings.push((SettingSource::Cluster, key, value)),
             Some((_, key)) => settings.push((SettingSource::Node, key, value)),
-            None if key.contains('.') => settings.push((SettingSource::File, key, value)),
+            None if key.contains('.') || key == "listeners" => {
+                settings.push((SettingSource::File, key, value))
+            }
             None => facts.extend(value.map(|it| (key, it))),
         }
     }
@@ -39,7 +41,7 @@ fn profile(words: &str) -> NodeProfile {
     profile
 }
 
-fn expect(words: &str) -> Expectations {
+pub(crate) fn expect(words: &str) -> Expectations {
     words
         .split_whitespace()
         .map(|it| it.parse().unwrap())

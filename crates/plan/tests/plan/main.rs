@@ -7,6 +7,7 @@ mod balance;
 mod balance_drains;
 mod balance_load;
 mod change;
+mod change_security;
 mod check;
 mod demotion;
 mod disk_space;

@@ -40,7 +40,7 @@ fn only_a_new_listener_fault_stops_a_roll() {
         ("refused", "refused", "refused", "unverified"),
         ("refused", "refused", "private", "unverified"),
         ("none", "none", "host", "unverified"),
-        ("plain", "plain", "ok", "unverified"),
+        ("plain", "plain", "ok", "passes"),
         ("ok", "ok", "none", "unverified"),
     ] {
         let mut baseline = ListenerBaseline::default();
@@ -86,4 +86,17 @@ fn already_shared_address_is_unverified() {
         let doubts = baseline.compare(BrokerId(2), &listeners("a", "ok"), |_| true);
         assert!(doubts.unwrap()[0].reason.contains("the same address"));
     }
+}
+
+#[test]
+fn new_protocol_of_a_voter_is_unverified() {
+    let mut baseline = ListenerBaseline::default();
+    baseline.record(BrokerId(1), listeners("a", "plain"));
+
+    let compare = |words| baseline.compare_voter(BrokerId(1), &listeners("a", words), "APP");
+    assert_eq!(compare("plain"), Ok(Vec::new()));
+    assert_eq!(
+        compare("ok").unwrap()[0].reason,
+        "its protocol changed from PLAINTEXT to SSL"
+    );
 }

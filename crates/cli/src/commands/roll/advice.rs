@@ -316,7 +316,7 @@ fn hint(cause: &StopCause) -> Option<String> {
                 .unexpected
                 .iter()
                 .filter(|it| it.hazard().is_some());
-            consequence(hazardous.min_by_key(|it| it.hazard())?)?.to_owned()
+            consequence(hazardous.min_by_key(|it| it.hazard())?)?
         }
         StopCause::ListenerBroken(_) | StopCause::ListenerRemoved(_) => {
             "a health check does not test this listener".to_owned()
@@ -326,8 +326,8 @@ fn hint(cause: &StopCause) -> Option<String> {
     })
 }
 
-fn consequence(change: &Change) -> Option<&'static str> {
-    Some(match change.hazard()? {
+fn consequence(change: &Change) -> Option<String> {
+    let text = match change.hazard()? {
         Hazard::ShorterRetention if change.enables_compaction() => {
             "the broker now compacts every topic without its own cleanup.policy, even as a \
              follower; it deletes their records without a key, and as a leader rejects new ones"
@@ -341,9 +341,15 @@ fn consequence(change: &Change) -> Option<&'static str> {
         }
         Hazard::LostRack => "new partitions may no longer be spread over the racks",
         Hazard::LostAuthorizer => "the node enforces no ACL, even while it is drained",
+        Hazard::ListenerSecurity => &format!(
+            "on listener {}, this can lock applications out, or admit clients without a login even \
+             while the node is drained",
+            Vec::from_iter(change.listeners.iter().map(String::as_str)).join(", ")
+        ),
         Hazard::Overridden => "to apply the value, change the dynamic one with kafka-configs.sh",
         _ => return None,
-    })
+    };
+    Some(text.to_owned())
 }
 
 fn is_unwanted_change(cause: &StopCause) -> bool {

@@ -149,7 +149,7 @@ pub(crate) struct RollArgs {
     #[arg(long, value_name = "PATTERN")]
     pub(super) exclude_topic: Vec<TopicArg>,
 
-    /// Accept that this listener changes, fails or is removed; may be repeated.
+    /// Accept that this listener fails or is removed; may be repeated.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(super) exclude_listener: Vec<String>,
 

@@ -83,6 +83,7 @@ fn loss(change: &Change) -> Option<&'static str> {
         Hazard::NewDirectory => "any node may then return without its data",
         Hazard::LostRack => "the brokers then have no rack",
         Hazard::LostAuthorizer => "no node then enforces ACLs",
+        Hazard::ListenerSecurity => "that listener then accepts other clients than before",
         Hazard::Overridden => "the value in the file then stays without effect",
         _ => return None,
     })

@@ -1,0 +1,89 @@
+//! Changes of a listener's security.
+
+use klamm_plan::{Hazard, NodeProfile};
+
+use crate::change::{expect, profile};
+
+const MAP: &str = "listener.security.protocol.map";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const AUTH: &str = "ssl.client.auth";
+const OWN_MECHANISMS: &str = "listener.name.a.sasl.enabled.mechanisms";
+const OWN_AUTH: &str = "listener.name.a.ssl.client.auth";
+
+/// Parses the listeners with their protocols, and then further settings with abbreviated keys.
+fn node(words: &str) -> NodeProfile {
+    let (protocols, settings) = words.split_once(' ').unwrap_or((words, ""));
+    let listeners: Vec<_> = protocols
+        .split(',')
+        .map(|entry| format!("{}://:1", entry.split(':').next().unwrap()))
+        .collect();
+    let settings = settings
+        .replace("a.", "listener.name.a.")
+        .replace("b.", "listener.name.b.")
+        .replace("sasl=", "sasl.enabled.mechanisms=")
+        .replace("auth=", "ssl.client.auth=");
+
+    profile(&format!(
+        "default:{MECHANISMS}=GSSAPI default:{AUTH}=none controller.listener.names=C \
+         listeners={} {MAP}={protocols} {settings}",
+        listeners.join(",")
+    ))
+}
+
+#[test]
+fn changed_security_of_a_listener_stops_a_roll_until_its_key_is_expected() {
+    for (before, after, key) in [
+        ("A:SASL_PLAINTEXT", "A:PLAINTEXT", MAP),
+        ("A:PLAINTEXT", "a:ssl", MAP),
+        ("A:SSL", "A:SASL_SSL,B:SSL", MAP),
+        ("A:SSL,C", "A:SSL,C:SSL", MAP),
+        ("A:SASL_SSL", "A:SASL_SSL sasl=PLAIN", MECHANISMS),
+        ("A:SASL_SSL sasl=X,Y", "A:SASL_SSL sasl=Y", MECHANISMS),
+        ("A:SASL_SSL", "A:SASL_SSL a.sasl=X", OWN_MECHANISMS),
+        ("A:SASL_SSL a.sasl=X", "A:SASL_SSL", OWN_MECHANISMS),
+        ("A:SSL", "A:SSL auth=required", AUTH),
+        ("A:SSL auth=required", "A:SSL auth=requested", AUTH),
+        ("A:SSL a.auth=required", "A:SSL", OWN_AUTH),
+        (
+            "A:SASL_SSL a.auth=required",
+            "A:SASL_SSL auth=required",
+            OWN_AUTH,
+        ),
+    ] {
+        let new = node(after);
+        let changes = new.changes_since(&node(before));
+        let mismatch = expect("").judge(&new, &changes, true).expect_err(after);
+
+        let [risky] = &mismatch.unexpected[..] else {
+            panic!("{before} -> {after}: {mismatch}");
+        };
+        assert_eq!(risky.key, key, "{before} -> {after}");
+        assert_eq!(risky.hazard(), Some(Hazard::ListenerSecurity));
+        assert_eq!(risky.listeners.len(), 1, "{before} -> {after}");
+
+        let accepting = mismatch.accepted_by.unwrap();
+        assert_eq!(accepting.judge(&new, &changes, true), Ok(()));
+    }
+}
+
+#[test]
+fn change_that_keeps_the_clients_of_each_listener_is_not_risky() {
+    for (before, after) in [
+        ("A:SSL", "B:PLAINTEXT,a:ssl"),
+        ("A:SSL,C", "A:SSL,C:PLAINTEXT"),
+        ("A:PLAINTEXT", "A:PLAINTEXT,B:SASL_SSL sasl=PLAIN"),
+        ("A:PLAINTEXT", "A:PLAINTEXT,B:SSL auth=required"),
+        ("A:SSL", "A:SSL,B:SASL_SSL b.sasl=X b.auth=required"),
+        ("A:SASL_SSL sasl=X", "A:SASL_SSL sasl=Y,X"),
+        ("A:SASL_SSL sasl=X", "A:SASL_SSL a.sasl=X"),
+        ("A:SASL_SSL a.sasl=X sasl=Y", "A:SASL_SSL a.sasl=X"),
+        ("A:SSL auth=required", "A:SSL a.auth=required"),
+        ("A:SASL_SSL", "A:SASL_SSL auth=required"),
+    ] {
+        let new = node(after);
+        let changes = new.changes_since(&node(before));
+
+        assert!(!changes.is_empty(), "{before} -> {after}");
+        assert_eq!(expect("").judge(&new, &changes, true), Ok(()), "{after}");
+    }
+}
