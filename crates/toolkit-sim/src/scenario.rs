@@ -312,13 +312,15 @@ pub(crate) struct RollSpec {
     pub(crate) expects: bool,
 }
 
-/// A choice from the roll's advice whose condition does not hold.
+/// A wrong reaction to a roll that has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mistake {
     /// The operator continues, as if the change were good.
     Continues,
     /// The operator's correction has the same defect, on every node.
     BadCorrection,
+    /// A job repeats the command twice without the plan file, which the operator then finds.
+    LosesPlan,
 }
 
 /// How the restart command ends a process.

@@ -178,6 +178,7 @@ impl<'a> Roll<'a> {
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners(|_| true).await?;
         roll.record_baselines().await?;
+        roll.infer_baselines(&checked).await;
         roll.plan.record_forecast(&roll.forecast());
         Ok(roll)
     }

@@ -10,6 +10,7 @@
 //! defaults. If Kafka hides a key's value, only its addition or removal is a change.
 
 mod expect;
+mod peers;
 mod profile;
 mod release;
 mod risks;

@@ -19,6 +19,9 @@ pub(super) struct Comparison {
     #[serde(default, skip_serializing)]
     pub(super) incomplete_replicas: Vec<String>,
     baseline: Option<Box<NodeProfile>>,
+    /// See [`RollNode::earlier_changes`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier_changes: Vec<Change>,
 }
 
 impl RollNode {
@@ -30,6 +33,12 @@ impl RollNode {
     /// Returns how the node last differed from its [baseline](Self::baseline), if that is known.
     pub fn changes(&self) -> Option<&[Change]> {
         self.comparison.changes.as_deref()
+    }
+
+    /// Returns the risky changes that an earlier roll seems to have made. The baseline has the
+    /// [other brokers' values](Self::infer_baseline) of those settings.
+    pub fn earlier_changes(&self) -> &[Change] {
+        &self.comparison.earlier_changes
     }
 
     /// Iterates over the changes that are probably mistakes.
@@ -56,6 +65,22 @@ impl RollNode {
         let has_only_dynamic_changes = changes.is_some_and(|all| all.iter().all(is_dynamic));
         if self.baseline().is_none() || has_only_dynamic_changes {
             self.comparison.baseline = profile.cloned().map(Box::new);
+            self.comparison.earlier_changes.clear();
+        }
+    }
+
+    /// Allows for an earlier roll that has stopped at this broker, and whose plan is lost. If all
+    /// `peers` agree on a setting from which it differs in a risky way, their value becomes its
+    /// baseline. Its restart then stops this roll too, unless it removes that difference.
+    pub fn infer_baseline(&mut self, peers: &[&NodeProfile]) {
+        if self.is_touched() || !self.earlier_changes().is_empty() {
+            return;
+        }
+
+        if let Some(own) = &mut self.comparison.baseline {
+            let inferred = own.without_risky_differences(peers);
+            self.comparison.earlier_changes = own.changes_since(&inferred);
+            **own = inferred;
         }
     }
 
@@ -63,6 +88,7 @@ impl RollNode {
     pub fn discard_unused_baseline(&mut self) {
         if !self.is_touched() {
             self.comparison.baseline = None;
+            self.comparison.earlier_changes.clear();
         }
     }
 
@@ -74,7 +100,7 @@ impl RollNode {
 
         let needs_restart = |change: &&Change| change.kind != ChangeKind::Dynamic;
         let current = profile.changes_since(baseline);
-        let recorded = self.changes().unwrap_or_default();
+        let recorded = self.changes().unwrap_or(self.earlier_changes());
 
         current
             .iter()

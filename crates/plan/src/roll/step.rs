@@ -26,8 +26,9 @@ impl RollPlan {
     /// [`View::check_stop`] accepts them.
     ///
     /// [Repairs](Self::next_repair) come first, then interrupted and repeated restarts. A running
-    /// broker that is out of sync is next if it can stop, because its peers often cannot. Brokers
-    /// follow by rack, then dedicated controllers, and the `active` controller.
+    /// broker that is out of sync is next if it can stop, because its peers often cannot. So is
+    /// one with [earlier changes](RollNode::earlier_changes), which must not spread. Brokers follow
+    /// by rack, then dedicated controllers, and the `active` controller.
     ///
     /// A step has one broker until a broker has passed all its checks, and again after a
     /// correction. It then has up to `parallel` brokers of one rack that can stop together, and
@@ -67,6 +68,11 @@ impl RollPlan {
         }
         if let Some(id) = stoppable_impaired_broker(&pending, view) {
             return [id].into();
+        }
+
+        let has_earlier_changes = |node: &&&RollNode| !node.earlier_changes().is_empty();
+        if let Some(node) = pending.iter().find(has_earlier_changes) {
+            return [node.id].into();
         }
 
         if !has_passed_canary && parallel.get() > 1 {

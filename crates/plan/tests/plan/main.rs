@@ -43,6 +43,7 @@ mod risks;
 mod roll;
 mod roll_listeners;
 mod roll_parallel;
+mod roll_retry;
 mod unfinished;
 mod unrelated;
 mod verdict;

@@ -4,6 +4,7 @@ mod deployment;
 mod play;
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -88,12 +89,16 @@ impl Operator {
             && let Some(mistake) = spec.mistake
         {
             self.reach(Milestone::Mistake(mistake));
-            deployment.choose(|it| match mistake {
-                Mistake::Continues => *it == RollChoice::Continue,
-                Mistake::BadCorrection => matches!(it, RollChoice::Correct(_)),
-            });
-            // The checker judges a success.
-            let _ = deployment.execute().await;
+            if mistake == Mistake::LosesPlan {
+                self.retry_without_plan(spec).await;
+            } else {
+                deployment.choose(|it| match mistake {
+                    Mistake::BadCorrection => matches!(it, RollChoice::Correct(_)),
+                    _ => *it == RollChoice::Continue,
+                });
+                // The checker judges a success.
+                let _ = deployment.execute().await;
+            }
             self.world.check(Checker::check_contained);
         }
         repair_tunnel(&mut self.world.cluster());
@@ -103,6 +108,16 @@ impl Operator {
             true => matches!(it, RollChoice::Correct(_)),
             false => matches!(it, RollChoice::Revert(_)),
         });
+    }
+
+    async fn retry_without_plan(&self, spec: RollSpec) {
+        let plan = fs::read(&self.plan_file).expect("a stopped roll has a plan file");
+        for _ in 0..2 {
+            fs::remove_file(&self.plan_file).expect("each attempt saves its plan");
+            // The checker judges a success.
+            let _ = self.roll_once(spec).await;
+        }
+        fs::write(&self.plan_file, plan).expect("the directory is writable");
     }
 
     /// Rolls until a broker does not return, and then moves its replicas.

@@ -39,3 +39,21 @@ fn correction_restarts_only_the_node_that_missed_the_change() {
     assert!(report.time_of("node 2 exits").is_some());
     assert_eq!(report.time_of("node 1 exits"), None);
 }
+
+#[test]
+fn retries_without_the_plan_restart_no_further_broker() {
+    for (change, parallel) in [(BadChange::ShortensRetention, 1), (BadChange::Compacts, 2)] {
+        let spec = RollSpec {
+            change: Some(change),
+            mistake: Some(Mistake::LosesPlan),
+            corrects: false,
+            parallel,
+            ..RollSpec::GOOD
+        };
+        let report = Scenario::new(Command::Roll(spec), &[1, 2, 3], &[3]).pass(0);
+
+        assert_eq!(report.count(Milestone::Mistake(Mistake::LosesPlan)), 1);
+        assert_eq!(report.time_of("node 2 exits"), None);
+        assert_eq!(report.time_of("node 3 exits"), None);
+    }
+}

@@ -19,7 +19,7 @@ pub(super) fn warning(roll: &Roll<'_>) -> Option<String> {
 
     Some(format!(
         "{} {verb} drained; if an earlier roll stopped there, continue it with its plan file, \
-         because a new plan accepts the present settings",
+         because a new plan accepts the present settings unless they are risky",
         named(&drained)
     ))
 }

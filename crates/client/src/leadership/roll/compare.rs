@@ -114,12 +114,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let changes = node.changes().unwrap_or_default();
 
         let expect = &self.roll.options.expect;
-        expect
-            .judge(profile, changes, node.is_broker)
-            .map_err(|mismatch| {
-                let detail = mismatch.to_string();
-                self.fail(id, StopCause::Mismatch(mismatch), detail)
-            })
+        let Err(mismatch) = expect.judge(profile, changes, node.is_broker) else {
+            return Ok(());
+        };
+
+        let mut detail = mismatch.to_string();
+        let is_earlier = |change| node.earlier_changes().contains(change);
+        if mismatch.unexpected.iter().any(is_earlier) {
+            detail += "; it had that value and appeared drained before this roll, so it was \
+                       compared with the other brokers";
+        }
+        Err(self.fail(id, StopCause::Mismatch(mismatch), detail))
     }
 
     fn note_unverifiable(&mut self, id: BrokerId, profile: &NodeProfile) {

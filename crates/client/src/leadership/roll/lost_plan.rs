@@ -1,10 +1,11 @@
 //! Recognizes the retry of a stopped roll whose plan is lost, as in a Kubernetes Job without a
 //! volume.
 //!
-//! A new plan takes the failed broker's bad settings as its baseline, so each retry would accept
-//! one more broker. The cluster keeps two traces of the earlier roll: that broker is drained, and
-//! it is ahead of the others with the expected change. A drain alone is often deliberate, and only
-//! warns.
+//! With the failed broker's bad settings as its baseline, each retry would accept one more broker.
+//! But that broker is drained, so a drained broker's risky settings are compared with those of the
+//! others. A failed trial or verification shows in no setting. A strict roll then stops if the
+//! drained broker is ahead of the others with the expected change. A drain alone is often
+//! deliberate, and only warns.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +28,42 @@ impl Roll<'_> {
         let mut checked = self.view.clone();
         checked.retain_topics(&self.is_checked);
         drained_with_replicas(&checked)
+    }
+
+    /// [Infers the baseline](klamm_plan::RollNode::infer_baseline) of each untouched broker that
+    /// something else has drained. `view` has only the checked topics.
+    pub(super) async fn infer_baselines(&mut self, view: &View) {
+        let drained = &drained_with_replicas(view) - &self.plan.drained();
+        let untouched = self.select(|node| drained.contains(&node.id) && !node.is_touched());
+        if untouched.is_empty() {
+            return;
+        }
+
+        // A peer that this roll has restarted counts with its settings from before.
+        let baseline = |id| self.plan.node(id)?.baseline().cloned();
+        let peers = &view.cluster.broker_ids() - &drained;
+        let mut profiles: Vec<_> = peers.iter().filter_map(|&id| baseline(id)).collect();
+
+        // A peer may be outside the plan, and any broker may have been down when it was made.
+        let mut unread = &peers | &untouched;
+        unread.retain(|&id| baseline(id).is_none() && !self.is_touched(id));
+        if !unread.is_empty() {
+            for (id, profile) in self.read_profiles(view, &unread).await {
+                let Ok(profile) = profile else { continue };
+                if untouched.contains(&id) {
+                    self.plan.record_profile(id, Some(&profile));
+                } else {
+                    profiles.push(profile);
+                }
+            }
+        }
+
+        let profiles: Vec<_> = profiles.iter().collect();
+        for node in &mut self.plan.nodes {
+            if untouched.contains(&node.id) {
+                node.infer_baseline(&profiles);
+            }
+        }
     }
 
     /// Finds a drained broker with an expected value that another broker lacks, and describes it.

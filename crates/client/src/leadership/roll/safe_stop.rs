@@ -182,6 +182,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         // The order of the nodes depends on the active controller, which may have changed.
         self.roll.locate_nodes(view).await.map_err(unreadable)?;
+        // A retry can begin while the broker at which its first attempt stopped is restarting.
+        self.roll.infer_baselines(view).await;
+
         let Step {
             nodes,
             mut unverified,

@@ -95,6 +95,23 @@ impl NodeProfile {
         (!is_same(key, in_file, self.value(key)?)).then_some(in_file)
     }
 
+    pub(super) fn set(&mut self, source: SettingSource, key: &str, value: &str) {
+        let values = self.settings.entry(source).or_default();
+        values.insert(key.to_owned(), value.to_owned());
+    }
+
+    /// Replaces the values of `key` in all sources with those of `other`.
+    pub(super) fn copy_setting(&mut self, other: &Self, key: &str) {
+        for values in self.settings.values_mut() {
+            values.remove(key);
+        }
+        for (&source, values) in &other.settings {
+            if let Some(value) = values.get(key) {
+                self.set(source, key, value);
+            }
+        }
+    }
+
     /// Iterates over the keys, once for each of their sources.
     pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
         self.settings

@@ -77,3 +77,36 @@ async fn drained_broker_without_further_evidence_only_warns() {
         fs::remove_file(c.dir.path().join("roll.json")).unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retries_stop_at_the_same_broker_until_the_risky_change_is_corrected() {
+    let mut c = Campaign::start(0, Change::None, "").await;
+    let admin = c.create_topic().await;
+    let plan = c.dir.path().join("roll.json");
+
+    let clients = LoopbackCertificates::generate("clients", None, 1).unwrap();
+    let trust_store = c.dir.path().join("clients");
+    fs::write(&trust_store, clients.trust_store).unwrap();
+    c.properties = format!(
+        "ssl.client.auth=required\nssl.truststore.type=PEM\nssl.truststore.location={}",
+        trust_store.display()
+    )
+    .leak();
+
+    let line = format!("klamm {}", c.roll_line("2"));
+    let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(1), vec![2]), "{text}");
+    assert!(text.contains("on listener SSL, this can lock"), "{text}");
+
+    // Broker 1 would be first otherwise.
+    fs::remove_file(&plan).unwrap();
+    let line = format!("klamm {}", c.roll_line("1 2"));
+    let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(1), vec![2]), "{text}");
+    assert!(text.contains("compared with the other brokers"), "{text}");
+
+    fs::remove_file(&plan).unwrap();
+    c.properties = "";
+    let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(0), vec![2, 1]), "{text}");
+}
