@@ -33,8 +33,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     klamm apply balance.json -b kafka-1:9092"),
     ("roll", r#"
   Restart all brokers, and stop at a risky change (--dry-run previews it):
-    klamm roll --plan roll.json -b kafka-1:9092 \
-        --restart 'ssh "$KLAMM_NODE_HOST" sudo systemctl restart kafka'
+    RESTART='ssh "$KLAMM_NODE_HOST" sudo systemctl restart kafka'
+    klamm roll --plan roll.json --restart "$RESTART" -b kafka-1:9092
   To require a new setting and stop at any other, add --expect KEY=VALUE."#),
     ("reassignments", r"
   Give the new broker 4 its share of the replicas:
@@ -82,9 +82,10 @@ mod tests {
             assert!(help.to_string().contains(example), "{help}");
 
             let joined = example.replace("\\\n", "");
-            for line in joined.lines().filter(|line| line.starts_with("    ")) {
-                // Leave out a redirection, and the arguments of a restart command.
-                let command = line.split(['>', '"']).next().unwrap();
+            let is_command = |line: &&str| line.starts_with("    ") && !line.contains("RESTART=");
+            for line in joined.lines().filter(is_command) {
+                // Leave out a redirection.
+                let command = line.split('>').next().unwrap();
                 parse(command.split_whitespace().map(Into::into).collect()).expect(line);
             }
         }

@@ -11,10 +11,10 @@ mod planning;
 mod preview;
 mod progress;
 mod report;
-mod secrets;
 mod shell;
 mod status;
 mod terminal;
+mod variables;
 mod waiver;
 mod warnings;
 

@@ -145,7 +145,7 @@ pub(crate) fn flag(name: &str, value: &str) -> String {
 }
 
 /// Quotes `text` for a shell, without a line break or a tab.
-pub(crate) fn word_on_one_line(text: &str) -> String {
+fn word_on_one_line(text: &str) -> String {
     quoted(text)
         .replace('\n', r"'$'\n''")
         .replace('\t', r"'$'\t''")

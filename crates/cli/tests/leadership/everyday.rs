@@ -85,13 +85,14 @@ async fn maintain(session: &mut Session) {
 }
 
 async fn roll(session: &mut Session) {
-    let mistyped = "klamm roll --plan 'a roll.json' --settle 0s \\\n    \
-                    --restart 'shh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'";
+    session.set_restart(r#"shh "$KLAMM_NODE_HOST" sudo systemctl restart kafka"#);
+    let mistyped = r#"klamm roll --plan 'a roll.json' --settle 0s --restart "$RESTART""#;
     let stopped = session.confirm(mistyped).await;
     session.confirm(&printed(&stopped, "restore")).await;
     session.wait_for_leaders(&[2, 2, 2]).await;
 
-    let mut terminal = session.start(&printed(&stopped, "roll").replace("'shh ", "'ssh "));
+    session.set_restart(r#"ssh "$KLAMM_NODE_HOST" sudo systemctl restart kafka"#);
+    let mut terminal = session.start(&printed(&stopped, "roll"));
     accept_prompt(&mut terminal).await;
 
     let cluster = &mut session.fixture.cluster;
@@ -148,6 +149,8 @@ struct Session {
     addresses: BTreeMap<BrokerId, String>,
     /// Everything that was written to the terminal.
     written: String,
+    /// The value of the variable `RESTART`.
+    restart_command: &'static str,
 }
 
 impl Session {
@@ -176,6 +179,7 @@ impl Session {
             cluster_id: id,
             addresses,
             written: String::new(),
+            restart_command: "",
         }
     }
 
@@ -190,6 +194,11 @@ impl Session {
         self.end(terminal).await
     }
 
+    fn set_restart(&mut self, command: &'static str) {
+        self.written += &format!("\r\n$ RESTART='{command}'\r\n");
+        self.restart_command = command;
+    }
+
     fn start(&mut self, command: &str) -> Terminal {
         self.written += &format!("\n$ {command}\n").replace('\n', "\r\n");
 
@@ -197,6 +206,7 @@ impl Session {
             .args(["-c", &format!("PATH=$HOME:$PATH; exec {command}")])
             .current_dir(&self.home)
             .env("HOME", self.home.path())
+            .env("RESTART", self.restart_command)
             .env("KLAMM_BOOTSTRAP_SERVER", &self.addresses[&BrokerId(1)]);
         Terminal::spawn(shell, (COLUMNS, 24))
     }

@@ -9,6 +9,7 @@ use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
 
 use super::args::{RollArgs, expect_flags};
+use super::variables::{RESTART, explained};
 use super::waiver;
 use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
@@ -46,6 +47,7 @@ impl Advisor<'_> {
         let advice = roll.advice();
         let mut commands = vec![command::klamm("check")];
         let procedures = procedures(roll);
+        let restart = self.restart_source();
         let next = if let Some(procedure) = procedures.first() {
             commands = procedure.steps();
             procedure.advice()
@@ -59,12 +61,12 @@ impl Advisor<'_> {
              continue:"
                 .to_owned()
         } else if advice.not_restarted.contains(&node) {
-            "check the cluster, correct --restart, and choose how to continue:".to_owned()
+            format!("check the cluster, correct {restart}, and choose how to continue:")
         } else if self.has_failed_command(roll) {
             format!(
                 "read the restart command's output and the log of node {node}. If that command is \
-                 at fault, correct --restart in the command that you choose. Only one with --again \
-                 starts a node that is down:"
+                 at fault, correct {restart} for the command that you choose. Only one with \
+                 --again starts a node that is down:"
             )
         } else if advice.failed.contains(&node) {
             format!("read the log of node {node}, check the cluster, and choose how to continue:")
@@ -97,7 +99,11 @@ impl Advisor<'_> {
         Problem::failure(format!("the roll stopped at node {node}"))
             .because(causes.join("\n"))
             .next(next)
-            .commands(commands)
+            .commands(explained(commands))
+    }
+
+    fn restart_source(&self) -> String {
+        RESTART.source(self.args.restart.as_deref().unwrap_or_default())
     }
 
     fn has_failed_command(&self, roll: &Roll<'_>) -> bool {
@@ -113,7 +119,7 @@ impl Advisor<'_> {
             lines.push(self.args.command_for_part(RollPart::After(id)));
         }
         lines.extend(self.lines(&RollChoice::Correct([id].into()), None, false));
-        lines
+        explained(lines)
     }
 
     /// Adds the progress and the next steps to the `problem` of an interrupted roll.
@@ -128,7 +134,7 @@ impl Advisor<'_> {
         let checks = restarting.map(|id| format!("make sure that node {id} runs, then "));
         problem
             .next(String::from_iter(checks) + "choose one command:")
-            .commands(self.continuations(roll))
+            .commands(explained(self.continuations(roll)))
     }
 
     /// Returns the commands that continue a roll. The one that accepts the cause of the stop comes
@@ -195,7 +201,10 @@ impl Advisor<'_> {
                 "once the records are copied, deleted or expired, continue".to_owned()
             }
             RollChoice::Continue if is_command_wrong => {
-                "correct --restart in this command before you run it".to_owned()
+                format!(
+                    "correct {} before you run this command",
+                    self.restart_source()
+                )
             }
             RollChoice::Restore if is_command_wrong => "or only undo the drain".to_owned(),
             RollChoice::Continue if !self.args.expect.is_empty() => {

@@ -10,7 +10,7 @@ use klamm_client::leadership::{RollChoice, RollFile, RollOptions, RollPart, Waiv
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Expectation, Expectations};
 
-use super::secrets::Secrets;
+use super::variables::{RESTART, VERIFY};
 use crate::connect::ConnectionArgs;
 use crate::engines::leadership::brokers_in_rack;
 use crate::ui::command::{self, flag};
@@ -49,8 +49,7 @@ const WHOLE_ROLL: [&str; 8] = [
 More examples:
   klamm roll --dry-run --bootstrap-server kafka-1:9092
   klamm roll --plan roll.json --expect message.max.bytes=4000000 \\
-      --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka' \\
-      --bootstrap-server kafka-1:9092,kafka-2:9092
+      --restart \"$RESTART\" --bootstrap-server kafka-1:9092,kafka-2:9092
   klamm roll --plan roll.json --status
 
 Exit status:
@@ -72,7 +71,8 @@ pub(crate) struct RollArgs {
 
     /// Shell command that restarts node $KLAMM_NODE_ID on host $KLAMM_NODE_HOST.
     ///
-    /// Required for a whole roll. KLAMM_NODE_RACK and KLAMM_NODE_ROLES are set too.
+    /// Required for a whole roll. KLAMM_NODE_RACK and KLAMM_NODE_ROLES are set too. Unless this is
+    /// a plain path, a printed command has "$RESTART" in its place.
     #[arg(long, value_name = "COMMAND", required_unless_present_any = ["dry_run", "mode"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(super) restart: Option<String>,
@@ -89,6 +89,7 @@ pub(crate) struct RollArgs {
     /// Shell command that tests one node after its leadership has returned.
     ///
     /// It has the restart command's environment. A failure drains the broker, and stops the roll.
+    /// Unless this is a plain path, a printed command has "$VERIFY" in its place.
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     pub(super) verify: Option<String>,
 
@@ -359,9 +360,9 @@ impl RollArgs {
                 .map(|it| ("exclude-listener", Some(it.clone()))),
         );
 
-        let secrets = Secrets::from_environment();
         let format = |name, value: String| match name {
-            "restart" | "verify" => secrets.flag(name, &value),
+            "restart" => RESTART.format(&value),
+            "verify" => VERIFY.format(&value),
             _ => flag(name, &value),
         };
         let mut flags: Vec<_> = values
@@ -404,6 +405,7 @@ mod tests {
         let script = printed.replacen("klamm", "printf '%s|'", 1);
         let output = std::process::Command::new("bash")
             .args(["-c", &script])
+            .env("RESTART", "x\n\t'$y'")
             .output();
         let words = String::from_utf8(output.unwrap().stdout).unwrap();
         let parsed = Line::parse_from(words.split_terminator('|'));

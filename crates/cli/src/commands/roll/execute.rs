@@ -14,6 +14,7 @@ use super::args::RollArgs;
 use super::progress::Progress;
 use super::report::Report;
 use super::shell::Shell;
+use super::variables::explained;
 use super::{changes, lost_plan};
 use crate::connect::add_fallback_server;
 use crate::engines::leadership::{Trials, conclude, execution_problem, save_problem};
@@ -144,7 +145,7 @@ async fn explain_stop(
         error => {
             let what = format!("{INCOMPLETE}; {}", extent(roll));
             execution_problem(&what, "remove the cause, and choose one command:", error)
-                .commands(advisor.continuations(roll))
+                .commands(explained(advisor.continuations(roll)))
         }
     }
 }

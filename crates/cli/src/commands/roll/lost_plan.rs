@@ -6,6 +6,7 @@ use klamm_client::leadership::Roll;
 use super::UNCHANGED;
 use super::advice::named;
 use super::args::RollArgs;
+use super::variables::explained;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 
@@ -43,5 +44,5 @@ pub(super) fn problem(args: &RollArgs, broker: BrokerId, cause: &str) -> Problem
     ))
     .because(cause)
     .next(next)
-    .commands(commands)
+    .commands(explained(commands))
 }

@@ -8,6 +8,7 @@ use klamm_plan::{BrokerId, BrokerStatus, PlanError, RollPlan, RollState};
 
 use super::UNCHANGED;
 use super::advice::Advisor;
+use super::variables::explained;
 use crate::connect::{UNREACHABLE_ADVICE, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::output::Output;
@@ -66,7 +67,9 @@ async fn explain_refusal(
             .commands(advisor.finish_first(stored, id)),
         PlanError::NotPrepared(id) => Problem::misuse(error.to_string())
             .next(unprepared_advice(stored, id))
-            .commands(vec![advisor.args.command_for_part(RollPart::Before(id))]),
+            .commands(explained(vec![
+                advisor.args.command_for_part(RollPart::Before(id)),
+            ])),
         PlanError::FinishedRoll(_) => plan_problem(error)
             .next("after a revert, delete the file, because its nodes lack the change"),
         PlanError::Expectation(error) => Problem::misuse(format!("invalid --expect: {error}")),

@@ -8,6 +8,7 @@ use klamm_plan::{BrokerStatus, Cluster, Controllers, RollNode, RollPlan, RollSta
 use super::advice::named;
 use super::args::RollArgs;
 use super::lost_plan;
+use super::variables::explained;
 use super::waiver::UNDRAINED_RISK;
 use crate::engines::leadership::warn_if_unmatched;
 use crate::ui::duration::Shown;
@@ -121,10 +122,10 @@ fn print_roll_of_running_nodes(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     let command = args.command_for(&options);
     if args.dry_run {
         out.talk("to restart only the other nodes, select them:");
-        out.commands(&[format!("{command} --dry-run")]);
+        out.commands(&explained(vec![format!("{command} --dry-run")]));
     } else {
         out.talk("to restart only the other nodes, stop this roll with Ctrl-C, and select them:");
-        out.commands(&[command]);
+        out.commands(&explained(vec![command]));
     }
 }
 

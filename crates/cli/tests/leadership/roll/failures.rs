@@ -106,18 +106,17 @@ async fn failed_command_offers_a_restore_only_for_the_original_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopped_roll_prints_no_secret_from_its_environment() {
+async fn stopped_roll_prints_variables_in_place_of_its_commands() {
     let f = Fixture::rollable().await;
     let line = f.line("roll 1 --plan @roll.json --restart false&&hunter2 --verify x=to-ken");
-    let variables = ["SSHPASS=hunter2", "API_TOKEN=to-ken"].map(String::from);
-    let roll = crate::support::start_with_env(&line, f.cluster.dir(), &variables);
 
-    let finished = finish(roll).await;
+    let finished = finish(start(&line)).await;
     assert_eq!(finished.code, Some(1), "{finished}");
 
     let text = finished.to_string();
-    let flags = r#"--restart='false&&'"${SSHPASS:?}" --verify='x='"${API_TOKEN:?}""#;
+    let flags = r#"--restart "${RESTART:?}" --verify "${VERIFY:?}""#;
     assert!(text.contains(flags), "{text}");
+    assert_eq!(text.matches("# the shell must have").count(), 1, "{text}");
     assert!(
         !text.contains("hunter2") && !text.contains("to-ken"),
         "{text}"
