@@ -105,3 +105,33 @@
         msg: "{{ klamm_after.stderr_lines or klamm_after.msg }}"
       failed_when: klamm_after.rc != 0
       when: not ansible_check_mode
+
+# `--after` succeeds beside a replica with a gap, so that the other nodes can restart.
+- name: Check that the roll has finished
+  hosts: kafka
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Read the plan
+      ansible.builtin.command:
+        argv: [klamm, roll, --plan, "{{ klamm_plan }}", --status, --output, json]
+      delegate_to: localhost
+      become: false
+      run_once: true
+      changed_when: false
+      when: not ansible_check_mode
+      register: klamm_result
+
+    - name: Stop if the roll is unfinished
+      vars:
+        result: "{{ klamm_result.stdout | from_json }}"
+      ansible.builtin.debug:
+        msg:
+          - "the roll has not finished: its status is {{ result.status }}"
+          - "brokers that await their restore: {{ result.drained | join(',') or 'none' }}"
+          - "repair the cause in klamm's warnings above, and run 'klamm restore' with the plan file"
+      run_once: true
+      failed_when: true
+      when:
+        - not ansible_check_mode
+        - result.status != 'finished'

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from klamm import Cluster
 from support import ROOT
 
@@ -20,6 +22,14 @@ RESTART = """
     timeout: 120
   loop: [stop, start]
   when: kafka_node_id != broken_node
+"""
+
+# Every half of a step succeeds, but the plan keeps a partition that it could not restore.
+KLAMM_BESIDE_A_GAP = """#!/bin/sh
+case "$*" in
+*--status*) echo '{"status": "stopped", "drained": [2], "nodes": []}' ;;
+*) echo done >&2 ;;
+esac
 """
 
 
@@ -71,3 +81,16 @@ def test_play_stops_at_a_missed_restart_and_resumes_there(
     status, output = play(klamm_cluster, tmp_path, broken_node=None)
     assert (status, restarted(output)) == (0, [2, 1, 3]), output
     assert [it.leader for it in klamm_cluster.partitions("orders")] == leaders
+
+
+def test_play_fails_unless_the_roll_has_finished(
+    klamm_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stub = tmp_path / "klamm"
+    stub.write_text(KLAMM_BESIDE_A_GAP)
+    stub.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+
+    status, output = play(klamm_cluster, tmp_path, broken_node=None)
+    assert (status, restarted(output)) == (2, [1, 2, 3]), output
+    assert "brokers that await their restore: 2" in output, output
