@@ -9,6 +9,7 @@ const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3
 /// The largest timeout in Kafka's protocol: an int32 of milliseconds.
 const MAX: Duration = Duration::from_millis(i32::MAX as u64);
 const TOO_LONG: &str = "too long: at most 24 days, such as 596h";
+const TIME_OF_DAY: &str = "expected a duration such as 90s or 1h30m, not a time of day";
 
 /// Parses a duration such as `500ms`, `30s`, `1h30m` or `1d`, in whole milliseconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
@@ -17,6 +18,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     match signed(text).map(Duration::try_from) {
         Some(Ok(duration)) if duration > MAX => Err(TOO_LONG.to_owned()),
         Some(Ok(duration)) if duration.subsec_nanos().is_multiple_of(1_000_000) => Ok(duration),
+        None if text.contains(':') => Err(TIME_OF_DAY.to_owned()),
         None if has_number && unit.is_empty() => {
             Err(format!("the unit is missing: use {text}ms or {text}s"))
         }
@@ -27,6 +29,11 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
 
 /// Parses a duration of any length or sign. A day has 24 hours; months and years are rejected.
 pub(crate) fn signed(text: &str) -> Option<SignedDuration> {
+    // The parser would read a time of day, such as 11:30:00, as 11.5 hours.
+    if text.contains(':') {
+        return None;
+    }
+
     let span: Span = text.parse().ok()?;
     span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
 }
@@ -100,6 +107,21 @@ mod tests {
         }
         assert_eq!(parse_interval("5"), Ok(Duration::from_secs(5)));
         assert_eq!(parse_interval("500ms"), Ok(Duration::from_millis(500)));
+    }
+
+    #[test]
+    fn time_of_day_is_no_duration() {
+        for text in [
+            "14:39:53",
+            "14:39",
+            "0:00:10",
+            "1d 02:00:00",
+            "2027-01-08T14:39:53Z",
+        ] {
+            for parser in [parse, parse_positive, parse_interval] {
+                assert_eq!(parser(text), Err(TIME_OF_DAY.to_owned()), "{text}");
+            }
+        }
     }
 
     #[test]

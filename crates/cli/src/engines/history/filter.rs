@@ -131,7 +131,6 @@ fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
         return Ok(time);
     }
 
-    // The duration parser would read a time of day, such as 11:30:00, as 11.5 hours.
     if text.contains(':') {
         return Err("expected a date and a time, such as 2026-03-01T14:30Z; an age has no colon");
     }
