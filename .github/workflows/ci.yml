@@ -105,7 +105,7 @@ jobs:
           - broker records
           - migration detection upgrade racks
           - storage site captures
-          - gaps scheduling
+          - gaps scheduling hooks
           - orders disks
           - compare
           - fuzz macos
