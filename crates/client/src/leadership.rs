@@ -161,6 +161,26 @@ pub enum LeadershipError {
         /// The request that failed, and its error.
         cause: String,
     },
+    /// An unclean election of the whole cluster has left out the topics that the user cannot see.
+    #[error("the cluster may have offline partitions in topics that this user cannot describe")]
+    HiddenTopics,
+    /// After an unclean election, this partition is offline again, or its leader does not respond.
+    #[error("{0} has no working leader")]
+    NoWorkingLeader(TopicPartition),
+    /// After an unclean election, too few followers have joined the ISR.
+    #[error(
+        "{partition} rejects writes with acks=all: its ISR has {in_sync} of the {min_isr} replicas \
+         that min.insync.replicas requires"
+    )]
+    #[non_exhaustive]
+    BelowMinIsr {
+        /// The partition. Others may be below their min ISR too.
+        partition: TopicPartition,
+        /// The size of its ISR.
+        in_sync: usize,
+        /// Its min ISR.
+        min_isr: usize,
+    },
     /// The journal of a recovery, or a plan, could not be written.
     #[error("failed to save the journal: {0}")]
     Journal(#[source] PlanFileError),

@@ -52,7 +52,8 @@ pub use leaders::policy;
 pub use leaders::refusals::{Refusal, Refusals};
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
-    RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, SurvivingLog, plan_recovery,
+    RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, SurvivingLog, UncleanObstacle,
+    UnreadCause, UnreadLog, plan_recovery,
 };
 pub use replicas::placement::{
     Assignment, BrokerUsage, DiskSpace, Filling, FullestDisk, LogDirError, PlacementObstacle,

@@ -8,6 +8,7 @@
 //! because the other replicas adopt the leader's. Among equal logs, Kafka's own choice wins.
 
 mod journal;
+mod unclean;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +17,39 @@ use klamm_replica::{LogHistory, LogPosition};
 use thiserror::Error;
 
 pub use journal::{JournalEntry, RecoveryJournal};
+pub use unclean::UncleanObstacle;
 
 use crate::{Partition, Unverified, View, forecast_unclean};
 
 /// The log of each live replica of a partition, or the reason why it could not be read.
-pub type ReplicaLogs = BTreeMap<BrokerId, Result<SurvivingLog, String>>;
+pub type ReplicaLogs = BTreeMap<BrokerId, Result<SurvivingLog, UnreadLog>>;
+
+/// The log of a running broker that could not be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnreadLog {
+    /// The kind of failure.
+    pub cause: UnreadCause,
+    /// The error.
+    pub reason: String,
+}
+
+/// Why the log of a running broker could not be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UnreadCause {
+    /// The user lacks READ on the topic.
+    Denied,
+    /// A client quota delays the request.
+    Throttled,
+    /// The broker is cut off from the controllers, but still serves clients.
+    Isolated,
+    /// The broker is fenced. It accepts connections, but does not respond.
+    Paused,
+    /// The broker lacks this client's listener.
+    Unlisted,
+    /// The broker is faulty, or a request has failed.
+    Failed,
+}
 
 /// The log of a live replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +83,8 @@ pub struct RecoveryPlan {
     pub kafka_choice: Option<BrokerId>,
     /// The election to run, or the reason to run none.
     pub election: Result<RecoveryElection, RecoveryObstacle>,
+    /// The replica that should lead, whether or not an election can choose it.
+    best: Result<BrokerId, RecoveryObstacle>,
 }
 
 /// A replica in a [`RecoveryPlan`].
@@ -75,13 +106,8 @@ pub struct RecoveryReplica {
     /// The most offsets that another readable replica would truncate if this one were elected.
     /// `None` if the logs could not be compared.
     pub discards: Option<u64>,
-    /// Whether the replica is unreadable because of a client quota. The reader of the logs sets it.
-    pub is_throttled: bool,
-    /// Whether the replica is unreadable because a request has failed, and was not merely denied.
-    /// The reader of the logs sets it.
-    pub has_failed_read: bool,
-    /// Whether the replica is unreadable because its broker is cut off from the controllers.
-    pub is_isolated: bool,
+    /// Why the read of the log has failed, if it has.
+    pub unread_cause: Option<UnreadCause>,
     /// Set if the broker is fenced, but may still act as the leader after the planned election.
     pub unverified_stop: Option<Unverified>,
     /// Whether such a broker could also reach its min ISR, so that the election needs it in
@@ -170,12 +196,14 @@ pub fn plan_recovery(
         replicas: partition
             .replicas
             .iter()
-            .map(|&broker| describe(view, partition, logs, broker))
+            .map(|&broker| describe(view, partition, logs, options, broker))
             .collect(),
         kafka_choice: forecast_unclean(&view.cluster, partition).ok(),
         election: Err(RecoveryObstacle::HasLeader),
+        best: Err(RecoveryObstacle::HasLeader),
     };
     if partition.is_offline() {
+        plan.best = plan.find_best(view, partition, options.to);
         plan.election = plan.choose(view, partition, options, journal);
     }
     plan
@@ -185,17 +213,39 @@ fn describe(
     view: &View,
     partition: &Partition,
     logs: &ReplicaLogs,
+    options: &RecoveryOptions,
     broker: BrokerId,
 ) -> RecoveryReplica {
+    let clean_candidates = match &partition.elr {
+        Some(elr) if partition.reported_isr.is_empty() => elr,
+        _ => &partition.reported_isr,
+    };
+    let is_last_known_leader =
+        clean_candidates.is_empty() && partition.last_known_elr.as_deref() == Some(&[broker]);
+
+    let is_clean_candidate = clean_candidates.contains(&broker);
+
+    // A proxy can accept the connections of a stopped leader, so the operator's word counts.
+    let is_leader_unknown = clean_candidates.is_empty()
+        && partition
+            .last_known_elr
+            .as_ref()
+            .is_none_or(|last| last.len() != 1);
+    let may_have_led = is_clean_candidate || is_last_known_leader || is_leader_unknown;
+    let has_stopped = may_have_led && options.stopped.contains(&broker);
+    let log = logs.get(&broker).filter(|log| {
+        !(has_stopped && matches!(log, Err(unread) if unread.cause == UnreadCause::Paused))
+    });
+
     let (mut log_start, mut discards) = (None, None);
-    let state = match logs.get(&broker) {
+    let state = match log {
         _ if view.starting.contains(&broker) => ReplicaState::BrokerStarting,
         // A mere pause of the broker with the best log must not make a worse log the leader.
         _ if view.just_fenced.contains(&broker) => ReplicaState::Unreadable(
             "the broker was fenced during this command, and may return".to_owned(),
         ),
         // This includes a live broker that the metadata does not list.
-        Some(Err(reason)) => ReplicaState::Unreadable(reason.clone()),
+        Some(Err(unread)) => ReplicaState::Unreadable(unread.reason.clone()),
         _ if !view.cluster.brokers.contains_key(&broker) => ReplicaState::BrokerDown,
         _ if partition.offline.contains(&broker) => ReplicaState::LogDirOffline,
         None => ReplicaState::Unreadable("not read".to_owned()),
@@ -206,23 +256,16 @@ fn describe(
         }
     };
 
-    let clean_candidates = match &partition.elr {
-        Some(elr) if partition.reported_isr.is_empty() => elr,
-        _ => &partition.reported_isr,
-    };
-    let is_last_known_leader =
-        clean_candidates.is_empty() && partition.last_known_elr.as_deref() == Some(&[broker]);
+    let unread = log.and_then(|log| log.as_ref().err());
 
     RecoveryReplica {
         broker,
         state,
         log_start,
-        is_clean_candidate: clean_candidates.contains(&broker),
+        is_clean_candidate,
         is_last_known_leader,
         discards,
-        is_throttled: false,
-        has_failed_read: false,
-        is_isolated: false,
+        unread_cause: unread.map(|unread| unread.cause),
         unverified_stop: None,
         may_acknowledge: false,
     }
@@ -273,14 +316,8 @@ impl RecoveryPlan {
         options: &RecoveryOptions,
         journal: Option<&JournalEntry>,
     ) -> Result<RecoveryElection, RecoveryObstacle> {
-        self.require_readable(options.to)?;
-
+        let leader = self.best.clone()?;
         let ranking = self.ranking();
-        let leader = match options.to {
-            Some(to) if ranking.contains(&to) => to,
-            Some(to) => return Err(RecoveryObstacle::NotALiveReplica(to)),
-            None => *ranking.first().ok_or(RecoveryObstacle::NoLiveReplica)?,
-        };
 
         // No new order is possible during a reassignment, so `to` accepts the present one.
         let accepts_order = partition.reassigning && options.to.is_some();
@@ -323,6 +360,49 @@ impl RecoveryPlan {
             leader,
             order: Some(order),
         })
+    }
+
+    /// Returns the replica with the best log, or the operator's choice `to`.
+    fn find_best(
+        &self,
+        view: &View,
+        partition: &Partition,
+        to: Option<BrokerId>,
+    ) -> Result<BrokerId, RecoveryObstacle> {
+        let running: Vec<_> = self
+            .replicas
+            .iter()
+            .filter(|replica| {
+                !matches!(
+                    replica.state,
+                    ReplicaState::BrokerDown | ReplicaState::LogDirOffline
+                )
+            })
+            .collect();
+
+        // A log needs no read if there is nothing to compare it with, or the operator has chosen it.
+        let needs_no_read = |replica: &&&RecoveryReplica| match to {
+            Some(to) if to != replica.broker => false,
+            _ if running.len() == 1 => true,
+            _ => to.is_some() && replica.unread_cause == Some(UnreadCause::Denied),
+        };
+        if let Some(replica) = running.iter().find(needs_no_read)
+            && view.cluster.is_online(partition, replica.broker)
+            && view.is_usable(replica.broker)
+        {
+            return Ok(replica.broker);
+        }
+
+        self.require_readable(to)?;
+        let ranking = self.ranking();
+        match to {
+            Some(to) if ranking.contains(&to) => Ok(to),
+            Some(to) => Err(RecoveryObstacle::NotALiveReplica(to)),
+            None => ranking
+                .first()
+                .copied()
+                .ok_or(RecoveryObstacle::NoLiveReplica),
+        }
     }
 
     /// Fails if a running broker's log is unknown, because it may be the best one. If the operator

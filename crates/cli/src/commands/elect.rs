@@ -24,6 +24,7 @@ mod render;
 mod report;
 mod request;
 mod run;
+mod unclean;
 
 pub(crate) use args::ElectArgs;
 pub(crate) use run::run;

@@ -164,6 +164,17 @@ pub(crate) fn kafka(tool: &str, args: &str) -> String {
     format!("{tool}{} {args}", flags(tool))
 }
 
+/// Builds the command that grants `operation` on `topics`. Only the brokers know a client's
+/// principal, so the command takes it from a variable.
+pub(crate) fn grant<'a>(operation: &str, topics: impl IntoIterator<Item = &'a str>) -> String {
+    let principal = r#""${PRINCIPAL:?set it to this user, as in User:klamm}""#;
+    let mut args = format!("--add --allow-principal {principal} --operation {operation}");
+    for topic in topics {
+        args += &format!(" {}", flag("topic", topic));
+    }
+    kafka("kafka-acls.sh", &args)
+}
+
 /// Adds this run's flags to each single-quoted klamm command in `prose` that lacks them. The
 /// arguments of such a command must not contain quotes.
 pub(crate) fn complete(prose: &str) -> String {

@@ -24,6 +24,8 @@ pub(crate) struct OverrideArgs {
     /// Accepts a gap in its logs, a lag, a stalled link, a broken address, a failed trial and a
     /// failed read. The other replicas delete the records that the broker lacks. This accepts
     /// neither a harmful setting nor a broken listener.
+    ///
+    /// In an unclean election, it also confirms that this broker, as the old leader, has stopped.
     #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = broker_id)]
     #[arg(help_heading = "Overrides")]
     pub(crate) force_broker: Vec<BrokerId>,

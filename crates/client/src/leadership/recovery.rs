@@ -7,6 +7,7 @@
 mod aftermath;
 mod fenced;
 mod groups;
+mod isr;
 mod logs;
 mod wave;
 
@@ -15,12 +16,13 @@ use std::time::Duration;
 
 use klamm_plan::{
     Cluster, Partition, PartitionId, PlanError, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
-    RecoveryPlan, Unverified, View, plan_recovery,
+    RecoveryPlan, UnreadCause, Unverified, View, plan_recovery,
 };
 use klamm_protocol::{BrokerId, Offset};
 
 pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
+pub(crate) use isr::wait_for_min_isrs;
 
 use self::fenced::{FencedBrokers, MinIsrs};
 use super::moves::batched::{WaveOptions, run_waves};
@@ -48,6 +50,7 @@ use crate::{Admin, PartitionError, TopicSelection};
 /// // Refuse the elections while any possible leader may still be running.
 /// let mut options = WaveOptions::default();
 /// options.strict = true;
+/// let forecast = recovery.forecast_aftermath().await;
 /// recovery.run(options, |event| println!("{event:?}")).await?;
 ///
 /// // A partition that stays offline does not fail the run.
@@ -59,6 +62,11 @@ use crate::{Admin, PartitionError, TopicSelection};
 ///     );
 ///     if !has_succeeded || recovery.unrestored_order(id).is_some() {
 ///         unfinished.push(id.clone());
+///     }
+/// }
+/// for (id, partition) in recovery.aftermath(&forecast).await.partitions {
+///     if partition.is_below_min_isr() {
+///         unfinished.push(id);
 ///     }
 /// }
 /// if !unfinished.is_empty() {
@@ -383,13 +391,15 @@ impl PartitionRecovery {
 }
 
 /// Compares the replicas of those of `partitions` that are offline in `view`, and returns what a
-/// [`Recovery`] would do. This only reads.
+/// [`Recovery`] would do once the operator has confirmed the `stopped` brokers. This only reads.
 pub async fn compare_replicas(
     admin: &Admin,
     view: &View,
     partitions: &[PartitionId],
+    stopped: &BTreeSet<BrokerId>,
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
-    let options = RecoveryOptions::default();
+    let mut options = RecoveryOptions::default();
+    options.stopped.clone_from(stopped);
     let journal = RecoveryJournal::default();
     let fenced = FencedBrokers::probe(admin, &view.cluster, partitions).await;
     let min_isrs = fenced.read_min_isrs(admin, view, partitions).await;
@@ -415,7 +425,7 @@ async fn plan_all(
     let offline: Vec<_> = find_all(&view.cluster, ids)
         .filter(|(_, partition)| partition.is_offline())
         .collect();
-    let (mut logs, errors) = logs::read_logs(admin, view, &offline, fenced).await;
+    let mut logs = logs::read_logs(admin, view, &offline, fenced).await;
 
     let mut plans = BTreeMap::new();
     for (id, partition) in find_all(&view.cluster, ids) {
@@ -423,14 +433,9 @@ async fn plan_all(
         let entry = journal.entry(&view.cluster, id);
         let mut plan = plan_recovery(view, partition, &logs, options, entry);
 
-        for replica in &mut plan.replicas {
-            if let Some(error) = errors.get(&(id.clone(), replica.broker)) {
-                replica.is_throttled = error.is_throttled();
-                replica.has_failed_read = !error.is_denial();
-            }
-            replica.is_isolated = fenced.is_serving(replica.broker);
-        }
-        if plan.election.is_ok() {
+        // The confirmation of its stop also ends the wait for a paused broker's log.
+        let mut causes = plan.replicas.iter().map(|replica| replica.unread_cause);
+        if plan.election.is_ok() || causes.any(|cause| cause == Some(UnreadCause::Paused)) {
             fenced.mark_unverified_stops(view, &mut plan);
         }
         plans.insert(id.clone(), plan);
@@ -477,7 +482,7 @@ async fn read_rejections(admin: &Admin, view: &View) -> Rejections {
 
 /// Adds the eligible leader replicas, which Metadata lacks. They matter only if the ISR is empty.
 /// Unselected partitions count too, because they decide in which order their brokers may start.
-async fn read_elr(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
+pub(crate) async fn read_elr(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
     let topics: BTreeSet<_> = cluster
         .partitions()
         .filter(|(.., partition)| partition.reported_isr.is_empty())

@@ -436,7 +436,13 @@ async fn unclean_recovery_reports_a_replica_as_unreadable_if_metadata_omits_its_
     cluster.metadata().brokers.remove(1);
     let admin = cluster.admin().await;
     let id = ("offline".into(), 0);
-    let plans = compare_replicas(&admin, &view(&cluster).await, std::slice::from_ref(&id)).await;
+    let plans = compare_replicas(
+        &admin,
+        &view(&cluster).await,
+        std::slice::from_ref(&id),
+        &[].into(),
+    )
+    .await;
     let replica = plans[&id].replica(BrokerId(2)).unwrap();
     assert_eq!(replica.state.name(), "unreadable");
 }

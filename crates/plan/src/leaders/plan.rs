@@ -168,37 +168,8 @@ pub enum Obstacle {
         /// The link's follower, if it is known.
         follower: Option<BrokerId>,
     },
-    /// An unclean election would truncate the better log of a live replica.
-    BetterLog {
-        /// The replica that the controller would elect.
-        winner: BrokerId,
-        /// The replica with the best log.
-        better: BrokerId,
-    },
-    /// An unclean election would discard the writes that the old leader may still acknowledge.
-    StillServing {
-        /// The replica that the controller would elect.
-        winner: BrokerId,
-        /// The broker that is cut off from the controllers, but not from the clients.
-        fenced: BrokerId,
-    },
-    /// This fenced broker may still be the leader behind a network partition, and acknowledge writes
-    /// that an unclean election would discard.
-    UnverifiedStop(BrokerId),
-    /// An unclean election would truncate the log of a broker that is starting.
-    Starting {
-        /// The replica that the controller would elect.
-        winner: BrokerId,
-        /// The broker whose log cannot be read yet.
-        starting: BrokerId,
-    },
-    /// An unclean election could truncate the best log, because a live replica was not read.
-    UnreadLog {
-        /// The replica that the controller would elect.
-        winner: BrokerId,
-        /// The broker that has failed the read.
-        unread: BrokerId,
-    },
+    /// An unclean election is not proven to keep the best log.
+    Unclean(crate::UncleanObstacle),
 }
 
 impl Plan {
@@ -863,11 +834,7 @@ impl Obstacle {
             Self::Gap(_) => "gap",
             Self::NotAdmitted(_) => "not_admitted",
             Self::LinkStalled { .. } => "link_stalled",
-            Self::BetterLog { .. } => "better_log",
-            Self::StillServing { .. } => "still_serving",
-            Self::UnverifiedStop(_) => "unverified_stop",
-            Self::Starting { .. } => "broker_starting",
-            Self::UnreadLog { .. } => "unread_log",
+            Self::Unclean(obstacle) => obstacle.name(),
         }
     }
 
@@ -908,27 +875,7 @@ impl fmt::Display for Obstacle {
                 let follower = follower.map_or("a follower".into(), |id| format!("broker {id}"));
                 return write!(f, "{follower} does not replicate from broker {leader}");
             }
-            Self::BetterLog { winner, better } => {
-                return write!(f, "broker {better} has a better log than broker {winner}");
-            }
-            Self::StillServing { fenced, .. } => {
-                return write!(f, "broker {fenced} is fenced, but still serves clients");
-            }
-            Self::UnverifiedStop(id) => {
-                return write!(f, "broker {id} is fenced, but may still acknowledge writes");
-            }
-            Self::Starting { starting, .. } => {
-                return write!(
-                    f,
-                    "broker {starting} is starting, and may have the best log"
-                );
-            }
-            Self::UnreadLog { unread, .. } => {
-                return write!(
-                    f,
-                    "failed to read the log on broker {unread}, which may be the best one"
-                );
-            }
+            Self::Unclean(obstacle) => return obstacle.fmt(f),
             Self::BadAddress(id) => {
                 return write!(f, "broker {id} does not respond at its advertised address");
             }

@@ -1,8 +1,8 @@
 use fastrand::Rng;
 use klamm_plan::{
     BrokerId, Cluster, LogHistory, LogPosition, PartitionId, RecoveryJournal, RecoveryObstacle,
-    RecoveryOptions, RecoveryPlan, ReplicaLogs, SurvivingLog, View, forecast_unclean,
-    plan_recovery,
+    RecoveryOptions, RecoveryPlan, ReplicaLogs, SurvivingLog, UncleanObstacle, UnreadCause,
+    UnreadLog, View, forecast_unclean, plan_recovery,
 };
 use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 
@@ -21,12 +21,17 @@ fn id() -> PartitionId {
     ("t".into(), 0)
 }
 
-fn log(last_epoch: i32, end: i64) -> Result<SurvivingLog, String> {
+fn log(last_epoch: i32, end: i64) -> Result<SurvivingLog, UnreadLog> {
     let position = LogPosition::new(Some(LeaderEpoch(last_epoch)), Offset(end));
     Ok(SurvivingLog {
         start: Offset(0),
         history: LogHistory::new(position),
     })
+}
+
+fn unread(cause: UnreadCause) -> Result<SurvivingLog, UnreadLog> {
+    let reason = format!("{cause:?}");
+    Err(UnreadLog { cause, reason })
 }
 
 impl Case {
@@ -120,11 +125,11 @@ fn recovery_does_not_treat_listener_not_found_as_an_offline_partition() {
 #[test]
 fn unreadable_replica_blocks_unclean_recovery_unless_the_user_picks_another_leader() {
     let mut case = Case::new();
-    case.logs.insert(BrokerId(3), Err("denied".to_owned()));
+    case.logs.insert(BrokerId(3), unread(UnreadCause::Failed));
     for to in [None, Some(BrokerId(3))] {
         case.options.to = to;
         let error = case.election().unwrap_err().to_string();
-        assert_eq!(error, "the replica on broker 3 cannot be read: denied");
+        assert_eq!(error, "the replica on broker 3 cannot be read: Failed");
     }
     case.options.to = Some(BrokerId(2));
     assert_eq!(case.election(), Ok((2, None)));
@@ -198,7 +203,7 @@ fn recovery_keeps_the_replica_of_a_broker_that_restarts_before_the_removal() {
 fn unclean_recovery_moves_the_chosen_leader_ahead_of_a_replica_missing_from_metadata() {
     let mut case = Case::new();
     case.cluster.brokers.remove(&BrokerId(2));
-    case.logs.insert(BrokerId(2), Err("no listener".to_owned()));
+    case.logs.insert(BrokerId(2), unread(UnreadCause::Unlisted));
     case.options.to = Some(BrokerId(3));
     assert_eq!(case.election(), Ok((3, Some(ids(&[3, 1, 2])))));
 }
@@ -350,4 +355,106 @@ fn last_known_leader_needs_no_reorder() {
     (partition.elr, partition.last_known_elr) = (Some(Vec::new()), Some(ids(&[1])));
     partition.replicas = ids(&[1, 3, 2]);
     assert_eq!(case.election(), Ok((3, None)));
+}
+
+impl Case {
+    fn unclean(&self, forced: &[i32]) -> Result<Option<BrokerId>, UncleanObstacle> {
+        self.plan().prove_present_order(&ids(forced))
+    }
+
+    fn fence(&mut self, id: i32) {
+        self.cluster.brokers.remove(&BrokerId(id));
+        self.logs.remove(&BrokerId(id));
+    }
+}
+
+#[test]
+fn unknown_log_refuses_a_recovery_and_an_unclean_election() {
+    use UnreadCause::{Denied, Failed, Isolated, Paused, Throttled, Unlisted};
+
+    for cause in [Denied, Failed, Isolated, Paused, Throttled, Unlisted] {
+        let mut case = Case::new();
+        if matches!(cause, Isolated | Paused | Unlisted) {
+            case.fence(3);
+        }
+        case.logs.insert(BrokerId(3), unread(cause));
+
+        let (winner, other) = (BrokerId(2), BrokerId(3));
+        let expected = match cause {
+            Denied => UncleanObstacle::DeniedRead { winner },
+            Isolated => UncleanObstacle::StillServing {
+                winner,
+                fenced: other,
+            },
+            _ => UncleanObstacle::UnreadLog {
+                winner,
+                unread: other,
+            },
+        };
+        assert_eq!(case.unclean(&[]), Err(expected));
+        assert_eq!(case.unclean(&[2]), Ok(Some(winner)), "{cause:?}");
+        assert_eq!(case.election().unwrap_err().name(), "unreadable_replica");
+    }
+}
+
+#[test]
+fn only_live_replica_needs_no_read_unless_its_broker_is_faulty() {
+    let mut case = Case::new();
+    case.fence(3);
+    case.logs.insert(BrokerId(2), unread(UnreadCause::Denied));
+    assert_eq!(case.election(), Ok((2, None)));
+    assert_eq!(case.unclean(&[]), Ok(Some(BrokerId(2))));
+
+    let mut view = View::new(case.cluster.clone());
+    view.brokers.get_mut(&BrokerId(2)).unwrap().status = klamm_plan::BrokerStatus::Silent;
+    let partition = case.cluster.partition("t", 0).unwrap();
+    let plan = plan_recovery(&view, partition, &case.logs, &case.options, None);
+    assert!(plan.prove_present_order(&ids(&[])).is_err());
+    assert!(plan.election.is_err());
+}
+
+#[test]
+fn chosen_replica_may_be_denied_but_must_not_fail_its_read() {
+    for (cause, is_elected) in [(UnreadCause::Denied, true), (UnreadCause::Failed, false)] {
+        let mut case = Case::new();
+        case.logs.insert(BrokerId(3), unread(cause));
+        case.options.to = Some(BrokerId(3));
+        assert_eq!(case.election().is_ok(), is_elected, "{cause:?}");
+    }
+}
+
+#[test]
+fn confirmed_stop_covers_a_paused_leader_but_no_paused_follower() {
+    for (paused, is_elected) in [(1, true), (3, false)] {
+        let mut case = Case::new();
+        case.fence(3);
+        case.logs
+            .insert(BrokerId(paused), unread(UnreadCause::Paused));
+        assert!(case.election().is_err());
+
+        case.options.stopped.insert(BrokerId(paused));
+        assert_eq!(case.election().is_ok(), is_elected, "broker {paused}");
+        assert_eq!(
+            case.unclean(&[paused]).is_ok(),
+            is_elected,
+            "broker {paused}"
+        );
+    }
+}
+
+#[test]
+fn unclean_election_needs_the_best_log_first_and_a_live_replica() {
+    let mut case = Case::new();
+    let (winner, better) = (BrokerId(2), BrokerId(3));
+    assert_eq!(
+        case.unclean(&[]),
+        Err(UncleanObstacle::BetterLog { winner, better })
+    );
+
+    case.fence(2);
+    case.partition().reassigning = true;
+    assert_eq!(case.unclean(&[]), Ok(Some(better)));
+
+    case.fence(3);
+    assert_eq!(case.unclean(&[2, 3]), Ok(None));
 }

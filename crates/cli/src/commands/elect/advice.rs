@@ -4,6 +4,7 @@ use klamm_plan::{BrokerId, Cluster, Obstacle, Partition};
 
 use super::args::ElectionType;
 use super::failure::Failure;
+use super::unclean;
 use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{not_serving_advice, obstacle_advice, stall_advice};
 use crate::ui::errors::Problem;
@@ -129,6 +130,9 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
         LeadershipError::Platform(cause) => platform_problem(cause),
         LeadershipError::NotServing { broker, .. } => problem.next(not_serving_advice(*broker)),
         LeadershipError::Stalled { leader, .. } => problem.next(stall_advice(*leader)),
+        LeadershipError::HiddenTopics => unclean::advise_on_hidden_topics(problem),
+        LeadershipError::NoWorkingLeader(_) => problem.next(unclean::AWAIT_FENCING),
+        LeadershipError::BelowMinIsr { .. } => problem.next(unclean::RESTORE_MIN_ISR),
         LeadershipError::Degraded(_) => {
             problem.next("run 'klamm check', then repeat this command to finish")
         }
@@ -148,41 +152,7 @@ fn advice_for_code(code: i16) -> &'static str {
 /// requests that got no response, and requests that were never sent.
 pub(crate) fn advice(outcome: &Outcome) -> String {
     let advice = match outcome {
-        Outcome::Skipped(Obstacle::BetterLog { winner, .. }) => {
-            return format!(
-                "Run 'klamm recover', which elects the best replica. To truncate the better log \
-                 instead, repeat this command with --force-broker {winner}."
-            );
-        }
-        Outcome::Skipped(Obstacle::StillServing { winner, fenced }) => {
-            return format!(
-                "Reconnect broker {fenced} to the controllers, or stop it and run 'klamm recover'. \
-                 To discard the writes that it still acknowledges instead, repeat this command \
-                 with --force-broker {winner}."
-            );
-        }
-        Outcome::Skipped(Obstacle::UnverifiedStop(fenced)) => {
-            return format!(
-                "Reconnect broker {fenced} to the controllers if you can, which keeps its records. \
-                 Otherwise, make sure that it has stopped, because klamm cannot verify that. Then \
-                 repeat this command with --force-broker {fenced}."
-            );
-        }
-        Outcome::Skipped(Obstacle::Starting { winner, starting }) => {
-            return format!(
-                "Wait until broker {starting} has started, and run 'klamm recover' if the \
-                 partition is still offline. To truncate its log instead, repeat this command with \
-                 --force-broker {winner}."
-            );
-        }
-        Outcome::Skipped(Obstacle::UnreadLog { winner, unread }) => {
-            return format!(
-                "Run 'klamm recover', which names the cause, and elects the best replica once \
-                 broker {unread} can be read. To give up its records instead, choose another \
-                 replica with 'klamm recover --to ID'. If klamm can read no replica, but broker \
-                 {winner} works, --force-broker {winner} elects it and truncates the other logs."
-            );
-        }
+        Outcome::Skipped(Obstacle::Unclean(obstacle)) => return unclean::advice(*obstacle),
         Outcome::Skipped(obstacle) => return sentence(obstacle_advice(*obstacle)),
         Outcome::Failed(error) => advice_for_code(error.code.0),
         Outcome::Unknown => {

@@ -14,8 +14,8 @@ use crate::ui::patterns::TopicArg;
 /// exactly one of --topic, --all-topic-partitions and --path-to-json-file.
 ///
 /// A preferred election refuses a broker that would delete or reject records, tests a restarted one
-/// with one partition, and moves leaders gradually. An unclean election skips a partition for which
-/// 'klamm recover' would keep more records.
+/// with one partition, and moves leaders gradually. An unclean election skips a partition unless
+/// its logs prove that the best replica wins.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
 More examples:

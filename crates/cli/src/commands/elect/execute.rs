@@ -10,7 +10,7 @@ use super::args::ElectionType;
 use super::report::{Report, report};
 use super::request::Scope;
 use super::run::PlannedElection;
-use super::{UNCHANGED, observe, render};
+use super::{UNCHANGED, observe, render, unclean};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
     REPEAT, Trials, note_backoff, note_untested, proven_leaders, refusal_problem,
@@ -75,7 +75,7 @@ impl PlannedElection<'_> {
 
         let sees_no_topic = self.before.as_ref().is_some_and(|it| it.topics.is_empty());
         if visible_only && sees_no_topic && matches!(result, Ok(Ok(_))) {
-            problems.push(hidden_topics_problem());
+            problems.push(hidden_topics_problem(self.request.election));
         }
 
         // A refused broker has its own repair, and a returned one is no longer drained.
@@ -165,6 +165,8 @@ impl PlannedElection<'_> {
                 | LeadershipError::Unverified(_)
                 | LeadershipError::NotServing { .. }
                 | LeadershipError::Stalled { .. }
+                | LeadershipError::NoWorkingLeader(_)
+                | LeadershipError::BelowMinIsr { .. }
         );
         if is_from_health_check && !self.election.has_pending() {
             return Some("the final health check did not pass");
@@ -251,11 +253,15 @@ impl PlannedElection<'_> {
     }
 }
 
-fn hidden_topics_problem() -> Problem {
-    Problem::failure("no leader was elected")
-        .because("this user sees no topic, and the cluster may hide some")
-        .next(
+fn hidden_topics_problem(election: ElectionType) -> Problem {
+    let problem = Problem::failure("no leader was elected")
+        .because("this user sees no topic, and the cluster may hide some");
+
+    match election {
+        ElectionType::Unclean => unclean::advise_on_hidden_topics(problem),
+        ElectionType::Preferred => problem.next(
             "grant DESCRIBE on the topics, or remove --batch-size, --exclude-topic and --strict to \
              elect all leaders without a comparison",
-        )
+        ),
+    }
 }

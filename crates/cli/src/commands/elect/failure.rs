@@ -57,11 +57,7 @@ fn obstacle_name(obstacle: Obstacle) -> &'static str {
         Obstacle::Gap(_) => "GAP",
         Obstacle::NotAdmitted(_) => "NOT_ADMITTED",
         Obstacle::LinkStalled { .. } => "LINK_STALLED",
-        Obstacle::BetterLog { .. } => "BETTER_LOG",
-        Obstacle::StillServing { .. } => "STILL_SERVING",
-        Obstacle::UnverifiedStop(_) => "UNVERIFIED_STOP",
-        Obstacle::Starting { .. } => "BROKER_STARTING",
-        Obstacle::UnreadLog { .. } => "UNREAD_LOG",
+        Obstacle::Unclean(obstacle) => super::unclean::error_name(obstacle),
         _ => "FAULTY_BROKER",
     }
 }

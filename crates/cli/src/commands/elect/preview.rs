@@ -1,7 +1,7 @@
 //! Forecasts an election, in a dry run or before a prompt.
 
 use klamm_client::TopicPartition;
-use klamm_client::leadership::{Admission, Pacing};
+use klamm_client::leadership::{Admission, Outcome, Pacing};
 use klamm_plan::{Cluster, Obstacle, View, forecast_preferred};
 
 use super::args::ElectionType;
@@ -121,7 +121,10 @@ impl PlannedElection<'_> {
             .map_err(read_problem)?;
         unverified::warn(&comparison.unverified, self.out);
 
-        let find_obstacle = |name: &TopicPartition| comparison.skipped.get(name).copied();
+        let find_obstacle = |name: &TopicPartition| match comparison.withheld.get(name)? {
+            Outcome::Skipped(obstacle) => Some(*obstacle),
+            _ => None,
+        };
         Ok(dry_run(
             self.request,
             &self.partitions,
@@ -156,13 +159,6 @@ impl PlannedElection<'_> {
             out.talk(&render::preview(forecast, out.talk_look()));
         } else {
             out.talk("No forecast is available: controllers do not serve topic metadata.");
-        }
-
-        if self.request.includes_hidden_topics() {
-            out.talk(
-                "Unless it skips a partition, the election also covers the leaderless partitions \
-                 of topics that this user cannot describe.",
-            );
         }
         Ok(())
     }

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use klamm_client::leadership::Outcome;
+use klamm_plan::Obstacle;
 use serde::Serialize;
 
 use crate::engines::leadership::{AdmissionRow, PartitionResult, summarize_by_topic};
@@ -15,6 +16,7 @@ use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printab
 use super::advice::advice;
 use super::failure::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 use super::report::{Counts, Report, Row};
+use super::unclean;
 
 /// The maximum number of partitions printed for each error, and in the preview before the
 /// confirmation prompt.
@@ -182,6 +184,12 @@ pub(crate) fn failures(report: &Report, look: Look) -> String {
                 no_response: failure.code.is_none(),
                 code: failure.code,
                 name: failure.name,
+                unclean_advice: match row.outcome {
+                    Outcome::Skipped(Obstacle::Unclean(obstacle)) => {
+                        Some(unclean::advice(obstacle))
+                    }
+                    _ => None,
+                },
             };
             groups.entry(reason).or_default().push((row, failure));
         }
@@ -198,6 +206,8 @@ struct Reason<'a> {
     no_response: bool,
     code: Option<i16>,
     name: &'a str,
+    /// This names brokers, so it can differ between partitions with the same error.
+    unclean_advice: Option<String>,
 }
 
 fn group(rows: &[(&Row, Failure<'_>)], look: Look) -> String {
@@ -235,6 +245,11 @@ fn group(rows: &[(&Row, Failure<'_>)], look: Look) -> String {
         "  ",
         look.width,
     ));
+
+    // A command stays on one line, so that it can be copied.
+    if let Some(command) = unclean::grant(rows.iter().map(|&(row, _)| row)) {
+        let _ = writeln!(out, "    {}", printable(&command));
+    }
     out
 }
 

@@ -152,6 +152,10 @@ impl Request {
                 "a topic pattern, or --topic without partition numbers,",
                 format!("{broker}, or name topics and partitions"),
             ),
+            Scope::All if self.election == ElectionType::Unclean => (
+                "an unclean election of all partitions",
+                format!("{broker}, or name topics and partitions"),
+            ),
             Scope::All if self.batch_size.is_some() => (
                 "--batch-size with --all-topic-partitions",
                 format!("{broker}, or leave --batch-size out"),

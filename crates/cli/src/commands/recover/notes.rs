@@ -3,7 +3,7 @@
 use klamm_client::leadership::PartitionAftermath;
 use klamm_plan::RecoveryObstacle;
 
-use super::report::{Replica, Row, RowResult};
+use super::report::{GRANT_READ, Replica, Row, RowResult};
 use crate::ui::command;
 use crate::ui::escape::quoted;
 
@@ -81,6 +81,10 @@ pub(super) fn notes_on(
             let recover = command::klamm(&format!("recover --topic {topic} --partition {index}"));
             note.commands.push(recover);
         }
+        if row.advice == GRANT_READ {
+            note.commands
+                .push(command::grant("Read", [row.topic.as_str()]));
+        }
         notes.push(note);
     }
     notes
@@ -88,7 +92,9 @@ pub(super) fn notes_on(
 
 /// Names the replicas that could not be read, because they may have records that the others lack.
 fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
-    let missing = || row.replicas.iter().filter(|it| it.end_offset.is_none());
+    let is_missing =
+        |replica: &&Replica| replica.end_offset.is_none() && Some(replica.broker) != row.choice;
+    let missing = || row.replicas.iter().filter(is_missing);
     let is_offline = row.is_offline(dry_run);
     let clean = brokers(missing().filter(|it| it.clean_candidate), " or ");
     let all = brokers(missing(), " and broker ");

@@ -6,12 +6,16 @@ use klamm_client::leadership::{
 };
 use klamm_client::{BrokerId, ErrorCode, PartitionError};
 use klamm_plan::advice::offline_steps;
-use klamm_plan::{PartitionId, RecoveryObstacle, RecoveryReplica, ReplicaState};
+use klamm_plan::{PartitionId, RecoveryObstacle, RecoveryReplica, ReplicaState, UnreadCause};
 use serde::Serialize;
 
 use super::args::RecoverArgs;
 use super::notes::{Note, Section, notes_on};
 use crate::engines::remedy::StepList;
+
+/// The advice for a denied read, which its command follows.
+pub(super) const GRANT_READ: &str = "grant READ with the command below, and repeat this one. To \
+    elect a replica without a comparison instead, which can truncate a better log, add --to";
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -177,11 +181,12 @@ impl Report {
         rows.filter(|row| row.unrestored_order.is_some()).count()
     }
 
-    /// Whether every partition has a leader as planned, and its original order.
+    /// Whether every partition has a leader as planned, its min ISR and its original order.
     pub(super) fn is_complete(&self) -> bool {
         self.partitions.iter().all(|row| row.result.is_success())
             && self.unplanned.is_empty()
             && (self.dry_run || self.unrestored() == 0)
+            && (self.dry_run || !self.partitions.iter().any(Row::is_below_min_isr))
     }
 }
 
@@ -275,6 +280,11 @@ impl Row {
         };
     }
 
+    fn is_below_min_isr(&self) -> bool {
+        let sizes = self.in_sync.zip(self.min_isr);
+        sizes.is_some_and(|(in_sync, min_isr)| in_sync < min_isr)
+    }
+
     pub(super) fn is_offline(&self, dry_run: bool) -> bool {
         match self.result {
             RowResult::Recovered => dry_run,
@@ -339,8 +349,14 @@ impl Replica {
 }
 
 fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static str {
-    let is_throttled = |id| replicas.iter().any(|it| it.broker == id && it.is_throttled);
-    let is_isolated = |id| replicas.iter().any(|it| it.broker == id && it.is_isolated);
+    let cause = match obstacle {
+        RecoveryObstacle::Unreadable { broker, .. } => replicas
+            .iter()
+            .find(|replica| replica.broker == *broker)
+            .and_then(|replica| replica.unread_cause),
+        _ => None,
+    };
+
     match obstacle {
         RecoveryObstacle::NoLiveReplica => {
             "start its brokers in the numbered order, or repair its disk. If every replica is lost, \
@@ -351,18 +367,24 @@ fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static
         RecoveryObstacle::Starting(_) => {
             "repeat this command with --wait, or choose among the other replicas with --to"
         }
-        RecoveryObstacle::Unreadable { broker, .. } if is_throttled(*broker) => {
+        RecoveryObstacle::Unreadable { .. } if cause == Some(UnreadCause::Throttled) => {
             "raise this user's quota with kafka-configs.sh, run as another user, or repeat this \
              command with a longer --timeout"
         }
-        RecoveryObstacle::Unreadable { broker, .. } if is_isolated(*broker) => {
+        RecoveryObstacle::Unreadable { .. } if cause == Some(UnreadCause::Isolated) => {
             "restore that broker's connection to the controllers, and repeat this command with \
              --wait. To give up its records instead, stop the broker first, because it may still \
              acknowledge writes"
         }
+        RecoveryObstacle::Unreadable { .. } if cause == Some(UnreadCause::Paused) => {
+            "that broker is running, and may have the best log. Resume or restart it, and repeat \
+             this command with --wait. To give up its records instead, stop it first, or \
+             choose among the other replicas with --to"
+        }
+        RecoveryObstacle::Unreadable { .. } if cause == Some(UnreadCause::Denied) => GRANT_READ,
         RecoveryObstacle::Unreadable { .. } => {
-            "klamm needs READ on the topic, and must reach a working broker. Fix that and repeat \
-             this command with --wait, or choose among the other replicas with --to"
+            "klamm must reach a working broker. Fix that and repeat this command with --wait, or \
+             choose among the other replicas with --to"
         }
         RecoveryObstacle::UnverifiedStop(_) => {
             "reconnect that broker to the controllers if you can. Otherwise make sure that its \

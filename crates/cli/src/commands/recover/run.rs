@@ -6,7 +6,7 @@ use klamm_client::leadership::{
     Aftermath, ExecuteOptions, JournalFile, LeadershipError, Poller, Recovery, WaveOptions,
 };
 use klamm_client::{Admin, ConfigResource, DescribeConfigsOptions};
-use klamm_plan::{BrokerStatus, PlanError, RecoveryOptions, View};
+use klamm_plan::{BrokerStatus, PlanError, RecoveryOptions, UnreadCause, View};
 
 use super::args::RecoverArgs;
 use super::render;
@@ -168,7 +168,9 @@ fn advise_on_stops(
         .partitions()
         .values()
         .flat_map(|it| &it.plan.replicas);
-    if let Some(serving) = replicas.find(|it| it.is_isolated && it.unverified_stop.is_some()) {
+    if let Some(serving) = replicas
+        .find(|it| it.unread_cause == Some(UnreadCause::Isolated) && it.unverified_stop.is_some())
+    {
         let id = serving.broker;
         return problem.next(format!(
             "reconnect broker {id} to the controllers, or stop it and repeat this command"

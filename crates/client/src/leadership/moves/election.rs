@@ -77,7 +77,7 @@ pub struct Election<'a> {
     stops_at_fault: bool,
     /// [`Terms::forced`] of the current run.
     forced: BTreeSet<BrokerId>,
-    /// Whether an unclean election compares the replicas before each wave.
+    /// Whether an unclean election can compare the replicas, which it cannot through controllers.
     compares_replicas: bool,
     is_strict: bool,
     /// The missing evidence that no view has.
@@ -178,8 +178,8 @@ impl<'a> Election<'a> {
     ///
     /// A preferred election fails if a partition that it or its plan has elected cannot commit in the end,
     /// or has a dead group coordinator. For a strict run, that holds for every selected partition,
-    /// and no faulty broker may lead one. An unclean election skips a partition that has a
-    /// [better replica](Self::compare_replicas).
+    /// and no faulty broker may lead one. An unclean election skips a partition without
+    /// [proof](Self::compare_replicas), and fails if an elected one stays below its min ISR.
     ///
     /// A preferred election puts a broker last if lasting evidence refuses it. It first restores
     /// such a broker if `options` accept that evidence, or if it had only gaps and does not appear
@@ -193,7 +193,8 @@ impl<'a> Election<'a> {
         let sorted = self.begin(partitions, &options);
         let is_preferred = self.election_type == ElectionType::Preferred;
         let is_strict = options.strict;
-        let counts_all = is_strict && !options.checks_only_selected;
+        let is_whole_cluster = !options.checks_only_selected;
+        let counts_all = is_strict && is_whole_cluster;
 
         let review = Box::pin(self.review_records(&options, &mut notify));
         let EarlierRefusals { drained, demoted } = review.await?;
@@ -213,6 +214,10 @@ impl<'a> Election<'a> {
         result?;
         require_admitted(&self.admissions)?;
 
+        if !is_preferred {
+            Box::pin(self.verify_unclean(is_whole_cluster)).await?;
+        }
+
         let has_elections = !sorted.is_empty() || self.plan().is_some();
         if is_strict || (is_preferred && has_elections) {
             self.verify_result(is_strict, counts_all).await?;
@@ -223,6 +228,7 @@ impl<'a> Election<'a> {
 
     /// Like [`Self::run`], but only sends the elections, in the waves of `options`. This is for a
     /// client of the controllers, which serve no metadata with which a broker could be compared.
+    /// An unclean election therefore needs a [forced](WaveOptions::overrides) broker.
     pub async fn run_unchecked(
         &mut self,
         partitions: &[TopicPartition],
@@ -342,8 +348,15 @@ impl<'a> Election<'a> {
     }
 
     /// Elects leaders for the whole cluster at once, including topics that the user cannot
-    /// describe. This compares no broker. Partitions that need no election get no outcome.
+    /// describe. This compares no broker. Partitions that need no election get no outcome. An
+    /// unclean election needs a comparison, and therefore fails.
     pub async fn run_all(&mut self) -> Result<(), LeadershipError> {
+        if self.election_type == ElectionType::Unclean {
+            let reason = "an unclean election needs a list of partitions to compare";
+            let item = Unverified::new(None, "that the best logs win", reason);
+            return Err(LeadershipError::Unverified(item));
+        }
+
         let outcomes = &mut self.outcomes;
         Ok(elect(self.admin, self.election_type, &[], true, outcomes).await?)
     }
@@ -587,12 +600,13 @@ impl Work for Election<'_> {
 
     async fn apply(&mut self, wave: &[&TopicPartition]) -> Result<usize, LeadershipError> {
         let mut partitions = self.electable(wave)?;
-        if self.compares_replicas {
-            Box::pin(self.skip_lossy(&mut partitions)).await?;
+        let is_unclean = self.election_type == ElectionType::Unclean;
+        if is_unclean {
+            Box::pin(self.retain_proven(&mut partitions)).await?;
         }
 
-        // An empty wave checks the authorization.
-        if wave.is_empty() || !partitions.is_empty() {
+        // An empty request checks the authorization.
+        if wave.is_empty() || is_unclean || !partitions.is_empty() {
             let outcomes = &mut self.outcomes;
             elect(self.admin, self.election_type, &partitions, false, outcomes).await?;
         }

@@ -9,6 +9,7 @@ use klamm_protocol::messages::describe_producers::{DescribeProducersRequest, Top
 use klamm_protocol::{BrokerId, Offset, SmallString};
 
 use super::groups::{OFFSETS_TOPIC, groups_beyond};
+use super::isr::{online_replicas, wait_for_min_isrs};
 use super::{GroupsBeyondEnd, Recovery, RecoveryOutcome, topic_partition};
 use crate::leadership::read::view::evidence_timeout;
 use crate::leadership::reassign::configs;
@@ -174,7 +175,7 @@ impl Recovery<'_> {
                 continue;
             };
 
-            let online = online_replicas(&cluster, id);
+            let online = online_replicas(&cluster, partition);
             let mut state = PartitionAftermath {
                 end_offset: self.partitions[id].unclean_leader().map(|(_, end)| end),
                 in_sync: online,
@@ -296,30 +297,28 @@ impl Recovery<'_> {
         result
     }
 
-    /// Gives the followers a moment to join the ISRs, and records the ISRs' sizes.
+    /// Waits for the followers to join the ISRs, and records the ISRs' sizes.
     async fn wait_for_isrs(&self, aftermath: &mut Aftermath) {
-        let names: BTreeSet<_> = aftermath.partitions.keys().map(|id| id.0.clone()).collect();
-        let topics = TopicSelection::named(names);
-        let mut poller = Poller::new(evidence_timeout(self.admin));
+        let min_isrs: BTreeMap<_, _> = aftermath
+            .partitions
+            .iter()
+            .map(|(id, state)| (id.clone(), state.min_isr.unwrap_or(1)))
+            .collect();
+        if min_isrs.is_empty() {
+            return;
+        }
 
-        let mut is_growing = !aftermath.partitions.is_empty();
-        while is_growing && poller.tick().await {
-            let cluster = match observe(self.admin, &topics).await {
-                Ok(cluster) => cluster,
-                Err(error) => {
-                    let item = Unverified::new(None, "the ISRs of the new leaders", error);
-                    aftermath.unverified.push(item);
-                    return;
-                }
-            };
-            is_growing = false;
-            for (id, state) in &mut aftermath.partitions {
-                state.in_sync = cluster
-                    .partition(&id.0, id.1)
-                    .map_or(0, |partition| partition.isr.len());
-                state.online = online_replicas(&cluster, id);
-                is_growing |= state.is_below_min_isr() && state.in_sync < state.online;
+        let cluster = match wait_for_min_isrs(self.admin, &min_isrs).await {
+            Ok(cluster) => cluster,
+            Err(error) => {
+                let item = Unverified::new(None, "the ISRs of the new leaders", error);
+                return aftermath.unverified.push(item);
             }
+        };
+        for ((topic, index), state) in &mut aftermath.partitions {
+            let partition = cluster.partition(topic, *index);
+            state.in_sync = partition.map_or(0, |partition| partition.isr.len());
+            state.online = partition.map_or(0, |partition| online_replicas(&cluster, partition));
         }
     }
 
@@ -395,17 +394,6 @@ impl Aftermath {
         }
         self.groups = groups;
     }
-}
-
-fn online_replicas(cluster: &Cluster, (name, index): &PartitionId) -> usize {
-    let Some(partition) = cluster.partition(name, *index) else {
-        return 0;
-    };
-    partition
-        .replicas
-        .iter()
-        .filter(|&&id| cluster.is_online(partition, id))
-        .count()
 }
 
 #[cfg(test)]

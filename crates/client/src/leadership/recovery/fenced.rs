@@ -5,6 +5,9 @@
 //! election would discard them. The same network partition can hide the broker from this client, so
 //! only a refused connection shows that it has stopped. Without that, the operator must confirm the
 //! stop if the broker and the followers that may still fetch from it reach the min ISR.
+//!
+//! A broker that accepts a connection is running, even if it stays silent. It may resume with the
+//! best log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,6 +19,7 @@ use klamm_plan::{
 };
 use klamm_protocol::SmallString;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::find_all;
 use crate::leadership::read::view::{
@@ -23,7 +27,9 @@ use crate::leadership::read::view::{
 };
 use crate::leadership::session;
 use crate::raw::address;
-use crate::{Admin, BrokerId, ClientError, ClusterDescription, DescribeClusterOptions};
+use crate::{
+    Admin, BrokerId, ClientError, ClusterDescription, DescribeClusterOptions, ServerAddress,
+};
 
 /// A host that is down delays each wave of a recovery by this much.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,6 +48,8 @@ enum Process {
     Stopped,
     /// The broker's own metadata lists it as live.
     Serving,
+    /// The broker's address accepts connections, but no response arrives.
+    Paused,
     /// The broker may be running, for this reason.
     Unknown(String),
 }
@@ -77,37 +85,53 @@ impl FencedBrokers {
             .map(|(id, address)| {
                 // Its outdated metadata must not direct any other request.
                 let client = session::with_own_pool(&admin.client);
-                let broker = pinned(&Admin { client }, address, TIMEOUT);
-                async move { (id, list_brokers(&broker).await) }
+                let broker = pinned(&Admin { client }, address.clone(), TIMEOUT);
+                async move {
+                    let probes =
+                        tokio::join!(list_brokers(&broker), accepts_before_tls(&broker, &address));
+                    (id, probes)
+                }
             })
             .collect();
 
-        for (id, response) in probes.join_all().await {
+        for (id, (response, is_port_open)) in probes.join_all().await {
             let process = match response {
                 // Another broker, even one of another cluster, may have taken over the address.
                 Ok(seen) if seen.id == cluster.id && seen.brokers.contains_key(&id) => {
                     Process::Serving
                 }
                 Ok(_) => Process::Unknown("a broker still responds at its address".to_owned()),
-                Err(error) if is_refused(&error) => Process::Stopped,
-                Err(error) => Process::Unknown(failure_reason(&error)),
+                Err(error) => match network_cause(&error) {
+                    Some(Cause::Refused) => Process::Stopped,
+                    Some(Cause::Timeout { .. }) => Process::Paused,
+                    Some(Cause::ConnectTimeout { .. }) if is_port_open => Process::Paused,
+                    _ => Process::Unknown(failure_reason(&error)),
+                },
             };
             processes.insert(id, process);
         }
         Self(processes)
     }
 
-    /// Adopts a `later` probe. A missed response proves nothing, so a broker that was serving keeps
-    /// that state until it refuses a connection or is unfenced.
+    /// Adopts a `later` probe. A missed response proves nothing, and a paused broker's accept queue
+    /// fills up. A broker that was running therefore keeps that state until it refuses a connection
+    /// or is unfenced.
     pub(super) fn update(&mut self, later: Self, cluster: &Cluster) {
         self.0.retain(|id, process| {
-            *process == Process::Serving && !cluster.brokers.contains_key(id)
+            matches!(process, Process::Serving | Process::Paused)
+                && !cluster.brokers.contains_key(id)
         });
         for (id, process) in later.0 {
-            if process == Process::Stopped || !self.is_serving(id) {
+            let is_proof = matches!(process, Process::Stopped | Process::Serving);
+            if is_proof || !self.0.contains_key(&id) {
                 self.0.insert(id, process);
             }
         }
+    }
+
+    /// Whether the broker accepts connections, but does not respond.
+    pub(super) fn is_paused(&self, id: BrokerId) -> bool {
+        self.0.get(&id) == Some(&Process::Paused)
     }
 
     /// Whether the broker is known to be cut off from the controllers, but not from the clients.
@@ -193,6 +217,7 @@ impl FencedBrokers {
                 Some(Process::Serving) => "it is fenced, but still serves clients",
                 // Only the former leader can acknowledge writes.
                 _ if is_leader_known && !may_have_led(replica) => continue,
+                Some(Process::Paused) => "it accepts connections, but sends no response",
                 Some(Process::Unknown(reason)) => reason,
                 None => "it was fenced during this command",
             };
@@ -220,10 +245,22 @@ fn reason_for_missing_address(described: &Result<ClusterDescription, ClientError
     }
 }
 
-fn is_refused(error: &ClientError) -> bool {
+/// Whether the port of a TLS listener accepts a connection. The handshake with a paused broker times
+/// out just like a connection to a host without power.
+async fn accepts_before_tls(admin: &Admin, address: &ServerAddress) -> bool {
+    let pool = admin.client.pool();
+    if pool.tls().is_none() {
+        return false;
+    }
+
+    let connection = timeout(TIMEOUT, pool.unsecured().connect(address)).await;
+    matches!(connection, Ok(Ok(_)))
+}
+
+fn network_cause(error: &ClientError) -> Option<&Cause> {
     match error {
-        ClientError::GaveUp { last, .. } => last.as_deref().is_some_and(is_refused),
-        ClientError::Net(error) => matches!(error.cause, Cause::Refused),
-        _ => false,
+        ClientError::GaveUp { last, .. } => network_cause(last.as_deref()?),
+        ClientError::Net(error) => Some(&error.cause),
+        _ => None,
     }
 }

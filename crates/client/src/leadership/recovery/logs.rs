@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_net::Cause;
 use klamm_plan::{
     BrokerStatus, EpochLookup, LogHistory, LogPosition, Partition, PartitionId, ReplicaLogs,
-    SurvivingLog, View,
+    SurvivingLog, UnreadCause, UnreadLog, View,
 };
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 use tokio::task::JoinSet;
@@ -25,16 +25,13 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LOOKUP_ROUNDS: usize = 64;
 
 /// Reads the online replicas of `partitions`. The brokers are read concurrently, and each request
-/// covers all partitions of its broker. Also returns why each failed read has failed.
+/// covers all partitions of its broker.
 pub(super) async fn read_logs(
     admin: &Admin,
     view: &View,
     partitions: &[(&PartitionId, &Partition)],
     fenced: &FencedBrokers,
-) -> (
-    BTreeMap<PartitionId, ReplicaLogs>,
-    BTreeMap<(PartitionId, BrokerId), ReadError>,
-) {
+) -> BTreeMap<PartitionId, ReplicaLogs> {
     let mut hosted: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
     let mut logs: BTreeMap<PartitionId, ReplicaLogs> = BTreeMap::new();
     let unlisted = view.cluster.unlisted_brokers();
@@ -46,15 +43,27 @@ pub(super) async fn read_logs(
             }
 
             // These brokers are running and may have the best log, so they must not count as down.
-            let reason = if unlisted.contains(&broker) {
-                "the broker lacks the listener to which this client is connected"
+            let (cause, reason) = if unlisted.contains(&broker) {
+                (
+                    UnreadCause::Unlisted,
+                    "the broker lacks the listener to which this client is connected",
+                )
             } else if fenced.is_serving(broker) {
-                "the broker is fenced, but still serves clients"
+                (
+                    UnreadCause::Isolated,
+                    "the broker is fenced, but still serves clients",
+                )
+            } else if fenced.is_paused(broker) {
+                (
+                    UnreadCause::Paused,
+                    "the broker is fenced and does not respond, but accepts connections",
+                )
             } else {
                 continue;
             };
+            let reason = reason.to_owned();
             let replicas = logs.entry(id.clone()).or_default();
-            replicas.insert(broker, Err(reason.to_owned()));
+            replicas.insert(broker, Err(UnreadLog { cause, reason }));
         }
     }
 
@@ -77,30 +86,26 @@ pub(super) async fn read_logs(
         });
     }
 
-    let mut errors = BTreeMap::new();
     for (broker, results) in reads.join_all().await {
         for (id, result) in results {
             let partition = view.cluster.partition(&id.topic, id.partition.0);
             let known_epoch = partition.and_then(|partition| partition.leader_epoch);
             let id = (id.topic, id.partition.0);
 
-            if let Err(error) = &result {
-                errors.insert((id.clone(), broker), error.clone());
-            }
             let history = result
-                .map_err(|error| error.to_string())
+                .map_err(UnreadLog::from)
                 .and_then(|log| history(log, known_epoch));
             logs.entry(id).or_default().insert(broker, history);
         }
     }
 
     look_up_epochs(admin, &mut logs).await;
-    (logs, errors)
+    logs
 }
 
 /// Why a replica could not be read.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum ReadError {
+enum ReadError {
     #[error("the broker is {status}: {1}", status = .0.name())]
     Broker(BrokerStatus, String),
     #[error(transparent)]
@@ -109,23 +114,24 @@ pub(super) enum ReadError {
     Partition(PartitionError),
 }
 
-impl ReadError {
-    pub(super) fn is_denial(&self) -> bool {
-        match self {
-            Self::Broker(..) => false,
-            Self::Request(error) => error.is_denial(),
-            Self::Partition(error) => error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-        }
-    }
-
-    pub(super) fn is_throttled(&self) -> bool {
-        match self {
-            Self::Request(ClientError::Net(error)) => {
-                matches!(error.cause, Cause::Throttled { .. })
+impl From<ReadError> for UnreadLog {
+    fn from(error: ReadError) -> Self {
+        let cause = match &error {
+            ReadError::Request(error) if error.is_denial() => UnreadCause::Denied,
+            ReadError::Request(ClientError::Net(error))
+                if matches!(error.cause, Cause::Throttled { .. }) =>
+            {
+                UnreadCause::Throttled
             }
-            Self::Partition(error) => error.code == ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-            _ => false,
-        }
+            ReadError::Partition(error) => match error.code {
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => UnreadCause::Denied,
+                ErrorCode::THROTTLING_QUOTA_EXCEEDED => UnreadCause::Throttled,
+                _ => UnreadCause::Failed,
+            },
+            _ => UnreadCause::Failed,
+        };
+        let reason = error.to_string();
+        Self { cause, reason }
     }
 }
 
@@ -169,9 +175,12 @@ async fn read_broker(
 }
 
 /// Rejects a log that was read after an election that the metadata does not show.
-fn history(log: ReplicaLog, known_epoch: Option<LeaderEpoch>) -> Result<SurvivingLog, String> {
+fn history(log: ReplicaLog, known_epoch: Option<LeaderEpoch>) -> Result<SurvivingLog, UnreadLog> {
     if known_epoch.is_some() && log.leader_epoch > known_epoch {
-        return Err("the leader epoch changed while the replicas were read".to_owned());
+        return Err(UnreadLog {
+            cause: UnreadCause::Failed,
+            reason: "the leader epoch changed while the replicas were read".to_owned(),
+        });
     }
     Ok(SurvivingLog {
         start: log.start,

@@ -297,7 +297,7 @@ async fn unclean_recovery_is_blocked_while_a_fenced_broker_is_starting_up() {
 
         let (admin, id) = (cluster.admin().await, ("t".into(), 0));
         let view = Recovery::read_view(&admin).await.unwrap();
-        let plans = compare_replicas(&admin, &view, std::slice::from_ref(&id)).await;
+        let plans = compare_replicas(&admin, &view, std::slice::from_ref(&id), &[].into()).await;
 
         // This cluster does not report the address of a fenced broker.
         let obstacle = match stopped {
@@ -363,8 +363,16 @@ async fn recovery_marks_a_throttled_replica() {
         .on(|_, _: ListOffsetsRequest| Reply::Close);
     set_end_offset(&cluster, 1, || 0);
     let (admin, id) = (cluster.admin().await, ("t".into(), 0));
-    let plans = compare_replicas(&admin, &view(&cluster).await, std::slice::from_ref(&id)).await;
-    let throttled = plans[&id].replicas.iter().filter(|it| it.is_throttled);
+    let plans = compare_replicas(
+        &admin,
+        &view(&cluster).await,
+        std::slice::from_ref(&id),
+        &[].into(),
+    )
+    .await;
+    let throttled = plans[&id].replicas.iter().filter(|it| {
+        it.unread_cause == Some(klamm_client::leadership::plan::UnreadCause::Throttled)
+    });
     assert_eq!(Vec::from_iter(throttled.map(|it| it.broker)), [BrokerId(2)]);
 }
 

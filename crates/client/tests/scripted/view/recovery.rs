@@ -1,7 +1,9 @@
 //! The recovery of `t-0` on broker 1, after its only in-sync replica, broker 2, was fenced.
 
 use klamm_client::ElectionType;
-use klamm_client::leadership::plan::{Obstacle, RecoveryObstacle, RecoveryOptions};
+use klamm_client::leadership::plan::{
+    Obstacle, RecoveryObstacle, RecoveryOptions, UncleanObstacle,
+};
 use klamm_client::leadership::{
     Election, JournalFile, LeadershipError, Outcome, Recovery, RecoveryOutcome, WaveOptions,
 };
@@ -12,7 +14,7 @@ use klamm_protocol::messages::describe_topic_partitions::DescribeTopicPartitions
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
-use crate::support::{elected, partition};
+use crate::support::{asked, elected, partition};
 
 type Change = fn(&Cluster);
 
@@ -28,8 +30,12 @@ fn offline(offers: &[(ApiKey, VersionRange)]) -> Cluster {
     set_leader(&cluster, -1);
     for server in &cluster.brokers {
         let cluster = cluster.clone();
-        server.on(move |_, _: ElectLeadersRequest| {
+        server.on(move |_, request: ElectLeadersRequest| {
+            if asked(&request).is_some_and(|partitions| partitions.is_empty()) {
+                return Reply::Answer(Default::default());
+            }
             set_leader(&cluster, 1);
+            large::set_isr(&cluster, 0, &[1, 3]);
             Reply::Answer(elected([("t", 0, ErrorCode::NONE)]))
         });
     }
@@ -252,6 +258,10 @@ async fn silent_replica_outside_the_isr_needs_no_verification() {
     assert_eq!(recover(&cluster, true, |_| {}).await, (String::new(), true));
 }
 
+fn skipped(obstacle: UncleanObstacle) -> Outcome {
+    Outcome::Skipped(Obstacle::Unclean(obstacle))
+}
+
 /// Returns the outcome of an unclean election of `t-0`, and what it has not verified.
 async fn elect_uncleanly(
     cluster: &Cluster,
@@ -264,14 +274,18 @@ async fn elect_uncleanly(
     let name = partition("t", 0);
     let mut election = Election::new(&admin, ElectionType::Unclean);
     let names = std::slice::from_ref(&name);
-    election.run(names, options, drop).await.unwrap();
+    // The elected replica may be the only live one.
+    let result = election.run(names, options, drop).await;
+    let is_decided = matches!(result, Ok(()) | Err(LeadershipError::BelowMinIsr { .. }));
+    assert!(is_decided, "{result:?}");
+
     let unverified = election.unverified();
     (election.finish()[&name].clone(), unverified)
 }
 
 #[tokio::test(start_paused = true)]
 async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
-    let still_serving = Outcome::Skipped(Obstacle::StillServing {
+    let still_serving = skipped(UncleanObstacle::StillServing {
         winner: BrokerId(1),
         fenced: BrokerId(2),
     });
@@ -291,7 +305,7 @@ async fn unclean_election_skips_a_partition_whose_old_leader_still_serves() {
 
 #[tokio::test(start_paused = true)]
 async fn unclean_election_skips_a_partition_whose_old_leader_is_starting() {
-    let starting = Outcome::Skipped(Obstacle::Starting {
+    let starting = skipped(UncleanObstacle::Starting {
         winner: BrokerId(1),
         starting: BrokerId(2),
     });
@@ -307,7 +321,7 @@ async fn unclean_election_skips_a_partition_whose_old_leader_is_starting() {
 
 #[tokio::test(start_paused = true)]
 async fn unclean_election_needs_the_same_confirmation_as_a_recovery() {
-    let unconfirmed = Outcome::Skipped(Obstacle::UnverifiedStop(BrokerId(2)));
+    let unconfirmed = skipped(UncleanObstacle::UnverifiedStop(BrokerId(2)));
     for (min_isr, forced, expected, warnings) in [
         ("1", None, unconfirmed, &[][..]),
         ("1", Some(BrokerId(2)), Outcome::Changed, &[]),
@@ -326,7 +340,7 @@ async fn unclean_election_needs_the_same_confirmation_as_a_recovery() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_confirmation_replaces_a_leader_that_may_acknowledge_writes() {
-    let unconfirmed = Outcome::Skipped(Obstacle::UnverifiedStop(BrokerId(2)));
+    let unconfirmed = skipped(UncleanObstacle::UnverifiedStop(BrokerId(2)));
     let winners: [Change; 3] = [
         |_| {},
         |cluster| fail_offsets(cluster, 1, ErrorCode::TOPIC_AUTHORIZATION_FAILED),
@@ -378,7 +392,7 @@ fn fail_offsets(cluster: &Cluster, id: usize, code: ErrorCode) {
 
 #[tokio::test(start_paused = true)]
 async fn unclean_election_skips_a_partition_whose_live_replica_fails_the_read() {
-    let unread = Outcome::Skipped(Obstacle::UnreadLog {
+    let unread = skipped(UncleanObstacle::UnreadLog {
         winner: BrokerId(1),
         unread: BrokerId(3),
     });
@@ -408,15 +422,126 @@ async fn unclean_election_skips_a_partition_whose_live_replica_fails_the_read() 
     }
 }
 
+fn leader(cluster: &Cluster) -> i32 {
+    cluster.metadata().topics[0].partitions[0].leader_id
+}
+
 #[tokio::test(start_paused = true)]
-async fn unclean_election_only_warns_of_a_denied_read() {
+async fn denied_read_refuses_an_unclean_election() {
     let cluster = offline_with_a_choice();
     fail_offsets(&cluster, 3, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
 
-    let (outcome, unverified) = elect_uncleanly(&cluster, None).await;
-    assert_eq!(outcome, Outcome::Changed);
-    let subjects: Vec<_> = unverified.iter().map(|item| &*item.subject).collect();
-    assert_eq!(subjects, ["that t-0 gets its best replica"]);
+    let winner = BrokerId(1);
+    let (outcome, _) = elect_uncleanly(&cluster, None).await;
+    assert_eq!(outcome, skipped(UncleanObstacle::DeniedRead { winner }));
+    assert_eq!(leader(&cluster), -1);
+
+    elect_uncleanly(&cluster, Some(winner)).await;
+    assert_eq!(leader(&cluster), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_of_unknown_replicas_must_be_forced() {
+    for has_metadata in [true, false] {
+        for (forced, expected) in [(None, -1), (Some(BrokerId(1)), 1)] {
+            let cluster = offline_with_a_choice();
+            cluster.metadata().topics[0].error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+
+            let admin = cluster.admin().await;
+            let mut election = Election::new(&admin, ElectionType::Unclean);
+            let mut options = WaveOptions::default();
+            options.overrides.brokers.extend(forced);
+            let names = [partition("t", 0)];
+            let result = if has_metadata {
+                election.run(&names, options, drop).await
+            } else {
+                election.run_unchecked(&names, options, drop).await
+            };
+
+            result.unwrap();
+            assert_eq!(election.is_complete(), forced.is_some());
+            assert!(election.run_all().await.is_err());
+            assert_eq!(leader(&cluster), expected, "metadata: {has_metadata}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_that_returns_during_the_comparison_stops_an_unclean_election() {
+    let cluster = offline_with_a_choice();
+    set_quorum(&cluster, &[2, 3]);
+    let returning = cluster.metadata().brokers.remove(1);
+    cluster.network.swallow(&broker(3));
+
+    // The probe of the fenced brokers lasts until after this.
+    let returns = async {
+        tokio::time::sleep(SECOND).await;
+        cluster.metadata().brokers.push(returning);
+    };
+    let ((outcome, _), ()) = tokio::join!(elect_uncleanly(&cluster, None), returns);
+
+    assert_eq!(outcome, skipped(UncleanObstacle::ReplicasChanged));
+    assert_eq!(leader(&cluster), -1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_succeeds_only_once_the_partition_has_its_min_isr() {
+    for (joins_after, succeeds) in [(10, true), (3_600, false)] {
+        let cluster = offline_with_a_choice();
+        for server in &cluster.brokers {
+            let cluster = cluster.clone();
+            server.on(move |_, _: ElectLeadersRequest| {
+                set_leader(&cluster, 1);
+                large::set_isr(&cluster, 0, &[1]);
+
+                let cluster = cluster.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(joins_after * SECOND).await;
+                    large::set_isr(&cluster, 0, &[1, 3]);
+                });
+                Reply::Answer(elected([("t", 0, ErrorCode::NONE)]))
+            });
+        }
+
+        let admin = cluster.admin().await;
+        let mut election = Election::new(&admin, ElectionType::Unclean);
+        let names = [partition("t", 0)];
+        let result = election.run(&names, WaveOptions::default(), drop).await;
+
+        let is_below = matches!(result, Err(LeadershipError::BelowMinIsr { .. }));
+        assert_eq!(
+            (result.is_ok(), is_below),
+            (succeeds, !succeeds),
+            "{result:?}"
+        );
+        assert_eq!(election.finish()[&names[0]], Outcome::Changed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_fails_beside_a_dead_leader_that_is_not_fenced() {
+    for names in [&[partition("t", 0)][..], &[]] {
+        let cluster = healthy(&modern(), 1);
+        for server in &cluster.brokers {
+            server.on(|_, request: ElectLeadersRequest| {
+                assert_eq!(asked(&request).map(|partitions| partitions.len()), Some(0));
+                Reply::Answer(Default::default())
+            });
+        }
+        set_leader(&cluster, 2);
+        set_quorum(&cluster, &[2]);
+        cluster.network.remove(&broker(2));
+
+        let admin = cluster.admin().await;
+        let mut election = Election::new(&admin, ElectionType::Unclean);
+        let result = election.run(names, WaveOptions::default(), drop).await;
+
+        assert!(
+            matches!(result, Err(LeadershipError::NoWorkingLeader(_))),
+            "{result:?}"
+        );
+        assert_eq!(election.is_complete(), names.is_empty());
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Partition, Unverified};
+use klamm_plan::{Cluster, Unverified, View};
 
 use super::{Election, REPORT_TIMEOUT};
 use crate::leadership::moves::find;
-use crate::leadership::{LeadershipError, Outcome, Poller, observe};
+use crate::leadership::{LeadershipError, Outcome, Poller, ViewOptions, boxed, observe, read_view};
 use crate::{ConfigResource, DescribeConfigsOptions, ElectionType, TopicPartition, TopicSelection};
 
 /// A hung broker must not hold up the election.
@@ -21,9 +21,14 @@ impl Election<'_> {
     /// The request for them has no list of partitions. It would also elect a broker that the run
     /// has refused or skipped, or that has restarted meanwhile. It is therefore sent only after a
     /// [complete](Self::is_complete) run, and only if it would change no visible partition.
+    ///
+    /// An unclean election never sends it, and fails if the cluster may have hidden topics.
     pub async fn elect_hidden(&mut self, cluster: &Cluster) -> Result<bool, LeadershipError> {
         if !self.may_hide_topics(cluster).await {
             return Ok(true);
+        }
+        if self.election_type == ElectionType::Unclean {
+            return self.rule_out_hidden().await;
         }
         if !self.is_complete() || self.would_elect_visible().await? {
             return Ok(false);
@@ -43,24 +48,42 @@ impl Election<'_> {
 
     /// Names the listed partitions that a run has elected without seeing them.
     pub(super) fn note_hidden_partitions(&mut self) {
-        if let Some(view) = &self.view {
+        // An unclean election has named them before its request.
+        if let Some(view) = &self.view
+            && self.election_type == ElectionType::Preferred
+        {
             let count = self.count_elected(|name| find(&view.cluster, name).is_none());
             self.note_uncompared(count);
         }
     }
 
+    /// Fails if the log directories show a hidden topic, or none of them can be read. Returns
+    /// whether those of every broker were read.
+    async fn rule_out_hidden(&self) -> Result<bool, LeadershipError> {
+        let view = self.read_log_dirs().await?;
+        let brokers = || view.brokers.values();
+
+        let has_hidden = brokers().any(|broker| !broker.hidden.is_empty());
+        if has_hidden || brokers().all(|broker| broker.log_dirs.is_none()) {
+            return Err(LeadershipError::HiddenTopics);
+        }
+        Ok(brokers().all(|broker| broker.log_dirs.is_some()))
+    }
+
+    /// The log directories also list the partitions that the metadata omits.
+    async fn read_log_dirs(&self) -> Result<View, LeadershipError> {
+        let mut options = ViewOptions::unprivileged(false);
+        options.log_dirs = true;
+        boxed(read_view(self.admin, options)).await
+    }
+
     /// Whether a visible partition needs this election, once the brokers know of the run's own.
     async fn would_elect_visible(&self) -> Result<bool, LeadershipError> {
-        let needs_election = |partition: &Partition| match self.election_type {
-            ElectionType::Preferred => !partition.is_led_by_preferred(),
-            _ => partition.is_offline(),
-        };
-
         let mut poller = Poller::new(REPORT_TIMEOUT);
         loop {
             let cluster = observe(self.admin, &TopicSelection::All).await?;
             let mut partitions = cluster.partitions();
-            if !partitions.any(|(.., partition)| needs_election(partition)) {
+            if !partitions.any(|(.., partition)| !partition.is_led_by_preferred()) {
                 return Ok(false);
             }
             if !poller.tick().await {

@@ -1,23 +1,26 @@
-//! Keeps an unclean election from losing records that a recovery would keep. The controller elects
-//! the first live replica, whatever its log holds.
+//! Requests an unclean election only with proof that it keeps the records that a recovery would. The
+//! controller elects the first live replica, whatever its log holds, and that cannot be undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_plan::advice::NO_BROKER_IS_STARTING;
 use klamm_plan::{
-    Cluster, Obstacle, Partition, RecoveryObstacle, RecoveryPlan, RecoveryReplica, ReplicaState,
-    Unverified, View,
+    BrokerStatus, Obstacle, Partition, PartitionId, RecoveryPlan, RecoveryReplica, ReplicaState,
+    UncleanObstacle, Unverified, View,
 };
+use klamm_protocol::SmallString;
 
 use super::Election;
 use crate::leadership::moves::find;
-use crate::leadership::read::retention::Cause as _;
-use crate::leadership::read::view::find_starting;
+use crate::leadership::read::view::{find_starting, forwarder, list_brokers};
+use crate::leadership::recovery::{read_elr, wait_for_min_isrs};
 use crate::leadership::session;
 use crate::leadership::{
-    LeadershipError, Outcome, compare_replicas, observe_merged, observe_with_elr, topic_partition,
+    LeadershipError, Outcome, ViewOptions, boxed, compare_replicas, observe_merged, read_min_isr,
+    read_view, topic_partition,
 };
-use crate::{Admin, BrokerId, ClientError, TopicPartition, TopicSelection};
+use crate::{Admin, BrokerId, ErrorCode, PartitionError, TopicPartition, TopicSelection};
 
 /// The limit for each broker. The partitions are offline, so a hung broker must not hold up those
 /// of the other brokers for long.
@@ -27,17 +30,17 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ReplicaComparison {
-    /// The partitions that an unclean election skips.
-    pub skipped: BTreeMap<TopicPartition, Obstacle>,
+    /// The outcome of each partition whose election is not requested.
+    pub withheld: BTreeMap<TopicPartition, Outcome>,
     /// What is unknown about the others.
     pub unverified: Vec<Unverified>,
 }
 
 impl Election<'_> {
-    /// Finds those of `partitions` whose unclean election would ignore a better live log, a broker
-    /// that is starting or fails the read, or an old leader that may still acknowledge writes. A
-    /// `forced` winner may ignore the other logs, and a `forced` old leader counts as stopped. A
-    /// denied read is only unverified. This changes nothing.
+    /// Finds those of `partitions` for which an unclean election is not
+    /// [proven](RecoveryPlan::prove_present_order) to choose the best log. A `forced` winner may
+    /// ignore the other logs, and a `forced` old leader counts as stopped. Any `forced` broker
+    /// accepts a partition whose replicas are unknown. This changes nothing.
     pub async fn compare_replicas(
         &self,
         partitions: &[TopicPartition],
@@ -48,190 +51,262 @@ impl Election<'_> {
             return Ok(comparison);
         }
 
-        let mut unknown_starts = Vec::new();
-        let plans = match plan_recoveries(self.admin, partitions, &mut unknown_starts).await {
-            Ok(plans) => Ok(plans),
-            Err(error) if error.is_denial() => Err(error.to_string()),
-            Err(error) => return Err(error.into()),
-        };
-
-        let mut unread = Vec::new();
+        let mut view = self.read_brokers().await?;
+        let mut offline = Vec::new();
+        let mut absent = Vec::new();
         for name in partitions {
-            let plan = match plans.as_ref().map(|plans| plans.get(name)) {
-                Ok(Some(Ok(plan))) => plan,
-                Ok(Some(Err(reason))) | Err(reason) => {
-                    unread.push((name, reason.clone()));
-                    continue;
+            match find(&view.cluster, name) {
+                Some(partition) if partition.is_offline() => {
+                    offline.push((name.topic.clone(), name.partition.0));
                 }
-                Ok(None) => continue,
-            };
-            let Some(winner) = plan.kafka_choice else {
-                continue;
-            };
-
-            let is_forced = forced.contains(&winner);
-            let obstacle = find_obstacle(plan, winner)
-                .filter(|_| !is_forced)
-                .or_else(|| find_unconfirmed_stop(plan, forced));
-            if let Some(obstacle) = obstacle {
-                comparison.skipped.insert(name.clone(), obstacle);
-                continue;
-            }
-            if is_forced {
-                continue;
-            }
-
-            let unconfirmed = plan
-                .replicas
-                .iter()
-                .filter(|replica| !forced.contains(&replica.broker));
-            for stop in unconfirmed.flat_map(|replica| &replica.unverified_stop) {
-                if !comparison.unverified.contains(stop) {
-                    comparison.unverified.push(stop.clone());
+                // Its leader could be fenced before a request, which would then compare nothing.
+                Some(partition) => {
+                    let outcome = outcome_with_leader(&view, partition);
+                    comparison.withheld.insert(name.clone(), outcome);
                 }
-            }
-
-            let mut states = plan.replicas.iter().map(|replica| &replica.state);
-            if states.any(|state| *state == ReplicaState::BrokerDown) {
-                comparison.unverified.append(&mut unknown_starts);
-            }
-            if let Err(reason @ RecoveryObstacle::Unreadable { .. }) = &plan.election
-                && has_choice(plan)
-            {
-                unread.push((name, reason.to_string()));
+                None => absent.push(name),
             }
         }
 
-        if let Some((first, reason)) = unread.first() {
-            let subject = match unread.len() - 1 {
-                0 => format!("that {first} gets its best replica"),
-                more => format!("that {first} and {more} more get their best replicas"),
-            };
-            let item = Unverified::new(None, subject, reason);
-            comparison.unverified.push(item);
+        for name in find_undescribed(self.admin, absent).await? {
+            comparison.add_unknown(name, forced);
+        }
+        if !offline.is_empty() {
+            boxed(comparison.add_offline(self.admin, &mut view, &offline, forced)).await?;
         }
         Ok(comparison)
     }
 
-    /// Removes the `partitions` that [`Self::compare_replicas`] rules out, and records why.
-    /// A strict run fails if that is unknown for one of them.
-    pub(super) async fn skip_lossy(
+    /// Removes the `partitions` that lack the proof, and records why. A strict run fails at the
+    /// missing evidence that otherwise only causes a warning.
+    pub(super) async fn retain_proven(
         &mut self,
         partitions: &mut Vec<TopicPartition>,
     ) -> Result<(), LeadershipError> {
-        let comparison = self.compare_replicas(partitions, &self.forced).await?;
+        let mut comparison = ReplicaComparison::default();
+        if self.compares_replicas {
+            comparison = self.compare_replicas(partitions, &self.forced).await?;
+        } else if self.forced.is_empty() {
+            for name in partitions.iter() {
+                comparison.skip(name, UncleanObstacle::UnknownReplicas);
+            }
+        }
+
         if let Some(item) = comparison.unverified.first().filter(|_| self.is_strict) {
             return Err(LeadershipError::Unverified(item.clone()));
         }
-        partitions.retain(|name| !comparison.skipped.contains_key(name));
-
-        for (name, obstacle) in comparison.skipped {
-            self.outcomes.insert(name, Outcome::Skipped(obstacle));
+        partitions.retain(|name| !comparison.withheld.contains_key(name));
+        self.outcomes.extend(comparison.withheld);
+        for item in comparison.unverified {
+            if !self.unverified.contains(&item) {
+                self.unverified.push(item);
+            }
         }
-        self.unverified.extend(comparison.unverified);
         Ok(())
+    }
+
+    /// Fails unless each elected partition has a working leader, and reaches its min ISR. With
+    /// `counts_all`, a dead leader of any partition fails too: once it is fenced, its partitions may
+    /// need an election.
+    pub(super) async fn verify_unclean(&mut self, counts_all: bool) -> Result<(), LeadershipError> {
+        let elected: BTreeSet<PartitionId> = self
+            .outcomes
+            .keys()
+            .filter(|name| self.is_elected(name))
+            .map(|name| (name.topic.clone(), name.partition.0))
+            .collect();
+        if elected.is_empty() && !counts_all {
+            return Ok(());
+        }
+
+        let min_isrs = self.await_elected(&elected).await?;
+        let view = self.read_brokers().await?;
+        for (topic, _, partition) in view.cluster.partitions() {
+            let id = (topic.clone(), partition.index);
+            let is_counted = elected.contains(&id) || (counts_all && !partition.is_offline());
+            if is_counted && !view.has_working_leader(partition) {
+                return Err(LeadershipError::NoWorkingLeader(topic_partition(&id)));
+            }
+        }
+
+        for (id, &min_isr) in &min_isrs {
+            if let Some(partition) = view.cluster.partition(&id.0, id.1)
+                && partition.isr.len() < min_isr
+            {
+                return Err(LeadershipError::BelowMinIsr {
+                    partition: topic_partition(id),
+                    in_sync: partition.isr.len(),
+                    min_isr,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the leaders and the followers of the `elected` partitions, and returns the min ISRs
+    /// that could be read.
+    async fn await_elected(
+        &mut self,
+        elected: &BTreeSet<PartitionId>,
+    ) -> Result<BTreeMap<PartitionId, usize>, LeadershipError> {
+        if elected.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
+        let topics = TopicSelection::named(topics_of(elected));
+        let (mut cluster, _) = observe_merged(self.admin, &topics).await?;
+        let subject = "that the elected partitions reach their min ISR";
+        let mut is_read = true;
+        if let Err(error) = read_min_isr(&impatient(self.admin), &mut cluster).await {
+            self.unverified.push(Unverified::new(None, subject, error));
+            is_read = false;
+        }
+
+        let mut min_isrs = BTreeMap::new();
+        for (name, topic, partition) in cluster.partitions() {
+            let id = (name.clone(), partition.index);
+            if elected.contains(&id) {
+                let min_isr = is_read.then(|| cluster.min_isr(topic, partition, partition.leader));
+                min_isrs.insert(id, min_isr.unwrap_or(1));
+            }
+        }
+        wait_for_min_isrs(self.admin, &min_isrs).await?;
+        Ok(min_isrs)
+    }
+
+    /// Reads the metadata, and which brokers work.
+    async fn read_brokers(&self) -> Result<View, LeadershipError> {
+        boxed(read_view(self.admin, ViewOptions::unprivileged(false))).await
     }
 }
 
-/// Returns the recovery of each of `partitions` that is offline, or why it is unknown. Adds to
-/// `unknown_starts` if a starting broker cannot be distinguished from one that is down.
-async fn plan_recoveries(
+impl ReplicaComparison {
+    fn skip(&mut self, name: &TopicPartition, obstacle: UncleanObstacle) {
+        let outcome = Outcome::Skipped(Obstacle::Unclean(obstacle));
+        self.withheld.insert(name.clone(), outcome);
+    }
+
+    fn add_unknown(&mut self, name: &TopicPartition, forced: &BTreeSet<BrokerId>) {
+        if forced.is_empty() {
+            return self.skip(name, UncleanObstacle::UnknownReplicas);
+        }
+
+        let subject = format!("the new leaders of {}, and its min ISR", name.topic);
+        let reason = "nothing is compared, because this user cannot describe the topic";
+        self.warn(Unverified::new(None, subject, reason));
+    }
+
+    async fn add_offline(
+        &mut self,
+        admin: &Admin,
+        view: &mut View,
+        offline: &[PartitionId],
+        forced: &BTreeSet<BrokerId>,
+    ) -> Result<(), LeadershipError> {
+        let reader = impatient(admin);
+        read_elr(admin, &mut view.cluster).await?;
+        find_starting(&reader, view).await;
+        let plans = compare_replicas(&reader, view, offline, forced).await;
+
+        // The reads can take seconds, and a replica that has returned meanwhile could win.
+        let was_starting = view.starting.clone();
+        find_starting(&reader, view).await;
+        let latest = list_brokers(&forwarder(admin)).await?;
+        let has_changed = |replica: &RecoveryReplica| {
+            let id = &replica.broker;
+            view.cluster.brokers.contains_key(id) != latest.brokers.contains_key(id)
+                || view.starting.contains(id) != was_starting.contains(id)
+        };
+
+        for (id, plan) in &plans {
+            let name = topic_partition(id);
+            match plan.prove_present_order(forced) {
+                Err(obstacle) => self.skip(&name, obstacle),
+                Ok(_) if plan.replicas.iter().any(has_changed) => {
+                    self.skip(&name, UncleanObstacle::ReplicasChanged);
+                }
+                Ok(Some(winner)) if forced.contains(&winner) => {}
+                Ok(Some(_)) => self.warn_of_stopped(plan, view, forced),
+                // This is the controller's response too, unless a replica has returned.
+                Ok(None) => {
+                    let error = PartitionError {
+                        code: ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
+                        message: None,
+                    };
+                    self.withheld.insert(name, Outcome::Failed(error));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Names what is unknown about the brokers that count as stopped.
+    fn warn_of_stopped(&mut self, plan: &RecoveryPlan, view: &View, forced: &BTreeSet<BrokerId>) {
+        let unknown_starts = view
+            .unverified
+            .iter()
+            .find(|item| item.subject == NO_BROKER_IS_STARTING);
+
+        for replica in &plan.replicas {
+            if let Some(stop) = &replica.unverified_stop
+                && !forced.contains(&replica.broker)
+            {
+                self.warn(stop.clone());
+            }
+            if let Some(item) = unknown_starts
+                && replica.state == ReplicaState::BrokerDown
+            {
+                self.warn(item.clone());
+            }
+        }
+    }
+
+    fn warn(&mut self, item: Unverified) {
+        if !self.unverified.contains(&item) {
+            self.unverified.push(item);
+        }
+    }
+}
+
+/// Only once a dead leader is fenced does the metadata show whether its partition needs an election.
+fn outcome_with_leader(view: &View, partition: &Partition) -> Outcome {
+    match partition.leader {
+        Some(leader) if !view.has_working_leader(partition) => {
+            let status = view.status(leader).unwrap_or(BrokerStatus::Silent);
+            Outcome::Skipped(Obstacle::Faulty(leader, status))
+        }
+        _ => Outcome::NotNeeded,
+    }
+}
+
+/// Returns those of the `absent` partitions that may exist. The controller rejects the others.
+async fn find_undescribed<'a>(
     admin: &Admin,
-    partitions: &[TopicPartition],
-    unknown_starts: &mut Vec<Unverified>,
-) -> Result<BTreeMap<TopicPartition, Result<RecoveryPlan, String>>, ClientError> {
-    // Responses are ordered, so an abandoned read must not share the election's connections.
+    mut absent: Vec<&'a TopicPartition>,
+) -> Result<Vec<&'a TopicPartition>, LeadershipError> {
+    if absent.is_empty() {
+        return Ok(absent);
+    }
+
+    let topics: BTreeSet<_> = absent.iter().map(|name| name.topic.clone()).collect();
+    let (cluster, _) = observe_merged(admin, &TopicSelection::named(topics)).await?;
+    absent.retain(|name| match cluster.topic_errors.get(&name.topic) {
+        Some(&ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | &ErrorCode::INVALID_TOPIC_EXCEPTION) => false,
+        Some(_) => true,
+        None => find(&cluster, name).is_some(),
+    });
+    Ok(absent)
+}
+
+fn topics_of(partitions: &BTreeSet<PartitionId>) -> BTreeSet<SmallString> {
+    partitions.iter().map(|(topic, _)| topic.clone()).collect()
+}
+
+/// Responses are ordered, so an abandoned read must not share the election's connections.
+fn impatient(admin: &Admin) -> Admin {
     let client = session::with_own_pool(&admin.client).configured(|config| {
         config.request_timeout = config.request_timeout.min(READ_TIMEOUT);
         config.default_api_timeout = config.default_api_timeout.min(READ_TIMEOUT);
     });
-    let separate = Admin { client };
-
-    let topics: BTreeSet<_> = partitions.iter().map(|name| name.topic.clone()).collect();
-    let cluster = read_topics(admin, &TopicSelection::named(topics)).await?;
-    let mut view = View::new(cluster);
-
-    let mut plans = BTreeMap::new();
-    let mut offline = Vec::new();
-    for name in partitions {
-        if find(&view.cluster, name).is_some_and(Partition::is_offline) {
-            offline.push((name.topic.clone(), name.partition.0));
-        } else if let Some(code) = view.cluster.topic_errors.get(&name.topic) {
-            let reason = format!("failed to describe its topic: {code}");
-            plans.insert(name.clone(), Err(reason));
-        }
-    }
-
-    if !offline.is_empty() {
-        find_starting(&separate, &mut view).await;
-        unknown_starts.append(&mut view.unverified);
-    }
-
-    for (id, plan) in compare_replicas(&separate, &view, &offline).await {
-        plans.insert(topic_partition(&id), Ok(plan));
-    }
-    Ok(plans)
-}
-
-/// The eligible leader replicas are slower to read, and decide an election only without an ISR.
-async fn read_topics(admin: &Admin, topics: &TopicSelection) -> Result<Cluster, ClientError> {
-    let (cluster, _) = observe_merged(admin, topics).await?;
-    let has_empty_isr = cluster
-        .partitions()
-        .any(|(.., partition)| partition.reported_isr.is_empty());
-    if has_empty_isr {
-        return observe_with_elr(admin, topics).await;
-    }
-    Ok(cluster)
-}
-
-/// Returns why `winner`, which the controller would choose, must not be elected.
-fn find_obstacle(plan: &RecoveryPlan, winner: BrokerId) -> Option<Obstacle> {
-    if let Some(isolated) = plan.replicas.iter().find(|replica| replica.is_isolated) {
-        let fenced = isolated.broker;
-        return Some(Obstacle::StillServing { winner, fenced });
-    }
-
-    let is_starting = |replica: &&RecoveryReplica| replica.state == ReplicaState::BrokerStarting;
-    if let Some(replica) = plan.replicas.iter().find(is_starting) {
-        let starting = replica.broker;
-        return Some(Obstacle::Starting { winner, starting });
-    }
-
-    // Unlike a denial, a failure may pass, as after a pause of the broker with the best log.
-    if let Some(replica) = plan.replicas.iter().find(|replica| replica.has_failed_read)
-        && has_choice(plan)
-    {
-        let unread = replica.broker;
-        return Some(Obstacle::UnreadLog { winner, unread });
-    }
-
-    // No replica order changes such an election, so a recovery could not do better.
-    if let Err(RecoveryObstacle::Overruled(_)) = plan.election {
-        return None;
-    }
-
-    let better = *plan.ranking().first()?;
-    let is_winner_read = plan.replica(winner)?.state.position().is_some();
-    (is_winner_read && better != winner).then_some(Obstacle::BetterLog { winner, better })
-}
-
-/// Finds an old leader that may still acknowledge writes. Forcing the winner does not accept that,
-/// unless the leader is seen to serve clients: [`Obstacle::StillServing`] has then named the loss.
-fn find_unconfirmed_stop(plan: &RecoveryPlan, confirmed: &BTreeSet<BrokerId>) -> Option<Obstacle> {
-    let leader = plan.replicas.iter().find(|replica| {
-        replica.may_acknowledge && !replica.is_isolated && !confirmed.contains(&replica.broker)
-    })?;
-    Some(Obstacle::UnverifiedStop(leader.broker))
-}
-
-/// Whether more than one replica is online.
-fn has_choice(plan: &RecoveryPlan) -> bool {
-    let online = plan.replicas.iter().filter(|replica| {
-        matches!(
-            replica.state,
-            ReplicaState::Online(_) | ReplicaState::Unreadable(_)
-        )
-    });
-    online.count() > 1
+    Admin { client }
 }
