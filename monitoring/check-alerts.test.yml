@@ -172,6 +172,18 @@ tests:
             exp_annotations:
               summary: "Leaders of k1:9092 are unreachable. Run klamm check to see which."
   - interval: 1m
+    input_series:
+      - series: klamm_check_risks{bootstrap="k1:9092",kind="short_retention"}
+        values: 0x4 1x70
+    alert_rule_test:
+      - { alertname: KafkaRetentionDiffers, eval_time: 64m }
+      - alertname: KafkaRetentionDiffers
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: short_retention }
+            exp_annotations:
+              summary: "A broker of k1:9092 can delete records that others keep. Run klamm check for the next step."
+  - interval: 1m
     # A cluster with two racks has this risk for good.
     input_series:
       - series: klamm_check_risks{bootstrap="k1:9092",kind="rack_outage"}

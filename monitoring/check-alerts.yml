@@ -55,6 +55,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.bootstrap }} cannot create __consumer_offsets. Run klamm check for the next step."
+      - alert: KafkaRetentionDiffers
+        # A roll that changes a retention causes this risk too.
+        expr: klamm_check_risks{kind="short_retention"} > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "A broker of {{ $labels.bootstrap }} can delete records that others keep. Run klamm check for the next step."
       - alert: KafkaMaintenanceUnfinished
         # Remove the kinds that are intended in your cluster.
         expr: klamm_check_risks{kind=~"idle_broker|leader_imbalance|idle_throttle|min_isr_below_default"} > 0

@@ -361,6 +361,7 @@ async fn unclean_election_warns_but_does_not_prompt_without_a_terminal() {
         --- stderr
         warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
         warning: not verified: that no fenced broker is starting: this needs KRaft mode, and Kafka 3.3 or later
+        warning: not verified: that the elected partitions reach their min ISR: 127.0.0.1:PORT: this server does not support DescribeConfigs (32): it is too old, or not a Kafka broker or controller
         This covers only the topics that this user may describe.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));

@@ -72,7 +72,7 @@ use std::time::Duration;
 use klamm_plan::{Finding, PartitionId, PlanError, Unverified};
 use thiserror::Error;
 
-pub use admission::{Admission, AdmissionResult, AdmissionStep, Deferral};
+pub use admission::{Admission, AdmissionResult, AdmissionStep, Deferral, ShortRetention};
 pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
 pub use file::drains::{DrainFile, DrainFiles};
@@ -164,6 +164,10 @@ pub enum LeadershipError {
     /// An unclean election of the whole cluster has left out the topics that the user cannot see.
     #[error("the cluster may have offline partitions in topics that this user cannot describe")]
     HiddenTopics,
+    /// A preferred election has left out the topics that the user cannot see, because a broker that
+    /// may host one could delete its records.
+    #[error("the topics that this user cannot describe were not elected, because {0}")]
+    HiddenTopicsAtRisk(Box<ShortRetention>),
     /// After an unclean election, this partition is offline again, or its leader does not respond.
     #[error("{0} has no working leader")]
     NoWorkingLeader(TopicPartition),

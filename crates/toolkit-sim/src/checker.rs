@@ -137,6 +137,9 @@ pub(crate) struct Checker {
     pub(crate) confirmed: BTreeMap<(String, i32), BrokerId>,
     /// The unclean leader that the operator has demanded.
     pub(crate) demanded: Option<BrokerId>,
+    /// Whether a script runs the unclean elections. It confirms no winner, and a paused broker's log
+    /// counts too, because no other fault hides that broker.
+    pub(crate) is_unattended: bool,
     /// The nodes whose restart cannot be proven: their port was closed, so they had no fetch session,
     /// or another tool restarted them while they led nothing, which no epoch can show.
     pub(crate) unwatched: BTreeSet<BrokerId>,

@@ -75,6 +75,8 @@ pub(crate) enum Fault {
 pub(crate) enum Read {
     /// ListOffsets returns KAFKA_STORAGE_ERROR.
     Offsets,
+    /// Fetch returns TOPIC_AUTHORIZATION_FAILED, as for a user without READ.
+    Records,
     /// DescribeConfigs returns UNKNOWN_SERVER_ERROR.
     Configs,
     /// DescribeLogDirs omits the logs, or returns UNKNOWN_SERVER_ERROR for the whole broker.

@@ -13,6 +13,7 @@ mod responder;
 mod retire;
 mod rival;
 mod roll;
+mod unclean;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -124,6 +125,9 @@ impl Operator {
             Command::Pair(tasks) => Box::pin(self.run_pair(tasks)).await,
             Command::Hooks => Box::pin(self.run_hooks()).await,
             Command::Recover { to } => self.recover(to).await,
+            Command::Unclean { recovers, forced } => {
+                Box::pin(self.repeat_unclean(recovers, forced)).await
+            }
         }
         self.world.check(Checker::end_command);
     }

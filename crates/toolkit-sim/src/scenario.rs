@@ -245,6 +245,14 @@ pub(crate) enum Command {
         /// `--to`.
         to: Option<BrokerId>,
     },
+    /// The same, but a script repeats an unclean election while the faults last.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests run it"))]
+    Unclean {
+        /// Whether it runs `recover` instead of `elect`.
+        recovers: bool,
+        /// `elect --force-broker`.
+        forced: Option<BrokerId>,
+    },
 }
 
 /// One command of a [`Command::Pair`].
@@ -579,7 +587,7 @@ impl Command {
     /// When the command starts. A recovery needs an outage to have developed.
     pub(crate) fn start(self) -> Duration {
         match self {
-            Self::Recover { .. } | Self::Respond => 2 * START,
+            Self::Recover { .. } | Self::Unclean { .. } | Self::Respond => 2 * START,
             _ => START,
         }
     }

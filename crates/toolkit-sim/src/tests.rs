@@ -22,6 +22,7 @@ mod rolls;
 mod sampling;
 mod standing;
 mod sweep;
+mod unclean;
 mod unread;
 
 use std::time::Duration;

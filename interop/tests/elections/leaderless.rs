@@ -52,7 +52,6 @@ pub(crate) fn no_live_replica_is_reported(context: &mut Context) {
 
         ELIGIBLE_LEADERS_NOT_AVAILABLE (83): 1 partition
           alone-0: not running: 3
-          Server message: Eligible topic partition leaders are not available.
           What to do: All replicas are offline. Start a broker that hosts the partition, preferably the last
           leader, which has all the records.
 

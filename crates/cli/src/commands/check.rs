@@ -46,7 +46,7 @@ use crate::ui::unverified::{self, StrictArgs};
 /// responds and replicates, every group coordinator serves its groups, and every controller keeps
 /// up with the quorum leader and accepts connections. Problems are grouped by cause, and numbered
 /// steps follow. Risks, such as a slow follower or a topic that would block a roll, are listed too,
-/// but do not fail the check.
+/// but do not fail the check. Only a broker's shorter retention fails --strict.
 #[derive(Debug, Args)]
 #[command(mut_group("OverrideArgs", |group| {
     let others = ["ready", "gaps", "topic", "no_topic_configs"];
@@ -264,6 +264,7 @@ fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
     let mut report = Report::new(outcome, &args.stop, unfinished);
     report.steps =
         std::mem::take(&mut report.steps).or_else(successors::alternative(outcome, args));
+    report.risks.add_short_retentions(outcome);
     report.warnings.extend(reassignment.err());
     report.warnings.extend(successors::warnings(outcome));
     report.risks.caveat += &successors::caveat(outcome);

@@ -23,6 +23,7 @@ mod preview;
 mod render;
 mod report;
 mod request;
+mod retention;
 mod run;
 mod unclean;
 

@@ -162,3 +162,16 @@ async fn scheduled_election_skips_only_unavailable_replicas() {
     f.expect(&format!("{named} 1,9"), 1, "result=failed error_code=3")
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_retention_fails_only_a_strict_check() {
+    let f = Fixture::new(EVEN).await;
+    let second = ConfigResource::broker(BrokerId(2));
+    f.set_config(second, "log.retention.ms", "3600000").await;
+
+    let metrics = f.run("check --output prometheus").await;
+    assert_eq!(sample(&metrics, "short_retention"), Some(1));
+    f.expect("check --strict", 1, "broker 2 can delete records of t")
+        .await;
+    f.expect("elect --all", 0, "klamm drain 2").await;
+}

@@ -467,7 +467,7 @@ async fn unclean_recovery_ignores_stale_metadata_that_shows_a_partition_as_offli
     };
     let elected = through(
         3,
-        "elect --election-type unclean --topic t --force-broker 2",
+        "elect --election-type unclean --topic t --force-broker 2,3",
     )
     .await;
     assert_eq!(elected.code, Some(0), "{elected}");
@@ -485,10 +485,10 @@ async fn unclean_recovery_changes_nothing_without_topic_read_or_cluster_alter_ac
     let denied = "broker 2 cannot be read: TOPIC_AUTHORIZATION_FAILED";
     f.expect(&command, 1, denied).await;
     let elect = "elect --election-type unclean --topic t --partition 0 --dry-run";
-    f.expect(elect, 0, "not verified: that t-0 gets its best replica")
-        .await;
-    let strict = "elect --election-type unclean --topic t --partition 0 --strict";
-    f.expect(strict, 1, "that t-0 gets its best replica").await;
+    f.expect(elect, 0, "UNREAD_LOG").await;
+    let grant = "--operation Read --topic t\n";
+    f.expect(&elect.replace(" --dry-run", ""), 1, grant).await;
+    f.expect(&command, 1, grant).await;
     f.assert_state([-1; 4], ORDERS).await;
 
     let f = Fixture::offline().await;
@@ -540,7 +540,8 @@ async fn recovery_does_not_advise_lowering_min_isr_while_other_partitions_are_st
         ("--yes", true),
     ] {
         let command = format!("{RECOVER} {flags}");
-        let report = f.expect(&command, 0, "below min ISR 2").await;
+        let status = i32::from(flags != "--dry-run");
+        let report = f.expect(&command, status, "below min ISR 2").await;
         assert_eq!(report.contains("kafka-configs.sh"), is_advised, "{report}");
         let names_both = report.contains("broker 1 and broker 3 is unknown");
         assert!(names_both, "every unread replica must be named: {report}");
@@ -611,7 +612,8 @@ async fn commands_after_recovery(min_isr: &str) -> String {
     f.stop_all_and_restart_broker_2().await;
 
     let command = "recover --journal @journal --strict --yes --output json";
-    let report: Value = serde_json::from_str(&f.run(command).await).unwrap();
+    let report = f.expect(command, i32::from(min_isr != "1"), "").await;
+    let report: Value = serde_json::from_str(&report).unwrap();
     let partition = &report["partitions"][1];
     assert_eq!(partition["usable"], false);
     let flags = format!(" --bootstrap-server {}", f.cluster.bootstrap_servers());
@@ -656,7 +658,7 @@ async fn advice_restores_the_topics_own_min_isr() {
     .await;
     f.stop_all_and_restart_broker_2().await;
     let restore = "--topic t --add-config min.insync.replicas=2";
-    f.expect("recover --journal @journal --yes", 0, restore)
+    f.expect("recover --journal @journal --yes", 1, restore)
         .await;
 }
 

@@ -13,21 +13,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use klamm_plan::policy::Overrides;
+use klamm_plan::policy::{Overrides, Rules};
 use klamm_plan::{Assessment, Controllers, NodeProfile, Unverified, Verdict, View};
 use tokio::time::{Instant, sleep};
 
-use super::admission::RETRY_PAUSE;
+use super::admission::{Policy, RETRY_PAUSE, find_short_retentions, retain_inherited};
 use super::read::coordinators::{Coordinators, find_dead_coordinators};
 use super::read::profile::survey;
+use super::read::retention::TopicConfigs;
 use super::read::view::compare_followers;
 use super::read::view::{
     Query, Scope, evidence_timeout, forwarder, partitions_where, reread_brokers,
 };
 use super::read::voters::{refusing_voters, remaining_voters};
 use super::{
-    Admission, Event, LeadershipError, Poller, ViewOptions, ViewPoller, boxed, observe_with_elr,
-    report_download,
+    Admission, Event, LeadershipError, Poller, ShortRetention, ViewOptions, ViewPoller, boxed,
+    observe_with_elr, report_download,
 };
 use crate::leadership::DrainFiles;
 use crate::{Admin, BrokerId, ClientBuilder, ClientError, TopicSelection};
@@ -100,6 +101,9 @@ pub struct CheckOutcome {
     /// The profiles that could be read, for [`View::change_risks`]. Only the final outcome of a
     /// health check has any.
     pub profiles: BTreeMap<BrokerId, NodeProfile>,
+    /// The defaults under which a broker would delete records of a topic that it hosts. They fail a
+    /// strict check. Only the final outcome of a health check has any.
+    pub short_retentions: Vec<ShortRetention>,
     /// Missing evidence that does not change the verdict: the group coordinators that a health check
     /// could not test, inconclusive probes, and the reads that are ruled out during a repair.
     pub notes: Vec<Unverified>,
@@ -269,7 +273,8 @@ impl<'a> Check<'a> {
             let progress = |event| notify(CheckEvent::Progress(event));
             report_download(admin, self.complete(admin, &mut outcome), progress).await;
 
-            if had_passed && successors::may_pass_later(&outcome) {
+            let awaits_retention = !outcome.passed && !outcome.short_retentions.is_empty();
+            if had_passed && (awaits_retention || successors::may_pass_later(&outcome)) {
                 self.retries.postpone(RETRY_PAUSE);
                 if self.retries.tick().await {
                     notify(CheckEvent::Failed(&outcome));
@@ -292,12 +297,13 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Adds the evidence that is too costly for every attempt. This can still fail a stop.
+    /// Adds the evidence that is too costly for every attempt. This can still fail the check.
     async fn complete(&self, admin: &Admin, outcome: &mut CheckOutcome) {
         read_elrs(admin, outcome).await;
 
         if self.options.stop.is_empty() {
             boxed(add_profiles(admin, outcome)).await;
+            boxed(add_short_retentions(admin, &self.options, outcome)).await;
             boxed(racks::read_fenced(admin, outcome)).await;
         } else {
             boxed(successors::screen(admin, &self.options, outcome)).await;
@@ -413,6 +419,7 @@ impl<'a> Check<'a> {
             assessment,
             view,
             profiles: BTreeMap::new(),
+            short_retentions: Vec::new(),
             notes: self.coordinators.notes.clone(),
             successors: Vec::new(),
             accepted_by: None,
@@ -465,6 +472,40 @@ async fn add_profiles(admin: &Admin, outcome: &mut CheckOutcome) {
         let reason = "the user lacks DESCRIBE_CONFIGS on the cluster";
         outcome.notes.push(Unverified::new(None, subject, reason));
     }
+}
+
+/// Adds the short retentions that a hosted topic inherits. A roll that changes a retention looks the
+/// same as a mistake, so they fail only a strict check.
+async fn add_short_retentions(admin: &Admin, options: &CheckOptions, outcome: &mut CheckOutcome) {
+    let view = &outcome.view;
+    let may_read =
+        options.reads_zookeeper_topic_configs() || (options.topic_configs && !view.uses_zookeeper);
+    let topic_configs = if may_read {
+        TopicConfigs::Always
+    } else {
+        TopicConfigs::Never
+    };
+
+    let policy = Policy::new(Rules::default(), topic_configs);
+    let mut found = find_short_retentions(view, &outcome.profiles, &policy);
+    retain_inherited(
+        admin,
+        view,
+        &mut found,
+        topic_configs,
+        |broker, partition| partition.replicas.contains(&broker),
+    )
+    .await;
+
+    if options.strict {
+        for short in &found {
+            let subject = format!("that the retention of broker {} is intended", short.broker);
+            let item = Unverified::new(Some(short.broker), subject, short);
+            outcome.assessment.unverified.push(item);
+            outcome.passed = false;
+        }
+    }
+    outcome.short_retentions = found;
 }
 
 /// Adds the ELRs and last known leaders on which the advice depends. Without them, it assumes the

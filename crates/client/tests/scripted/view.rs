@@ -16,6 +16,7 @@ mod readiness;
 mod records;
 mod recovery;
 mod roll;
+mod short_retention;
 mod slow_reads;
 mod states;
 mod traffic;

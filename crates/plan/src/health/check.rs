@@ -127,6 +127,8 @@ pub enum FindingKind {
     FinalizingLowersMinIsr,
     /// The brokers disagree on a topic default, or on the authorizer.
     DifferingSetting,
+    /// A topic inherits a retention or a cleanup policy that deletes what another broker keeps.
+    ShortRetention,
     /// A dynamic value overrides a different one in a broker's file.
     OverriddenSetting,
     /// A follower does not replicate from a leader, and no single broker explains that.
@@ -347,6 +349,7 @@ impl FindingKind {
         Self::OffsetsTopicUncreatable,
         Self::TransactionTopicUncreatable,
         Self::RackOutage,
+        Self::ShortRetention,
     ];
 
     /// Returns a stable identifier for use in reports, such as `under_min_isr`.
@@ -385,6 +388,7 @@ impl FindingKind {
             Self::UnfinalizedUpgrade => "unfinalized_upgrade",
             Self::FinalizingLowersMinIsr => "finalizing_lowers_min_isr",
             Self::DifferingSetting => "differing_setting",
+            Self::ShortRetention => "short_retention",
             Self::OverriddenSetting => "overridden_setting",
             Self::LinkStalled => "link_stalled",
             Self::CoordinatorDead => "coordinator_dead",

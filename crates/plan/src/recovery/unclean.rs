@@ -57,6 +57,9 @@ pub enum UncleanObstacle {
     /// Not even the replicas are known.
     #[error("the logs were not compared, because the partition's metadata is not available")]
     UnknownReplicas,
+    /// The partition is not offline yet, but this leader is dead or hung.
+    #[error("its leader, broker {0}, does not work, but is not fenced")]
+    FaultyLeader(BrokerId),
     /// The comparison was outdated before the request.
     #[error("a replica's broker has started or stopped while the logs were compared")]
     ReplicasChanged,
@@ -72,6 +75,7 @@ impl UncleanObstacle {
             Self::Starting { .. } => "broker_starting",
             Self::UnreadLog { .. } | Self::DeniedRead { .. } => "unread_log",
             Self::UnknownReplicas => "unknown_replicas",
+            Self::FaultyLeader(_) => "faulty_broker",
             Self::ReplicasChanged => "replicas_changed",
         }
     }
@@ -102,6 +106,15 @@ impl RecoveryPlan {
         }
         if let Some(fenced) = self.find_unread(UnreadCause::Isolated) {
             return Err(UncleanObstacle::StillServing { winner, fenced });
+        }
+
+        // A member of the ISR or the ELR has every committed record.
+        if self
+            .replica(winner)
+            .is_some_and(|replica| replica.is_clean_candidate)
+            && self.kafka_choice.is_some()
+        {
+            return Ok(Some(winner));
         }
 
         // No replica order changes such an election, so a recovery could not do better.

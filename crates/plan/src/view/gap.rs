@@ -55,15 +55,17 @@ pub struct LogLimits {
     is_tiered: bool,
     retention_ms: Option<i64>,
     retention_bytes: Option<i64>,
+    segment_bytes: Option<i64>,
 }
 
 impl LogLimits {
     /// The topic configs that [`Self::of_topic`] reads.
-    pub const KEYS: [&str; 4] = [
+    pub const KEYS: [&str; 5] = [
         "cleanup.policy",
         "remote.storage.enable",
         "retention.bytes",
         "retention.ms",
+        "segment.bytes",
     ];
 
     /// The limits of a topic that keeps every record.
@@ -73,6 +75,7 @@ impl LogLimits {
         is_tiered: false,
         retention_ms: None,
         retention_bytes: None,
+        segment_bytes: None,
     };
 
     /// Reads the limits from the effective `value` of each topic config.
@@ -88,6 +91,7 @@ impl LogLimits {
             is_tiered: value("remote.storage.enable") == Some("true"),
             retention_ms: limit("retention.ms").filter(|_| deletes),
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
+            segment_bytes: limit("segment.bytes"),
         }
     }
 
@@ -102,10 +106,14 @@ impl LogLimits {
         !self.is_tiered
     }
 
-    /// Whether a healthy replica can delete by size, and then compact its log to below that limit.
-    /// What looks like a gap is then one only if the broker has a gap in another topic.
-    pub fn may_shrink(&self) -> bool {
-        self.compacts && self.has_size_limit()
+    /// Whether a healthy replica may have deleted by size, and then compacted its log to below that
+    /// limit. What looks like a gap is then one only if the broker has a gap in another topic.
+    ///
+    /// `bytes` is the size of the larger of the two replicas. With one more segment, it must reach a
+    /// quarter of the limit.
+    pub fn may_have_shrunk(&self, bytes: i64) -> bool {
+        let peak = bytes.saturating_add(self.segment_bytes.unwrap_or(i64::MAX));
+        self.compacts && self.retention_bytes.is_some_and(|limit| peak >= limit / 4)
     }
 
     /// Whether the cleanup policy allows DeleteRecords.

@@ -122,8 +122,15 @@ fn only_a_compacted_log_shrinks_below_its_size_limit() {
         ("cleanup.policy=compact retention.bytes=500", false),
         ("cleanup.policy=compact,delete retention.bytes=500", true),
     ] {
-        assert_eq!(limits(own).may_shrink(), may_shrink, "{own}");
+        assert_eq!(limits(own).may_have_shrunk(400), may_shrink, "{own}");
     }
+}
+
+#[test]
+fn size_limit_excuses_only_a_log_that_is_near_it() {
+    let limits = limits("cleanup.policy=compact,delete retention.bytes=4000 segment.bytes=100");
+    assert!(!limits.may_have_shrunk(899));
+    assert!(limits.may_have_shrunk(900));
 }
 
 #[test]

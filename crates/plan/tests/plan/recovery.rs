@@ -458,3 +458,12 @@ fn unclean_election_needs_the_best_log_first_and_a_live_replica() {
     case.fence(3);
     assert_eq!(case.unclean(&[2, 3]), Ok(None));
 }
+
+#[test]
+fn eligible_leader_replica_needs_no_comparison() {
+    let mut case = Case::new();
+    case.logs.insert(BrokerId(2), unread(UnreadCause::Denied));
+    case.partition().reported_isr = Vec::new();
+    case.partition().elr = Some(ids(&[3]));
+    assert_eq!(case.unclean(&[]), Ok(Some(BrokerId(3))));
+}

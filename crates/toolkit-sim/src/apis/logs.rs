@@ -165,6 +165,9 @@ fn find_epoch_end(
     topic: &str,
     requested: &FetchPartition,
 ) -> Result<EpochEndOffset, ErrorCode> {
+    if context.fails(Read::Records, topic, Some(requested.partition)) {
+        return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    }
     let replica = find_replica(context, topic, requested.partition)?;
     if (0..replica.state.leader_epoch().0).contains(&requested.current_leader_epoch) {
         return Err(ErrorCode::FENCED_LEADER_EPOCH);

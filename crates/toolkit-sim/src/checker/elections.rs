@@ -41,7 +41,7 @@ impl Checker {
             self.elected.insert(change.place, cluster.now);
             self.note_election(cluster, change);
         }
-        if !self.confirmed.is_empty() {
+        if !self.confirmed.is_empty() || self.is_unattended {
             self.check_unclean_election(cluster, change, sent_at);
         }
         if change

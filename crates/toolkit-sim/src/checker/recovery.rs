@@ -1,4 +1,4 @@
-//! Checks the unclean elections of `recover`, the only ones that may lose committed records.
+//! Checks the unclean elections, the only ones that may lose committed records.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use klamm_controller::LeaderChange;
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Node};
 use crate::fault::Fault;
 
 impl Checker {
@@ -24,6 +24,7 @@ impl Checker {
         let if_starting = |id| {
             Some(id).filter(|&id| cluster.nodes[id].unavailable_at + OBSERVATION_TIME >= sent_at)
         };
+        let is_paused = |node: &Node| node.has(Fault::Pause) && !node.is_down();
         let is_misdirected = |id: &BrokerId| cluster.nodes[*id].has(Fault::ReusedAddress);
         let better = partition
             .replicas
@@ -31,14 +32,19 @@ impl Checker {
             .filter(|it| self.demanded.is_none() && partition.missing_from(it) < lost);
         let running = better
             .map(|it| &cluster.nodes[it.broker])
-            .filter(|it| it.is_connected());
+            .filter(|node| node.is_connected() || (self.is_unattended && is_paused(node)));
         let findings = running.map(|node| {
             let detail = format!(
                 "broker {} is elected for {partition}, but {} has more committed records",
                 change.to, node.id
             );
+            let running_since = if is_paused(node) {
+                Duration::ZERO
+            } else {
+                node.disconnected_at
+            };
             Finding::new(detail)
-                .aged(sent_at.saturating_sub(node.disconnected_at))
+                .aged(sent_at.saturating_sub(running_since))
                 .witnessed_by(Evidence::Start, if_starting(node.id))
                 .witnessed_by(
                     Evidence::Identity,
@@ -49,7 +55,7 @@ impl Checker {
             .confirmed
             .get(&(partition.topic.clone(), partition.index));
         let confirmed = planned.map(|id| self.demanded.as_ref().unwrap_or(id));
-        let unconfirmed = (confirmed != Some(&change.to)).then(|| {
+        let unconfirmed = (confirmed != Some(&change.to) && !self.is_unattended).then(|| {
             let worked_at = confirmed.map_or(Duration::ZERO, |&id| cluster.nodes[id].connected_at);
             Finding::new(format!(
                 "broker {} is elected for {partition} without confirmation",

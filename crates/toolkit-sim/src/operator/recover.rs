@@ -35,14 +35,7 @@ impl Operator {
         };
         let mut exit = self.execute("recover", &recover).await;
         if exit.is_err() {
-            self.world.check(|checker, cluster| {
-                checker.end_command(cluster);
-                cluster.end_faults();
-                for &lost in &self.scenario.nodes {
-                    cluster.inject(Fault::Crash, lost, Duration::MAX);
-                }
-            });
-            sleep(RECOVERY_TIME).await;
+            self.end_other_faults().await;
             self.reach(Milestone::Continuation);
             exit = self.execute("recover", &recover).await;
         }
@@ -51,6 +44,18 @@ impl Operator {
             exit = self.execute("recover", &recover).await;
         }
         self.require("recover", exit);
+    }
+
+    /// Ends all faults but the loss of the scenario's nodes.
+    pub(super) async fn end_other_faults(&self) {
+        self.world.check(|checker, cluster| {
+            checker.end_command(cluster);
+            cluster.end_faults();
+            for &lost in &self.scenario.nodes {
+                cluster.inject(Fault::Crash, lost, Duration::MAX);
+            }
+        });
+        sleep(RECOVERY_TIME).await;
     }
 
     /// Runs the command that `check` prints, for all partitions but the `spared` ones.

@@ -21,6 +21,9 @@ use crate::ui::progress::reading;
 use crate::ui::table::{Align, Look, Style, Table, closing, plural};
 use crate::ui::unverified;
 
+const NO_GAP: &str =
+    "no log start shows a gap; records that a compaction has removed are not compared";
+
 #[derive(Serialize)]
 struct Report<'a> {
     ok: bool,
@@ -129,7 +132,7 @@ async fn read(
 impl Report<'_> {
     fn table(&self, look: Look) -> String {
         let mut result = match self.gaps.len() {
-            0 if self.ok => return closing("no replica lacks records", Style::Good, look),
+            0 if self.ok => return closing(NO_GAP, Style::Good, look),
             count => plural(count, "incomplete replica"),
         };
         if !self.unverified.is_empty() {

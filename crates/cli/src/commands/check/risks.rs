@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::leadership::DrainFile;
+use klamm_client::leadership::{CheckOutcome, DrainFile};
 use klamm_plan::advice::{
     Action, MAX_RISKS_PER_KIND, Mitigation, ReassignmentTraces, Situation, UnfinishedWork,
     risk_steps,
@@ -35,6 +35,9 @@ pub(super) struct Risks {
     /// A suffix for the closing line, because a slow follower affects clients already.
     #[serde(skip)]
     pub(super) caveat: String,
+    /// Whether a short retention has failed a strict check.
+    #[serde(skip)]
+    may_fail_check: bool,
 }
 
 #[derive(Serialize)]
@@ -95,7 +98,18 @@ impl Risks {
             advice: Steps(steps.select(|_| true)),
             steps,
             caveat,
+            may_fail_check: false,
         }
+    }
+
+    /// The step for the differing setting also repairs these.
+    pub(super) fn add_short_retentions(&mut self, outcome: &CheckOutcome) {
+        let found = &outcome.short_retentions;
+        self.may_fail_check = !outcome.passed && !found.is_empty();
+        self.rows.extend(found.iter().map(|short| Row {
+            kind: FindingKind::ShortRetention.name(),
+            detail: short.to_string(),
+        }));
     }
 
     pub(super) fn count(&self, kind: FindingKind) -> usize {
@@ -104,7 +118,12 @@ impl Risks {
 
     pub(super) fn render(&self, look: Look) -> Option<String> {
         let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
-        let mut text = closing("risks, which do not fail the check", Style::Warn, look);
+        let heading = if self.may_fail_check {
+            "risks"
+        } else {
+            "risks, which do not fail the check"
+        };
+        let mut text = closing(heading, Style::Warn, look);
         if let Some(traces) = &self.traces {
             text += &prose(&unfinished::describe(traces));
         }

@@ -4,7 +4,7 @@ use klamm_plan::{BrokerId, Cluster, Obstacle, Partition};
 
 use super::args::ElectionType;
 use super::failure::Failure;
-use super::unclean;
+use super::{retention, unclean};
 use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{not_serving_advice, obstacle_advice, stall_advice};
 use crate::ui::errors::Problem;
@@ -131,6 +131,9 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
         LeadershipError::NotServing { broker, .. } => problem.next(not_serving_advice(*broker)),
         LeadershipError::Stalled { leader, .. } => problem.next(stall_advice(*leader)),
         LeadershipError::HiddenTopics => unclean::advise_on_hidden_topics(problem),
+        LeadershipError::HiddenTopicsAtRisk(short) => {
+            retention::advise_on_hidden_topics(problem, short)
+        }
         LeadershipError::NoWorkingLeader(_) => problem.next(unclean::AWAIT_FENCING),
         LeadershipError::BelowMinIsr { .. } => problem.next(unclean::RESTORE_MIN_ISR),
         LeadershipError::Degraded(_) => {

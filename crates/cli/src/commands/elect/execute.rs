@@ -10,7 +10,7 @@ use super::args::ElectionType;
 use super::report::{Report, report};
 use super::request::Scope;
 use super::run::PlannedElection;
-use super::{UNCHANGED, observe, render, unclean};
+use super::{UNCHANGED, observe, render, retention, unclean};
 use crate::connect::{Target, add_fallback_server};
 use crate::engines::leadership::{
     REPEAT, Trials, note_backoff, note_untested, proven_leaders, refusal_problem,
@@ -78,6 +78,14 @@ impl PlannedElection<'_> {
             problems.push(hidden_topics_problem(self.request.election));
         }
 
+        let mut short_leaders = Vec::new();
+        if let Some(after) = after.as_ref().filter(|_| !is_interrupted) {
+            let found = interrupt
+                .race(self.election.find_short_leaders(after))
+                .await;
+            short_leaders = found.unwrap_or_default();
+        }
+
         // A refused broker has its own repair, and a returned one is no longer drained.
         let mut drained = &self.drained - &self.refused();
         let latest = after.as_ref().filter(|_| !drained.is_empty());
@@ -91,6 +99,7 @@ impl PlannedElection<'_> {
         if let Some(latest) = latest {
             warn_about_drains(&drained, latest, out);
         }
+        retention::warn(&short_leaders, out);
         for problem in &problems {
             out.problem(problem);
         }

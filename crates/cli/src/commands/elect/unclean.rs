@@ -22,6 +22,7 @@ pub(super) fn error_name(obstacle: UncleanObstacle) -> &'static str {
         UncleanObstacle::UnverifiedStop(_) => "UNVERIFIED_STOP",
         UncleanObstacle::Starting { .. } => "BROKER_STARTING",
         UncleanObstacle::UnknownReplicas => "UNKNOWN_REPLICAS",
+        UncleanObstacle::FaultyLeader(_) => "FAULTY_BROKER",
         UncleanObstacle::ReplicasChanged => "REPLICAS_CHANGED",
         _ => "UNREAD_LOG",
     }
@@ -66,6 +67,10 @@ pub(super) fn advice(obstacle: UncleanObstacle) -> String {
             } else {
                 "Grant READ on the topic, which includes DESCRIBE, and repeat this command"
             }
+        ),
+        UncleanObstacle::FaultyLeader(leader) => format!(
+            "If broker {leader} has just crashed, repeat this command once the controller has \
+             fenced it, usually within 20 s. Otherwise, run 'klamm check'."
         ),
         _ => "Repeat this command.".to_owned(),
     }

@@ -1,6 +1,7 @@
 //! Compares a broker with the present leaders of the partitions that it is to receive. This changes
 //! nothing in the cluster.
 
+pub(crate) mod defaults;
 mod effective;
 mod finding;
 mod listeners;

@@ -129,7 +129,7 @@ impl Policy {
         wall_clock_ms()
     }
 
-    pub(super) fn topic_configs(&self, admin: &Admin, view: &View) -> TopicConfigs {
+    pub(crate) fn topic_configs(&self, admin: &Admin, view: &View) -> TopicConfigs {
         if uses_zookeeper(admin, view) {
             self.zookeeper_topic_configs
         } else {

@@ -3,6 +3,7 @@
 
 mod demoted;
 mod hidden;
+mod retention;
 mod selection;
 mod unclean;
 

@@ -44,7 +44,7 @@ pub(crate) struct LogQuery {
 pub(crate) struct LogReport {
     /// Sorted by partition.
     pub(crate) gaps: Vec<Gap>,
-    /// The gaps in logs that [may have shrunk](LogLimits::may_shrink) below their size limit. They
+    /// The gaps in logs that [may have shrunk](LogLimits::may_have_shrunk) below their size limit. They
     /// count only if the broker has another one.
     pub(crate) doubtful_gaps: Vec<Gap>,
     /// Why some partitions were not compared.
@@ -164,9 +164,7 @@ impl LogQuery {
         let mut gaps = BTreeMap::new();
         let mut inconclusive = Vec::new();
         for (name, covered) in lookups.first_covered(&leader, &replicas, &mut report).await {
-            let LateReplica {
-                missing, limits, ..
-            } = &replicas[&name];
+            let missing = &replicas[&name].missing;
             let partition = (name.topic.clone(), name.partition.0);
             let gap = covered.record.and_then(|record| {
                 Gap::find(self.follower, partition, record, missing.end, self.now_ms)
@@ -174,18 +172,30 @@ impl LogQuery {
 
             if let Some(gap) = gap {
                 gaps.insert(name, gap);
-            } else if covered.is_inconclusive && !limits.may_shrink() {
+            } else if covered.is_inconclusive {
                 inconclusive.push(name);
             }
         }
+
+        let mut limited: BTreeMap<_, _> = gaps
+            .keys()
+            .chain(
+                inconclusive
+                    .iter()
+                    .filter(|name| replicas[*name].limits.compacts()),
+            )
+            .map(|name| (name.clone(), replicas[name].limits))
+            .collect();
+        limited.retain(|_, limits| limits.has_size_limit());
+        let sizes = follower.sizes(&limited, &mut report.unreadable).await;
+        let sizes = report.keep(sizes).unwrap_or_default();
+
+        let shrunk = find_shrunk(&leader, &limited, &sizes, &mut report).await;
+        inconclusive.retain(|name| !shrunk.contains(name));
         if let Some((first, others)) = inconclusive.split_first() {
             report.fail(LogError::inconclusive(leader.broker(), first, others.len()));
         }
 
-        let mut limited = gaps.clone();
-        limited.retain(|name, _| replicas[name].limits.has_size_limit());
-        let sizes = follower.sizes(&limited, &mut report.unreadable).await;
-        let sizes = report.keep(sizes).unwrap_or_default();
         gaps.retain(|name, _| {
             let has_room = |&size: &i64| !replicas[name].limits.is_full(size);
             !limited.contains_key(name) || sizes.get(name).is_some_and(has_room)
@@ -214,7 +224,7 @@ impl LogQuery {
             gap.ends_in = limits.time_to_expiry(newest_ms.unwrap_or(self.now_ms), self.now_ms);
             gap.is_deletable = limits.allows_deletion() && !is_internal_topic(&name.topic);
 
-            if limits.may_shrink() {
+            if shrunk.contains(&name) {
                 report.doubtful_gaps.push(gap);
             } else {
                 report.gaps.push(gap);
@@ -306,6 +316,31 @@ impl LogReport {
         }
         starts
     }
+}
+
+/// Returns the `limited` logs that [may have shrunk](LogLimits::may_have_shrunk). The leader's size
+/// is read only where the follower's is too small for that, and a failed read rules nothing out.
+async fn find_shrunk(
+    leader: &Logs,
+    limited: &BTreeMap<TopicPartition, LogLimits>,
+    follower_sizes: &BTreeMap<TopicPartition, i64>,
+    report: &mut LogReport,
+) -> BTreeSet<TopicPartition> {
+    let may_have_shrunk = |name: &TopicPartition, sizes: &BTreeMap<_, i64>| {
+        limited[name].may_have_shrunk(sizes.get(name).copied().unwrap_or(i64::MAX))
+    };
+
+    let mut small = limited.clone();
+    small.retain(|name, limits| limits.compacts() && !may_have_shrunk(name, follower_sizes));
+    let leader_sizes = leader.sizes(&small, &mut report.unreadable).await;
+    let leader_sizes = report.keep(leader_sizes).unwrap_or_default();
+
+    // A log that is not small has no size in `leader_sizes`, and so counts as large.
+    limited
+        .keys()
+        .filter(|name| may_have_shrunk(name, &leader_sizes))
+        .cloned()
+        .collect()
 }
 
 fn log_version(cluster: &Cluster, name: &TopicPartition) -> LogVersion {

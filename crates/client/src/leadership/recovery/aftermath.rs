@@ -302,7 +302,7 @@ impl Recovery<'_> {
         let min_isrs: BTreeMap<_, _> = aftermath
             .partitions
             .iter()
-            .map(|(id, state)| (id.clone(), state.min_isr.unwrap_or(1)))
+            .map(|(id, state)| (id.clone(), state.min_isr.unwrap_or(0)))
             .collect();
         if min_isrs.is_empty() {
             return;

@@ -146,7 +146,7 @@ async fn check_lists_the_gaps_once_the_broker_is_corrected() {
     case.set_retention(7).await;
     let directory = case.f.expand("@broker-2/t-1");
     case.keep("", 1, &directory).await;
-    case.keep("1 3", 0, "no replica lacks records").await;
+    case.keep("1 3", 0, "no log start shows a gap").await;
     case.keep("--exclude-topic t", 0, "").await;
 
     let finished = case.keep("2 --output json", 1, "").await;
@@ -156,7 +156,7 @@ async fn check_lists_the_gaps_once_the_broker_is_corrected() {
     assert_eq!([&second["first_offset"], &second["log_start"]], [0, 1]);
 
     case.recopy().await;
-    case.keep("", 0, "no replica lacks records").await;
+    case.keep("", 0, "no log start shows a gap").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -313,7 +313,7 @@ async fn unwritable_topics(
 }
 
 /// Whether the broker's `key` applies to a topic that sets the `own` configs.
-fn applies(key: &str, own: &BTreeMap<&str, String>) -> bool {
+pub(super) fn applies(key: &str, own: &BTreeMap<&str, String>) -> bool {
     let is_overridden = topic_key(key).is_some_and(|config| own.contains_key(config));
 
     // Retention does not apply to a topic that is only compacted.
@@ -355,7 +355,7 @@ fn topic_key(key: &str) -> Option<&'static str> {
     }
 }
 
-async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrides {
+pub(super) async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrides {
     let keys = || SETTINGS.into_iter().filter_map(|(key, ..)| topic_key(key));
     let options = DescribeConfigsOptions {
         keys: Some(keys().map(Into::into).collect()),

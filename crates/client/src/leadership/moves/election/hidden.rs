@@ -7,7 +7,9 @@ use klamm_plan::{Cluster, Unverified, View};
 
 use super::{Election, REPORT_TIMEOUT};
 use crate::leadership::moves::find;
-use crate::leadership::{LeadershipError, Outcome, Poller, ViewOptions, boxed, observe, read_view};
+use crate::leadership::{
+    LeadershipError, Outcome, Poller, ShortRetention, ViewOptions, boxed, observe, read_view,
+};
 use crate::{ConfigResource, DescribeConfigsOptions, ElectionType, TopicPartition, TopicSelection};
 
 /// A hung broker must not hold up the election.
@@ -22,7 +24,8 @@ impl Election<'_> {
     /// has refused or skipped, or that has restarted meanwhile. It is therefore sent only after a
     /// [complete](Self::is_complete) run, and only if it would change no visible partition.
     ///
-    /// An unclean election never sends it, and fails if the cluster may have hidden topics.
+    /// This fails if a broker that may host a hidden topic has a [`ShortRetention`].
+    /// An unclean election never sends it, and fails if it finds a hidden topic.
     pub async fn elect_hidden(&mut self, cluster: &Cluster) -> Result<bool, LeadershipError> {
         if !self.may_hide_topics(cluster).await {
             return Ok(true);
@@ -30,7 +33,11 @@ impl Election<'_> {
         if self.election_type == ElectionType::Unclean {
             return self.rule_out_hidden().await;
         }
-        if !self.is_complete() || self.would_elect_visible().await? {
+        if !self.is_complete() {
+            return Ok(false);
+        }
+        boxed(self.protect_hidden(cluster)).await?;
+        if self.would_elect_visible().await? {
             return Ok(false);
         }
 
@@ -57,14 +64,31 @@ impl Election<'_> {
         }
     }
 
-    /// Fails if the log directories show a hidden topic, or none of them can be read. Returns
-    /// whether those of every broker were read.
+    /// A hidden topic's own configs are unknown, so it may inherit each of its broker's defaults.
+    async fn protect_hidden(&self, cluster: &Cluster) -> Result<(), LeadershipError> {
+        let found = self.read_short_retentions(cluster).await;
+        if found.is_empty() {
+            return Ok(());
+        }
+
+        let view = self.read_log_dirs().await?;
+        let may_host_hidden = |short: &ShortRetention| {
+            let broker = view.brokers.get(&short.broker);
+            broker.is_some_and(|broker| broker.log_dirs.is_none() || !broker.hidden.is_empty())
+        };
+        match found.into_iter().find(may_host_hidden) {
+            Some(short) => Err(LeadershipError::HiddenTopicsAtRisk(Box::new(short))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if the log directories show a hidden topic. Returns whether those of every broker were
+    /// read.
     async fn rule_out_hidden(&self) -> Result<bool, LeadershipError> {
         let view = self.read_log_dirs().await?;
         let brokers = || view.brokers.values();
 
-        let has_hidden = brokers().any(|broker| !broker.hidden.is_empty());
-        if has_hidden || brokers().all(|broker| broker.log_dirs.is_none()) {
+        if brokers().any(|broker| !broker.hidden.is_empty()) {
             return Err(LeadershipError::HiddenTopics);
         }
         Ok(brokers().all(|broker| broker.log_dirs.is_some()))

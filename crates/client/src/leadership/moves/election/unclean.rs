@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use klamm_plan::advice::NO_BROKER_IS_STARTING;
 use klamm_plan::{
-    BrokerStatus, Obstacle, Partition, PartitionId, RecoveryPlan, RecoveryReplica, ReplicaState,
-    UncleanObstacle, Unverified, View,
+    Obstacle, Partition, PartitionId, RecoveryPlan, RecoveryReplica, ReplicaState, UncleanObstacle,
+    Unverified, View,
 };
 use klamm_protocol::SmallString;
 
@@ -143,8 +143,8 @@ impl Election<'_> {
         Ok(())
     }
 
-    /// Waits for the leaders and the followers of the `elected` partitions, and returns the min ISRs
-    /// that could be read.
+    /// Waits for the leaders and the followers of the `elected` partitions, and returns their min
+    /// ISRs. One that cannot be read is 0, and causes a warning.
     async fn await_elected(
         &mut self,
         elected: &BTreeSet<PartitionId>,
@@ -167,7 +167,7 @@ impl Election<'_> {
             let id = (name.clone(), partition.index);
             if elected.contains(&id) {
                 let min_isr = is_read.then(|| cluster.min_isr(topic, partition, partition.leader));
-                min_isrs.insert(id, min_isr.unwrap_or(1));
+                min_isrs.insert(id, min_isr.unwrap_or(0));
             }
         }
         wait_for_min_isrs(self.admin, &min_isrs).await?;
@@ -272,8 +272,7 @@ impl ReplicaComparison {
 fn outcome_with_leader(view: &View, partition: &Partition) -> Outcome {
     match partition.leader {
         Some(leader) if !view.has_working_leader(partition) => {
-            let status = view.status(leader).unwrap_or(BrokerStatus::Silent);
-            Outcome::Skipped(Obstacle::Faulty(leader, status))
+            Outcome::Skipped(Obstacle::Unclean(UncleanObstacle::FaultyLeader(leader)))
         }
         _ => Outcome::NotNeeded,
     }

@@ -58,6 +58,38 @@ async fn emptied_segment_hides_no_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn size_limit_excuses_a_lone_gap_only_if_a_replica_is_near_it() {
+    for (sizes, has_gap) in [([10, 10], true), ([950, 10], false), ([10, 950], false)] {
+        let cluster = site(20, &[(2, 10), (9, 0)]);
+        set_described(&cluster, |_, _| {
+            Ok(vec![
+                ("cleanup.policy", "compact,delete", 4),
+                ("retention.ms", "2592000000", 4),
+                ("retention.bytes", "4000", 4),
+                ("segment.bytes", "100", 4),
+            ])
+        });
+        for (id, partition_size) in (1..).zip(sizes) {
+            cluster.broker(id).on(move |_, _: DescribeLogDirsRequest| {
+                let mut response = DescribeLogDirsResponse::default();
+                let topic = response
+                    .results
+                    .push_mut(Default::default())
+                    .topics
+                    .push_mut(Default::default());
+                topic.name = "t".into();
+                topic.partitions.push_mut(Default::default()).partition_size = partition_size;
+                Reply::Answer(response)
+            });
+        }
+
+        let admissions = preview(&cluster, false).await;
+        let gaps = admissions.iter().flat_map(|admission| &admission.gaps);
+        assert_eq!(gaps.count(), usize::from(has_gap), "{sizes:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn emptied_or_expired_segments_alone_are_no_gap() {
     for (emptied_days, records) in [(20, &[(5, 10), (9, 0)][..]), (40, &[(2, 35)]), (20, &[])] {
         let admissions = preview(&site(emptied_days, records), false).await;
