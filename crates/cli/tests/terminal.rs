@@ -40,7 +40,7 @@ async fn unclean_election_proceeds_after_confirmation() {
         terminal.expect("2 elected, 0 not needed, 0 failed").await;
         let (status, text) = terminal.end().await;
         assert_eq!(shell_status(status), 0, "{text}");
-        assert_eq!(cluster.elections(), [Some(2), None]);
+        assert_eq!(cluster.elections(), [Some(2)]);
     }
 }
 
@@ -78,13 +78,13 @@ async fn unclean_election_does_not_prompt_with_the_yes_flag_or_without_a_termina
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 0, "{text}");
     assert!(asked_nobody(&text), "{text}");
-    assert_eq!(one.elections(), [Some(2), None]);
+    assert_eq!(one.elections(), [Some(2)]);
 
     let other = cluster().await;
     let finished = klamm(&unclean(&other)).await;
     assert_eq!(finished.code, Some(0), "{finished}");
     assert!(asked_nobody(&finished.stderr), "{finished}");
-    assert_eq!(other.elections(), [Some(2), None]);
+    assert_eq!(other.elections(), [Some(2)]);
 }
 
 #[tokio::test]
