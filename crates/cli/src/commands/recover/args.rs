@@ -17,7 +17,7 @@ use crate::ui::unverified::StrictArgs;
 const EPILOGUE: &str = "\
 Exit status:
   0         every selected partition has a verified leader and its min ISR, or this was a dry run
-  1         a partition is offline or below its min ISR, another replica won, or nothing was confirmed
+  1         a partition is offline or below min ISR, another replica won, or nothing was confirmed
   2         invalid arguments or an unreadable journal
   128+N     interrupted by signal N; run the command again to finish
 
