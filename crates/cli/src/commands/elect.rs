@@ -23,7 +23,9 @@ mod preview;
 mod render;
 mod report;
 mod request;
+mod retention;
 mod run;
+mod unclean;
 
 pub(crate) use args::ElectArgs;
 pub(crate) use run::run;
