@@ -64,6 +64,7 @@ pub use replicas::reassignment::{
 };
 pub use replicas::reassignment::{DirMove, DirObstacle, DirObstacles, ReplicaDirs, ReplicaId};
 pub use replicas::reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
+pub use replicas::reassignment::{MoveSupport, SuspendedRetention};
 pub use roll::change::{
     Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
     SettingSource,

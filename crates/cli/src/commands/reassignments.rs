@@ -4,6 +4,7 @@
 mod cancel;
 mod configs;
 mod dir_moves;
+mod dir_settings;
 mod effort;
 mod execute;
 mod file;

@@ -20,6 +20,7 @@ mod refresh;
 mod remove;
 mod report;
 mod request;
+mod retention;
 mod run;
 mod screening;
 mod upkeep;
@@ -119,6 +120,9 @@ pub struct ReassignOptions {
     /// The log directories of target replicas. A replica without one stays where it is, or gets its
     /// broker's emptiest directory if it is new.
     pub log_dirs: ReplicaDirs,
+    /// The partitions that only move between log directories. Each keeps its present order if it
+    /// has the target's replicas, so that the run ends no drain.
+    pub keep_order: BTreeSet<PartitionId>,
     /// Whether to skip a target whose partition does not exist. Set this if the names have been
     /// valid before. A topic that is deleted during the run is always skipped.
     pub skip_deleted: bool,
@@ -142,6 +146,7 @@ impl Default for ReassignOptions {
             overrides: Overrides::default(),
             goal: ReassignmentGoal::default(),
             log_dirs: ReplicaDirs::new(),
+            keep_order: BTreeSet::new(),
             skip_deleted: false,
             topic_ids: BTreeMap::new(),
             command: Vec::new(),

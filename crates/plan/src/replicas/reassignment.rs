@@ -25,7 +25,8 @@ pub(crate) use execution::{require_min_isr, require_successors};
 pub use goal::ReassignmentGoal;
 pub use journal::{ReassignmentJournal, UnrecordedMinIsr};
 pub use schedule::{
-    DirObstacle, DirObstacles, HandOver, ReassignmentSchedule, Removal, ScheduleOptions,
+    DirObstacle, DirObstacles, HandOver, MoveSupport, ReassignmentSchedule, Removal,
+    ScheduleOptions, SuspendedRetention,
 };
 
 use crate::{Partition, PartitionId, Reassignment, View};

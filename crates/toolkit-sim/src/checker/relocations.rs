@@ -76,6 +76,10 @@ impl Checker {
 
     /// A run has succeeded. Only a drain may have changed the order of a target since.
     pub(crate) fn check_relocated(&mut self, cluster: &mut Cluster, targets: &Targets) {
+        if cluster.dirs.needs_restart {
+            let finding = Finding::new("a move has ended a replica's retention".to_owned());
+            self.judge(cluster, Check::Success, vec![finding]);
+        }
         self.check_lists(cluster, |it| {
             target_of(targets, it).is_none_or(|target| has(it, target))
         });

@@ -45,6 +45,9 @@ pub(crate) struct Dirs {
     pub(crate) other_bytes: u64,
     /// Whether a replica was removed during its move, which suspends its retention for good.
     pub(crate) has_removed_moving_replica: bool,
+    /// Whether a topic was deleted during a move, or an old broker's moving partition got another
+    /// leader. Either suspends the retention until the broker restarts.
+    pub(crate) needs_restart: bool,
 }
 
 struct DirLog {
@@ -56,6 +59,7 @@ struct DirLog {
     future_bytes: Option<u64>,
     /// Whether the move never advances, as under a very low rate.
     is_stalled: bool,
+    leader_since: Duration,
 }
 
 impl Disk<'_> {
@@ -241,8 +245,13 @@ impl Cluster {
                     expired_bytes: 0,
                     future_bytes: None,
                     is_stalled: false,
+                    leader_since: partition.leader_since,
                 }
             });
+            let has_changed = log.leader_since != partition.leader_since;
+            log.leader_since = partition.leader_since;
+            self.dirs.needs_restart |=
+                self.spec.is_old && has_changed && log.future_bytes.is_some();
             log.bytes = self
                 .written_bytes(replica)
                 .saturating_sub(log.expired_bytes);
@@ -252,6 +261,7 @@ impl Cluster {
         for ((topic, _), log) in earlier {
             let has_topic = self.partitions.values().any(|it| it.topic == topic);
             self.dirs.has_removed_moving_replica |= has_topic && log.future_bytes.is_some();
+            self.dirs.needs_restart |= !has_topic && log.future_bytes.is_some();
             let freed_at = self.now + DELETION_DELAY;
             self.dirs.deleted.push((log.dir, log.bytes, freed_at));
         }

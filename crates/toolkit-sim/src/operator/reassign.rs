@@ -214,6 +214,8 @@ impl Operator {
         }
         self.prompt().await;
         rollback.borrow_mut().add_originals(&reassigner);
+        // A run answers only for the moves that it can watch.
+        self.world.cluster().dirs.needs_restart = false;
         reassigner.start().await?;
         // The logs have also grown during the earlier runs.
         let wait = (WAIT + COPY_TIME * targets.len() as u32).max(self.world.cluster().now);
@@ -235,7 +237,12 @@ impl Operator {
             self.trace("the operator restores the min ISR that klamm has named");
             self.world.cluster().reset_min_isrs();
         }
-        require_complete(&reassigner.report())?;
+        let mut report = reassigner.report();
+        if !std::mem::take(&mut report.suspended_retention).is_empty() {
+            self.trace("the operator restarts the broker that klamm has named");
+            self.world.cluster().dirs.needs_restart = false;
+        }
+        require_complete(&report)?;
         self.world
             .check(|checker, cluster| checker.check_relocated(cluster, targets));
         if !targets.is_empty() {

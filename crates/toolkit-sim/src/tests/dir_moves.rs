@@ -13,6 +13,7 @@ use crate::steps::StepKind;
 
 const MB: u64 = 1_000_000;
 const MOVE: &str = "broker 1 moves";
+const RESTART: &str = "the operator restarts the broker";
 const CANCELLATION: &str = "broker 1 cancels the move";
 
 /// Moves one replica, which takes 20 s at the throttle.
@@ -129,4 +130,37 @@ fn foreign_move_is_cancelled_before_its_replica_is_removed() {
         });
         assert_eq!(replace.pass(0).times_of(CANCELLATION).count(), 3);
     }
+}
+
+#[test]
+fn topic_that_is_deleted_during_its_move_needs_a_restart() {
+    for (seconds, is_named) in [(10, true), (40, false)] {
+        let mut scenario = slow_move(|_| {});
+        scenario.inject(
+            Fault::TopicDeletion,
+            1,
+            START + Duration::from_secs(seconds),
+            1,
+        );
+        assert_eq!(run(&scenario).time_of(RESTART).is_some(), is_named);
+    }
+}
+
+#[test]
+fn failover_during_a_move_needs_a_restart_only_on_an_old_broker() {
+    for is_old in [false, true] {
+        let mut scenario = slow_move(|_| {});
+        scenario.cluster.is_old = is_old;
+        assert_eq!(run(&scenario).time_of(RESTART), None);
+
+        scenario.inject(Fault::Crash, 1, START + Duration::from_secs(10), 20);
+        assert_eq!(run(&scenario).time_of(RESTART).is_some(), is_old);
+    }
+}
+
+#[test]
+fn move_succeeds_while_a_peer_is_down() {
+    let mut scenario = slow_move(|_| {});
+    scenario.inject(Fault::Crash, 3, START + Duration::from_secs(5), 100);
+    assert_eq!(run(&scenario).time_of("klamm fails"), None);
 }

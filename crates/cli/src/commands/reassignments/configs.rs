@@ -82,6 +82,7 @@ pub(super) fn run(
 ) -> Result<Exit, Problem> {
     let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
+    file.check_keys(path, out)?;
     if action != Action::SetThrottle && file.min_isr_overrides.is_empty() {
         return Err(
             Problem::misuse(format!("{} records no {MIN_ISR}", path.display()))

@@ -1,6 +1,7 @@
 //! `klamm reassignments --execute`: confirms a reassignment file, and runs it to its end.
 
 mod election;
+mod emptied;
 mod goal;
 mod preview;
 mod problems;
@@ -19,7 +20,7 @@ use klamm_client::Admin;
 use klamm_client::leadership::{ReassignEvent, ReassignOptions, ReassignReport, Reassigner};
 use klamm_plan::DirMove;
 
-use self::problems::{CONTINUE, UNFINISHED, require_reassigned};
+use self::problems::{CONTINUE, UNFINISHED, require_reassigned, require_retention};
 use self::status::Status;
 use self::summary::Summary;
 use super::file::{File, Targets};
@@ -107,6 +108,7 @@ fn arguments(file: &str, args: &ReassignmentsArgs) -> Vec<String> {
 pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
     let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
+    file.check_keys(path, out)?;
     let targets = file.targets(path)?;
     let log_dirs = file.log_dirs(path)?;
     block_on(async {
@@ -211,11 +213,13 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             None => require_restored(&report, args.strict.strict),
         });
 
-        let result =
-            result.and_then(|()| goal::require_empty(&goal, &report, reassigner.throttle(), args));
+        let result = result
+            .and_then(|()| require_retention(&report))
+            .and_then(|()| goal::require_empty(&goal, &report, reassigner.throttle(), args));
         if result.is_ok() {
-            election::show_remaining(path, &targets, reassigner.view(), out);
+            election::show_remaining(path, &targets, &report, reassigner.view(), out);
             goal::show_last_steps(&goal, reassigner.view(), &report, args, out);
+            emptied::show(&admin, &goal, reassigner.view(), out).await;
         }
         conclude(result.map(|()| Exit::Done), shown, out)
     })
@@ -234,6 +238,7 @@ async fn confirm<'a>(
     options.goal = file.goal();
     options.topic_ids.clone_from(&file.topic_ids);
     options.log_dirs = file.log_dirs(path)?;
+    options.keep_order = file.keep_order();
     options.skip_deleted = rollback::exists(targets, &options.log_dirs, journal);
     // A pipe cannot be read again.
     if let Some(path) = path.canonicalize().ok().filter(|it| it.is_file()) {

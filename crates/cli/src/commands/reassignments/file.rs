@@ -1,6 +1,7 @@
 //! Apache Kafka's reassignment file.
 
 mod goal;
+mod keys;
 mod lines;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use self::goal::Goal;
 pub(super) use self::goal::parse_log_dir;
+use self::keys::UnknownKeys;
 use super::kafka_tool;
 use crate::ui::errors::Problem;
 use crate::ui::input;
@@ -40,6 +42,8 @@ pub(super) struct File {
     goal: Option<Goal>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) topic_ids: BTreeMap<String, String>,
+    #[serde(flatten, skip_serializing)]
+    unknown: UnknownKeys,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -49,6 +53,11 @@ pub(super) struct Entry {
     pub(super) replicas: Vec<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     log_dirs: Option<Vec<String>>,
+    /// Whether the entry only moves replicas between log directories.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keep_order: bool,
+    #[serde(flatten, skip_serializing)]
+    unknown: UnknownKeys,
 }
 
 /// A topic whose `min.insync.replicas` must be lower during the reassignment.
@@ -73,6 +82,8 @@ impl File {
             partition: it.partition.1,
             replicas: it.replicas.iter().map(|id| id.0).collect(),
             log_dirs: None,
+            keep_order: false,
+            unknown: UnknownKeys::new(),
         });
         let topic_ids = assignments.iter().filter_map(|it| {
             let name = &it.partition.0;
@@ -85,6 +96,7 @@ impl File {
             min_isr_overrides,
             goal: None,
             topic_ids: topic_ids.collect(),
+            unknown: UnknownKeys::new(),
         }
     }
 
@@ -108,6 +120,19 @@ impl File {
             }
         }
         self
+    }
+
+    /// Marks the partitions that only move between log directories.
+    pub(super) fn keeping_order(mut self, in_place: &BTreeSet<PartitionId>) -> Self {
+        for entry in &mut self.partitions {
+            entry.keep_order = in_place.contains(&entry.id());
+        }
+        self
+    }
+
+    pub(super) fn keep_order(&self) -> BTreeSet<PartitionId> {
+        let marked = self.partitions.iter().filter(|entry| entry.keep_order);
+        marked.map(Entry::id).collect()
     }
 
     /// Renders the file with one partition on each line.

@@ -80,7 +80,7 @@ pub(super) struct GenerateArgs {
     add_broker: Vec<BrokerId>,
 
     /// Move this log directory's replicas to the broker's other disks; may be repeated.
-    #[arg(long, value_name = "ID:PATH", value_parser = file::parse_log_dir)]
+    #[arg(long, value_name = "ID:PATH", value_delimiter = ',', value_parser = file::parse_log_dir)]
     #[arg(group = "goal", requires = "generate")]
     #[arg(conflicts_with_all = ["replication_factor", "allow_lower", "rebalance", "max_bytes"])]
     #[arg(conflicts_with_all = ["remove_broker", "add_broker"])]
@@ -146,7 +146,7 @@ async fn generate(
     min_isr::read_for_lowering(&admin, &mut view, &goal)
         .await
         .map_err(read_problem)?;
-    log_dirs::require_removable(&admin, &mut view, &goal).await?;
+    let dir_settings = log_dirs::require_removable(&admin, &mut view, &goal).await?;
     mark_unfit(&admin, &mut view, &goal, out).await;
     let filling = place(args, &goal, &view, out)?;
     let assignments = &filling.assignments;
@@ -155,9 +155,10 @@ async fn generate(
     view.unverified
         .extend(effect.into_iter().flat_map(rebalance::unverified));
     args.strict.enforce(&view.unverified, out)?;
-    log_dirs::advise_cordons(&view, &goal, out);
+    log_dirs::advise_cordons(&view, &goal, &dir_settings, out);
     let file = File::new(&view.cluster, assignments, overrides)
         .with_log_dirs(&filling.log_dirs)
+        .keeping_order(&filling.in_place(&view))
         .with_goal(goal);
     rebalance::warn(&filling, out);
     let volume = Volume::new(&view, assignments);

@@ -381,6 +381,12 @@ async fn invalid_file_changes_nothing() {
             2,
             "log directory",
         ),
+        (
+            r#"1,"replicas":[1,2],"log.dirs":["/a","any"]"#,
+            2,
+            "misspelt",
+        ),
+        (r#"1,"replicas":[],"note":1"#, 1, "ignored unknown keys"),
     ] {
         write(entry);
         f.expect(EXECUTE, status, text).await;

@@ -118,6 +118,16 @@ async fn reorder_prints_the_election_that_it_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn entry_that_only_moves_between_disks_keeps_the_present_order() {
+    let f = Fixture::new(&[&[2, 1]]).await;
+    let entry = r#"{"topic":"t","partition":0,"replicas":[1,2],"keep_order":true}"#;
+    fs::write(f.expand("@file"), format!(r#"{{"partitions":[{entry}]}}"#)).unwrap();
+
+    f.expect(EXECUTE, 0, "1 of 1 partition").await;
+    assert_eq!(f.partitions().await[0].replicas, ids(&[2, 1]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn check_prints_the_removal_of_a_default_rate() {
     let f = Fixture::new(&[&[1, 2]]).await;
     let change = ConfigChange {

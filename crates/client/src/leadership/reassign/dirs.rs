@@ -5,13 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{ConfigValues, DirMove, PartitionId, ReplicaId, TemporaryConfig, View};
 
 use super::{CancelResult, ReassignError, Reassigner, alter_dirs, configs};
-use crate::leadership::read::view::Brokers;
 use crate::leadership::topic_partition;
-use crate::{ApiKey, BrokerId, ClientError, ErrorCode};
-
-/// The ListOffsets version of Kafka 4.2. An earlier broker does not resume the retention of a
-/// replica whose move is cancelled (KAFKA-19458).
-const RESUMING_VERSION: i16 = 11;
+use crate::{BrokerId, ClientError, ErrorCode};
 
 type Lists = BTreeMap<PartitionId, Vec<BrokerId>>;
 
@@ -33,7 +28,7 @@ impl Reassigner<'_> {
         let is_cordon = |config: &TemporaryConfig| matches!(config, TemporaryConfig::Cordon(_));
         let restored = self.restore_selected(is_cordon).await;
 
-        self.warn_of_suspended_retention(&results).await;
+        self.record_cancellations(&results).await;
         lifted.and(restored).map(|()| results)
     }
 
@@ -154,32 +149,6 @@ impl Reassigner<'_> {
         self.save(journal)?;
         let timeout = configs::api_timeout(self.admin);
         configs::write(self.admin, &self.view, &updates, timeout).await
-    }
-
-    async fn warn_of_suspended_retention(&mut self, results: &BTreeMap<ReplicaId, CancelResult>) {
-        let cancelled: BTreeSet<_> = results
-            .iter()
-            .filter(|(_, result)| **result == CancelResult::Cancelled)
-            .map(|((_, broker), _)| *broker)
-            .collect();
-
-        let mut brokers = Brokers::responding(self.admin, &self.view);
-        brokers.addresses.retain(|id, _| cancelled.contains(id));
-        let requests =
-            brokers.spawn(|_, broker| async move { broker.api_versions(Default::default()).await });
-
-        for (broker, versions) in requests.join_all().await {
-            let resumes = versions.is_ok_and(|versions| {
-                versions.offered(ApiKey::LIST_OFFSETS).max >= RESUMING_VERSION
-            });
-            let warning = format!(
-                "before Kafka 4.2, a replica whose move was cancelled gets no retention or \
-                 compaction until its broker restarts; restart broker {broker} with 'klamm roll'"
-            );
-            if !resumes && !self.warnings.contains(&warning) {
-                self.warnings.push(warning);
-            }
-        }
     }
 }
 

@@ -36,6 +36,11 @@ impl Reassigner<'_> {
         let (recreated, mut targets): (BTreeMap<_, _>, _) = targets
             .into_iter()
             .partition(|((name, _), _)| self.is_recreated(name));
+        for (id, target) in &mut targets {
+            if self.options.keep_order.contains(id) {
+                self.view.adopt_order(id, target);
+            }
+        }
         let topics = targets.keys().map(|(name, _)| name).collect();
         read_min_isrs(self.admin, &mut self.view, &topics).await?;
 
@@ -53,6 +58,7 @@ impl Reassigner<'_> {
         schedule
             .add_dirs(&self.view, journal, &self.options.log_dirs)
             .map_err(ReassignError::LogDirs)?;
+        schedule.keep_in_place(&self.view, &self.options.keep_order);
         plan.dir_moves = schedule.unfinished_dir_moves(&self.view);
         plan.cancelled_dir_moves = schedule.dir_cancellations(&self.view);
 
@@ -66,6 +72,8 @@ impl Reassigner<'_> {
         if has_more_than_running_copies {
             require_alter(self.admin).await?;
         }
+
+        Box::pin(self.check_move_support(&plan, &mut schedule)).await?;
 
         let names: Vec<_> = schedule.follower_lists(&self.view).into_iter().collect();
         let lists = configs::read(self.admin, &self.view, &names).await?;

@@ -56,6 +56,7 @@ impl Reassigner<'_> {
 
         self.schedule
             .observe_focus(&self.view, self.scheduled_at.elapsed(), partitions);
+        self.warn_of_suspended_retention();
         Ok(true)
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
-    ConfigUpdates, PartitionId, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
+    ConfigUpdates, PartitionId, ReassignmentState, ReplicaId, SuspendedRetention, TemporaryConfig,
+    UnrecordedMinIsr,
 };
 
 use super::Reassigner;
@@ -15,6 +16,10 @@ use crate::BrokerId;
 pub struct ReassignReport {
     /// The state of each partition of the plan.
     pub partitions: BTreeMap<PartitionId, ReassignmentState>,
+    /// Those that keep their replica lists, and only move between log directories.
+    pub in_place: BTreeSet<PartitionId>,
+    /// The replicas that may get no retention until their brokers restart.
+    pub suspended_retention: BTreeMap<ReplicaId, SuspendedRetention>,
     /// The [hazards](klamm_plan::Assignment::hazard) of the running reassignments, and the causes
     /// of the failed moves between log directories.
     pub hazards: BTreeMap<PartitionId, String>,
@@ -58,15 +63,18 @@ impl ReassignReport {
             .map(|(id, _)| id)
     }
 
-    /// Whether every existing partition has completed, the goal is met, and every min ISR and
-    /// cordon is restored. A throttle can [remain](Self::unrestored) on a broker that is down, or
-    /// for another reassignment.
+    /// Whether every existing partition has completed, the goal is met, every min ISR and cordon is
+    /// restored, and no broker needs a restart. A throttle can [remain](Self::unrestored) on a
+    /// broker that is down, or for another reassignment.
     pub fn is_complete(&self) -> bool {
         let all_finished = self.completed() + self.deleted().count() == self.partitions.len();
         let has_weakened_config = !self.unrestored.keys().all(TemporaryConfig::is_throttle)
             || self.unrecorded.iter().any(|min_isr| min_isr.looks_lowered);
 
-        all_finished && self.remaining_replicas.is_empty() && !has_weakened_config
+        all_finished
+            && self.remaining_replicas.is_empty()
+            && !has_weakened_config
+            && self.suspended_retention.is_empty()
     }
 }
 
@@ -78,6 +86,8 @@ impl Reassigner<'_> {
         let (copied_bytes, remaining_bytes) = schedule.bytes(&self.view);
         let mut report = ReassignReport {
             partitions: schedule.states(&self.view),
+            in_place: schedule.in_place(),
+            suspended_retention: schedule.suspended_retention().clone(),
             hazards: schedule.hazards(&self.view),
             warnings: self.warnings.clone(),
             remaining_bytes,

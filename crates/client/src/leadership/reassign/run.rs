@@ -150,7 +150,9 @@ impl Reassigner<'_> {
     /// Checks the postcondition of a run that has taken all its steps.
     async fn verify(&mut self) -> Result<(), ReassignError> {
         let mut completed = self.schedule.states(&self.view);
-        completed.retain(|_, state| *state == ReassignmentState::Completed);
+        let in_place = self.schedule.in_place();
+        completed
+            .retain(|id, state| *state == ReassignmentState::Completed && !in_place.contains(id));
         if completed.is_empty() || self.schedule.open_count() > 0 {
             return Ok(());
         }
@@ -341,6 +343,7 @@ impl Reassigner<'_> {
         self.view = view;
         self.schedule
             .observe(&self.view, self.scheduled_at.elapsed());
+        self.warn_of_suspended_retention();
         Ok(())
     }
 

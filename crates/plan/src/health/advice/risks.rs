@@ -109,11 +109,16 @@ pub fn risk_steps(
 fn full_disks(situation: Situation<'_>, unfinished: &UnfinishedWork) -> Vec<Vec<Step>> {
     let view = situation.unfiltered;
 
-    // A rebalance needs a working cluster, and must not cross another reassignment.
-    let can_rebalance = situation.problems.is_empty()
+    // A rebalance must not cross another reassignment, or copy between brokers during an incident.
+    // It copies nothing while a broker with replicas accepts none.
+    let moves_only_between_disks = view
+        .cluster
+        .partitions()
+        .flat_map(|(.., partition)| &partition.replicas)
+        .any(|&id| !view.accepts_replicas(id));
+    let can_rebalance = (situation.problems.is_empty() || moves_only_between_disks)
         && view.reassignments.is_empty()
-        && continuation(unfinished).is_none()
-        && !view.brokers.keys().any(|&id| view.is_cordoned(id));
+        && continuation(unfinished).is_none();
     let relieved = if can_rebalance {
         view.brokers_with_room_elsewhere()
     } else {

@@ -14,7 +14,7 @@ use klamm_protocol::BrokerId;
 
 pub use self::emptying::LogDirError;
 pub(crate) use self::emptying::empty_log_dirs;
-pub(super) use self::evening::DiskMove;
+pub(super) use self::evening::{DiskMove, even_out_only_disks};
 use super::space::{Volume, log_bytes};
 use crate::health::risks::NEARLY_FULL_PERCENT;
 use crate::{LogDir, PartitionId, View};

@@ -42,11 +42,26 @@ pub struct Filling {
     pub bloated_brokers: BTreeSet<BrokerId>,
     /// Whether the shares differ, because the brokers' disks do.
     pub has_unequal_disks: bool,
-    /// The effect on the brokers, if the goal is a rebalance.
+    /// The effect on the brokers, if the goal is a rebalance that may copy between them.
     pub rebalance: Option<Rebalance>,
+    /// Why a rebalance copies nothing between brokers, and only evens out the disks of each.
+    pub copy_obstacles: BTreeSet<PlacementObstacle>,
 }
 
 impl Filling {
+    /// Returns the partitions that keep their replica lists, and only move between directories.
+    pub fn in_place(&self, view: &View) -> BTreeSet<PartitionId> {
+        let keeps_list = |assignment: &&Assignment| {
+            let (name, index) = &assignment.partition;
+            let now = view.cluster.partition(name, *index);
+            now.is_some_and(|now| !now.reassigning && now.replicas == assignment.replicas)
+        };
+        let unchanged = self.assignments.iter().filter(keeps_list);
+        unchanged
+            .map(|assignment| assignment.partition.clone())
+            .collect()
+    }
+
     /// Returns the moves of stored replicas to other log directories.
     pub fn dir_moves(&self, view: &View) -> Vec<DirMove> {
         self.log_dirs

@@ -11,6 +11,8 @@
 //! of its largest replica, or corrects a count by 10% and by two. The budget counts the present
 //! sizes, and omits the partitions of an interrupted run. The findings describe the whole plan.
 //!
+//! While a broker that is down, faulty or cordoned rules out the copies, only step 3 remains.
+//!
 //! A broker that an unfinished reassignment may be retiring gets no replica. Without the journal,
 //! those are the leader and the first two replicas of each partition with a surplus replica.
 
@@ -21,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::{BrokerId, SmallString};
 
 use self::leaders::Roles;
+use super::disks::even_out_only_disks;
 use super::fill::{may_gain_space, require_fillable, require_movable};
 use super::search::{Model, Search, Terms};
 use super::{Assignment, Filling, PlacementObstacle, apply, changes};
@@ -125,7 +128,7 @@ pub(crate) fn rebalance_around(
     };
     let obstacles = context.obstacles();
     if !obstacles.is_empty() {
-        return Err(obstacles);
+        return context.only_disks(&obstacles, max_bytes).ok_or(obstacles);
     }
 
     let mut search = Search::new(context.model());
@@ -268,6 +271,32 @@ impl<'a> Context<'a> {
             }
         }
         obstacles
+    }
+
+    /// Returns the moves between each broker's disks, if there are any. The `obstacles` of other
+    /// brokers do not affect those, but a running reassignment changes what a disk stores.
+    fn only_disks(
+        &self,
+        obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>,
+        max_bytes: Option<u64>,
+    ) -> Option<Filling> {
+        if obstacles.contains_key(&PlacementObstacle::Reassigning) {
+            return None;
+        }
+
+        let view = self.view;
+        let mut brokers: BTreeSet<_> = view.brokers.keys().copied().collect();
+        brokers.retain(|&id| view.accepts_replicas(id) && !self.avoided.brokers.contains(&id));
+        let is_movable = |(name, index): &PartitionId, broker| {
+            view.cluster.partition(name, *index).is_some_and(|now| {
+                self.is_movable(name, now) && !now.reassigning && now.replicas.contains(&broker)
+            })
+        };
+
+        let budget = max_bytes.unwrap_or(u64::MAX);
+        let mut filling = even_out_only_disks(view, &brokers, budget, is_movable);
+        filling.copy_obstacles.extend(obstacles.keys());
+        (!filling.assignments.is_empty()).then_some(filling)
     }
 
     fn hidden_topics(&self) -> BTreeSet<SmallString> {

@@ -93,8 +93,9 @@ impl ReassignmentGoal {
             .iter()
             .map(|assignment| &assignment.partition)
             .collect();
+        let in_place = result.in_place(&finished);
         let mut extra = self.with_extra_replicas(&finished, &moved);
-        extra.retain(|id| !underway.contains_key(id));
+        extra.retain(|id| !underway.contains_key(id) && !in_place.contains(id));
         // The extra replicas may be the only reason why the brokers are too few.
         for (obstacle, blocked) in &mut obstacles {
             if let PlacementObstacle::TooFewBrokers(_) = obstacle {

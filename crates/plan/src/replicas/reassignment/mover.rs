@@ -131,6 +131,18 @@ impl Mover {
         }
     }
 
+    /// Keeps the selected partitions from starting their moves. Their writes are measured only
+    /// afterwards, which also gives the broker the time to apply their last change.
+    pub(super) fn hold(&mut self, is_selected: impl Fn(&PartitionId) -> bool) {
+        for (id, target) in &mut self.targets {
+            if target.stage == Stage::Waiting && is_selected(id) {
+                target.stage = Stage::Absent;
+                target.obstacle = None;
+                target.write_rate = WriteRate::default();
+            }
+        }
+    }
+
     /// Lets the broker delete a log that it has given up by now.
     pub(super) fn expect_deletion(&mut self, view: &View) {
         let state = view.brokers.get(&self.broker);

@@ -20,6 +20,8 @@ pub(super) struct Relocation {
     /// Whether the run has requested the target replicas with a survivor in front, so that only the
     /// hand-over remains. A drain leaves the same list, so the journal records this.
     pub(super) awaits_hand_over: bool,
+    /// Whether the partition keeps its replica list, and only moves between log directories.
+    pub(super) is_in_place: bool,
     pub(super) stage: Stage,
     /// Why the next step has to wait.
     pub(super) obstacle: Option<String>,
@@ -63,6 +65,7 @@ impl Relocation {
             is_undo: false,
             is_requested: false,
             awaits_hand_over: false,
+            is_in_place: false,
             stage: Stage::Waiting,
             obstacle: None,
         }
@@ -273,6 +276,8 @@ impl Relocation {
         match (&self.stage, &self.obstacle) {
             (Stage::Failed(cause), _) => ReassignmentState::Failed(cause.clone()),
             (Stage::Deleted, _) => ReassignmentState::Deleted,
+            // A move needs only its own broker, and its `Mover` has the result.
+            (Stage::Finished, _) if self.is_in_place => ReassignmentState::Completed,
             (Stage::Finished, _) => self.assignment(view).state(view),
             (Stage::Overruled, _) => {
                 ReassignmentState::Failed(overruled(self.present_replicas(view)))

@@ -17,7 +17,8 @@
 //!
 //! A run without pacing takes these steps only for a new leader that is not known to work.
 //!
-//! `dirs` and `landing` decide in which log directory each replica ends up.
+//! `dirs` and `landing` decide in which log directory each replica ends up, and `retention` watches
+//! the moves for the faults of Apache Kafka.
 //!
 //! Each partition's stage follows from the latest view and from its two replica lists. The journal
 //! has those lists from the first step to the last, so another run can continue or revert them.
@@ -29,6 +30,7 @@ mod followers;
 mod hand_over;
 mod landing;
 mod progress;
+mod retention;
 mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +43,8 @@ pub use self::dirs::{DirObstacle, DirObstacles};
 use self::focus::is_current;
 pub use self::hand_over::{HandOver, Removal};
 use self::landing::Landings;
+use self::retention::RetentionWatch;
+pub use self::retention::{MoveSupport, SuspendedRetention};
 use super::meter::Meter;
 use super::mover::Mover;
 use super::relocation::{Relocation, Stage, is_same_set, without};
@@ -85,6 +89,7 @@ pub struct ReassignmentSchedule {
     /// The brokers with several log directories, on which the run names some.
     movers: BTreeMap<BrokerId, Mover>,
     landings: Landings,
+    retention: RetentionWatch,
     /// The partitions that the latest view has read, if it has not read all.
     focus: Option<BTreeSet<PartitionId>>,
     /// The brokers that this run has admitted as leaders.
@@ -246,6 +251,7 @@ impl ReassignmentSchedule {
             None => self.meter.sample(view, now, self.relocations.keys()),
         }
         self.check_landings(view);
+        self.watch_retention(view);
         self.update_movers(view);
         self.update_windows(view, elapsed);
         self.note_obstacles_after_copy(view);

@@ -1,7 +1,7 @@
 //! The log directories of a run.
 
 use klamm_plan::TemporaryConfig::{Cordon, DirRate};
-use klamm_plan::{DirObstacle, ReplicaDirs};
+use klamm_plan::{DirObstacle, MoveSupport, ReplicaDirs, SuspendedRetention};
 use klamm_protocol::ErrorCode;
 
 use super::*;
@@ -72,7 +72,7 @@ fn impossible_directory_starts_nothing() {
     };
     let fail = |dirs: &mut Vec<LogDir>| dirs[1].error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
 
-    assert!(refusal("/d", |_| {}).contains("no log directory /d"));
+    assert!(refusal("/d", |_| {}).contains("no log directory /d, but /a, /b, /c"));
     assert!(refusal("/b", |_| {}).contains("too little free space"));
     assert!(refusal("/c", |dirs| dirs[2].is_cordoned = true).contains("cordoned"));
     assert!(refusal("/c", fail).contains("/b of broker 1 is offline"));
@@ -265,6 +265,200 @@ fn stray_copy_is_cancelled_only_if_it_does_not_fit() {
             usize::from(is_cancelled)
         );
     }
+}
+
+#[test]
+fn stray_copy_that_finishes_within_a_round_limits_the_next_ones() {
+    for (landed, count) in [(1, 1), (0, 0)] {
+        let mut run = Run::new(2, &[1], 20_000);
+        run.options.batch_size = NonZeroUsize::new(1);
+        *run.dirs(2) = vec![dir("/a", &[(9, 60_000)]), dir("/b", &[])];
+        run = run.to(&[1, 2]);
+        assert_eq!(run.start().len(), 1);
+
+        let dir = &mut run.dirs(2)[landed];
+        dir.replicas.insert(id(0), 20_000);
+        dir.usable_bytes = dir.usable_bytes.map(|free| free - 20_000);
+        run.complete_copies();
+        run.observe(60);
+        assert_eq!(run.start().len(), count);
+    }
+}
+
+/// Broker 1 leads `t-0`, which is to get the `target` replicas, and to move from `/a` to `/b`.
+fn moving(target: &[i32], support: MoveSupport) -> Run {
+    let mut run = Run::new(1, &[1, 2], 0);
+    *run.dirs(1) = vec![dir("/a", &[(0, 500)]), dir("/b", &[])];
+    run.repeat_move(target, support);
+    run
+}
+
+impl Run {
+    fn repeat_move(&mut self, target: &[i32], support: MoveSupport) {
+        self.options.skip_deleted = true;
+        self.prepare(target).unwrap();
+        self.name(1, &[(0, "/b")]).unwrap();
+        self.schedule
+            .set_move_support([(BrokerId(1), support)].into());
+    }
+
+    fn finish_move(&mut self) {
+        *self.dirs(1) = vec![dir("/a", &[]), dir("/b", &[(0, 500)])];
+        self.observe(1);
+    }
+
+    fn delete_topic(&mut self) {
+        // The logs disappear first.
+        *self.dirs(1) = vec![dir("/a", &[]), dir("/b", &[])];
+        self.observe(1);
+        self.observe(1);
+        self.view.cluster.topics.clear();
+        self.observe(1);
+    }
+
+    fn suspension(&self) -> Option<SuspendedRetention> {
+        self.schedule.suspended_retention().values().next().copied()
+    }
+}
+
+#[test]
+fn move_completes_while_a_peer_is_down() {
+    let mut run = moving(&[1, 2], MoveSupport::Current);
+    run.view.brokers.remove(&BrokerId(2));
+    run.partition(0).reported_isr = list(&[1]);
+    assert_eq!(run.move_after(3), [0]);
+    assert_eq!(run.state(0), ReassignmentState::Running);
+    run.finish_move();
+    assert_eq!(run.state(0), ReassignmentState::Completed);
+
+    // A named directory alone does not excuse a replica: it may belong to a finished copy.
+    run.repeat_move(&[1, 2], MoveSupport::Current);
+    assert!(run.failure(0).contains("not in sync"));
+    run.schedule.keep_in_place(&run.view, [&id(0)]);
+    assert_eq!(run.state(0), ReassignmentState::Completed);
+}
+
+#[test]
+fn present_order_is_adopted_only_for_the_same_replicas() {
+    let run = Run::new(1, &[2, 1], 0);
+    for (target, expected) in [
+        (&[1, 2][..], &[2, 1][..]),
+        (&[1, 3], &[1, 3]),
+        (&[1, 2, 2], &[1, 2, 2]),
+    ] {
+        let mut target = list(target);
+        run.view.adopt_order(&id(0), &mut target);
+        assert_eq!(target, list(expected));
+    }
+}
+
+#[test]
+fn old_broker_moves_a_replica_after_the_other_steps_of_its_partition() {
+    assert_eq!(
+        moving(&[1, 2, 3], MoveSupport::Before4_2).move_after(3),
+        [0]
+    );
+
+    let mut run = moving(&[1, 2, 3], MoveSupport::Before3_8);
+    for _ in 0..3 {
+        assert!(run.move_after(3).is_empty());
+    }
+    run.complete_copies();
+    assert!(run.move_after(1).is_empty());
+    assert_eq!(run.move_after(3), [0]);
+    run.finish_move();
+    assert_eq!(
+        (run.state(0), run.suspension()),
+        (ReassignmentState::Completed, None)
+    );
+}
+
+#[test]
+fn change_of_a_moving_partition_ends_the_retention_only_on_an_old_broker() {
+    let changes: [fn(&mut Partition); 3] = [
+        |now| now.leader = Some(BrokerId(2)),
+        |now| now.replicas.reverse(),
+        |now| now.reported_isr.truncate(1),
+    ];
+    for change in changes {
+        for (support, expected) in [
+            (MoveSupport::Before3_8, Some(SuspendedRetention::Changed)),
+            (MoveSupport::Before4_2, None),
+        ] {
+            let mut run = moving(&[1, 2], support);
+            assert_eq!(run.move_after(3), [0]);
+            change(run.partition(0));
+            run.finish_move();
+            assert_eq!(run.suspension(), expected);
+        }
+
+        let mut run = moving(&[1, 2], MoveSupport::Before3_8);
+        assert_eq!(run.move_after(3), [0]);
+        run.finish_move();
+        change(run.partition(0));
+        run.observe(1);
+        assert_eq!(run.suspension(), None);
+    }
+}
+
+#[test]
+fn deletion_ends_the_retention_only_during_the_move() {
+    for (rounds, expected) in [(0, None), (1, Some(SuspendedRetention::Deleted)), (2, None)] {
+        let mut run = moving(&[1, 2], MoveSupport::Current);
+        if rounds > 0 {
+            assert_eq!(run.move_after(3), [0]);
+        }
+        if rounds > 1 {
+            run.finish_move();
+        }
+        run.delete_topic();
+        assert_eq!(run.suspension(), expected);
+    }
+}
+
+#[test]
+fn cancellation_ends_the_retention_before_4_2() {
+    for (support, expected) in [
+        (MoveSupport::Before4_2, Some(SuspendedRetention::Cancelled)),
+        (MoveSupport::Current, None),
+    ] {
+        let mut run = moving(&[1, 2], support);
+        assert_eq!(run.move_after(3), [0]);
+        run.schedule
+            .record_cancelled_move(&(id(0), BrokerId(1)), support);
+        run.delete_topic();
+        assert_eq!(run.suspension(), expected);
+    }
+}
+
+#[test]
+fn repeated_run_reports_what_a_killed_one_could_not_watch() {
+    let killed = || {
+        let mut run = moving(&[1, 2], MoveSupport::Current);
+        assert_eq!(run.move_after(3), [0]);
+        let configs = run.schedule.configs(&run.view);
+        run.journal.record(&run.view.cluster, &configs, &[].into());
+        run
+    };
+
+    for (support, expected) in [
+        (MoveSupport::Before3_8, Some(SuspendedRetention::Unwatched)),
+        (MoveSupport::Current, None),
+    ] {
+        let mut run = killed();
+        run.repeat_move(&[1, 2], support);
+        assert_eq!(run.suspension(), expected);
+        run.finish_move();
+        run.repeat_move(&[1, 2], support);
+        assert_eq!(run.suspension(), expected);
+    }
+
+    let mut run = killed();
+    run.delete_topic();
+    run.schedule = ReassignmentSchedule::default();
+    run.schedule.add_deleted([id(0)]);
+    run.name(1, &[(0, "/b")]).unwrap();
+    assert_eq!(run.suspension(), Some(SuspendedRetention::Deleted));
 }
 
 #[test]

@@ -94,3 +94,17 @@ fn directory_that_cannot_be_emptied_is_refused() {
     let result = removing(&["/data/0"]).require_log_dirs(&unread);
     assert_eq!(result, Err(LogDirError::Unread(BROKER)));
 }
+
+#[test]
+fn other_brokers_and_extra_replicas_block_no_move() {
+    for leader in [Some(BROKER), None] {
+        let mut view = broker_with(&[&[300, 200], &[]]);
+        let partition = view.cluster.partition_mut("d0", 0).unwrap();
+        partition.replicas.push(BrokerId(9));
+        partition.leader = leader;
+
+        let filling = place(&view, &removing(&["/data/0"]));
+        assert_eq!(filling.dir_moves(&view).len(), 2);
+        assert_eq!(filling.in_place(&view).len(), 2);
+    }
+}

@@ -352,3 +352,41 @@ fn check_advises_the_rebalance_only_if_it_relieves_the_full_disk() {
         assert_eq!(advice(&view), [false, true]);
     }
 }
+
+#[test]
+fn full_disk_is_relieved_while_a_peer_rules_out_copies() {
+    let mut layout = Layout::empty("---");
+    layout.add("t", &vec![vec![1, 2]; 19], || 50);
+    let stop: fn(&mut View) = |view| {
+        view.brokers.remove(&BrokerId(2));
+        view.cluster.brokers.remove(&BrokerId(2));
+    };
+    let hang: fn(&mut View) = |view| {
+        view.brokers.get_mut(&BrokerId(2)).unwrap().status = BrokerStatus::Hung;
+    };
+    let cordon_peer: fn(&mut View) = |view| {
+        for dir in dirs_mut(view, 2) {
+            dir.is_cordoned = true;
+        }
+    };
+
+    for block in [stop, hang, cordon_peer] {
+        let mut view = as_kafka_places(&layout, &[1, 1], 1, 0.95);
+        block(&mut view);
+        assert!(advises(&view, Mitigation::EvenOutDisks));
+
+        let filling = place(&view, &goal());
+        assert_eq!(filling.copy_obstacles.len(), 1);
+        assert_eq!(filling.in_place(&view).len(), filling.assignments.len());
+        assert!(filling.log_dirs.keys().all(|(_, broker)| broker.0 == 1));
+
+        let mut limited = goal();
+        limited.max_bytes = Some(120);
+        assert_eq!(execute(&view, &place(&view, &limited)).1, 100);
+
+        // With nothing left to move, the obstacle is the result.
+        let (after, _) = execute(&view, &filling);
+        assert!(dirs(&after, 1).iter().all(|dir| usage(dir) < 0.6));
+        assert!(goal().place(&after, &Default::default()).is_err());
+    }
+}

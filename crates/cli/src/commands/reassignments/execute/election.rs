@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use klamm_client::leadership::ReassignReport;
 use klamm_plan::View;
 
 use crate::commands::reassignments::file::Targets;
@@ -11,9 +12,16 @@ use crate::ui::output::Output;
 use crate::ui::table::plural;
 
 /// A run elects only the leaders that it must test, or whose predecessors it removes.
-pub(super) fn show_remaining(path: &Path, targets: &Targets, view: &View, out: &Output) {
+pub(super) fn show_remaining(
+    path: &Path,
+    targets: &Targets,
+    report: &ReassignReport,
+    view: &View,
+    out: &Output,
+) {
     let count = targets
         .keys()
+        .filter(|id| !report.in_place.contains(id))
         .filter_map(|(name, index)| view.cluster.partition(name, *index))
         .filter(|partition| !partition.is_led_by_preferred())
         .count();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_client::leadership::ReassignReport;
-use klamm_plan::{BrokerId, Controllers, LogDir, ReassignmentGoal, View};
+use klamm_plan::{BrokerId, Controllers, ReassignmentGoal, View};
 
 use crate::commands::reassignments::{MAX_NAMED, ReassignmentsArgs};
 use crate::engines::reassignment::command_line;
@@ -11,7 +11,7 @@ use crate::engines::remedy::goals::{generate_args, level_factors};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
-use crate::ui::table::{abridged, named_brokers, plural, printable};
+use crate::ui::table::{abridged, named_brokers, plural};
 
 const NEXT_FILE: &str = "remaining.json";
 
@@ -105,15 +105,9 @@ pub(super) fn show_last_steps(
         out.commands(&[generate_again(goal, args)]);
     }
 
-    if goal.rebalance && !report.partitions.is_empty() {
+    if goal.rebalance && report.partitions.len() > report.in_place.len() {
         out.talk("The rebalance has not considered the traffic. To even out the leaders by bytes:");
         out.commands(&[balance_by_bytes(goal)]);
-    }
-
-    for (id, path, dir) in goal.removed_log_dirs(view) {
-        if let Some(dir) = dir {
-            show_emptied(id, path, dir, out);
-        }
     }
 
     let mut everywhere = ReassignmentGoal::default();
@@ -131,32 +125,6 @@ pub(super) fn show_last_steps(
             }
         }
     }
-}
-
-fn show_emptied(id: BrokerId, path: &str, dir: &LogDir, out: &Output) {
-    let subject = format!("log directory {} of broker {id}", printable(path));
-    if let count @ 1.. = dir.replicas.len() + dir.future_replicas.len() {
-        out.note(&format!(
-            "{subject} is not empty: it has {} that the file does not move",
-            plural(count, "replica")
-        ));
-        return;
-    }
-
-    out.talk(&format!("{subject} has no replicas. To remove it:"));
-    let mut steps = vec![
-        command::klamm(&format!("check --stop {id}")),
-        "# stop the broker, and make sure that no new partition is in the directory".to_owned(),
-    ];
-    if dir.is_cordoned {
-        steps.push("# uncordon its directories with these flags of kafka-configs.sh:".to_owned());
-        steps.push(format!(
-            "#   --bootstrap-controller HOST:PORT --alter --broker {id} --delete-config \
-             cordoned.log.dirs"
-        ));
-    }
-    steps.push("# remove the directory from log.dirs, and start the broker".to_owned());
-    out.commands(&steps);
 }
 
 /// Kafka gives a new partition as many replicas as the topic's first one has at that moment.

@@ -1,5 +1,6 @@
 //! Explains why `--execute` stopped, and what to do next.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::{
@@ -18,8 +19,8 @@ use crate::engines::leadership::{
 };
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
-use crate::ui::table::abridged;
-use crate::ui::{overrides, saved_drains};
+use crate::ui::table::{abridged, named_brokers};
+use crate::ui::{command, overrides, saved_drains};
 
 pub(super) const UNFINISHED: &str =
     "the reassignment is unfinished, and its throttles and any lowered min ISR may remain";
@@ -134,6 +135,30 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
     Err(Problem::failure("not all partitions were reassigned")
         .because(causes.join("\n"))
         .next(next))
+}
+
+/// Fails if a move may have ended the retention of a replica.
+pub(super) fn require_retention(report: &ReassignReport) -> Result<(), Problem> {
+    let suspended = &report.suspended_retention;
+    let brokers: BTreeSet<_> = suspended.keys().map(|&(_, broker)| broker).collect();
+    if brokers.is_empty() {
+        return Ok(());
+    }
+
+    let replicas = suspended.iter().map(|(((name, index), broker), cause)| {
+        (format!("{name}-{index} on broker {broker}"), cause)
+    });
+    let ids: Vec<_> = brokers.iter().map(ToString::to_string).collect();
+    let roll = format!("roll {} --plan roll.json --restart COMMAND", ids.join(" "));
+
+    let what = format!(
+        "{} may apply no retention or compaction to some partitions until a restart",
+        named_brokers(&brokers)
+    );
+    Err(Problem::failure(what)
+        .because(by_cause(replicas).join("\n"))
+        .next("restart with your own COMMAND before those logs fill a disk, and then repeat this command:")
+        .commands(vec![command::klamm(&roll)]))
 }
 
 fn incompatible(what: &str, refusals: &[Admission], view: &View) -> Problem {

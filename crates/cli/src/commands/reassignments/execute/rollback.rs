@@ -35,7 +35,9 @@ pub(super) fn keep(
     let count = (1..).take_while(|&it| path(it).exists()).count();
     let mut original_dirs = prepared.original_dirs();
     let file = File::new(&prepared.view().cluster, &originals, Vec::new());
-    let file = file.with_log_dirs(&original_dirs);
+    let file = file
+        .with_log_dirs(&original_dirs)
+        .keeping_order(&prepared.report().in_place);
     original_dirs.retain(|replica, _| dirs.contains_key(replica));
 
     // The same targets may be executed again from other replicas.
@@ -67,7 +69,11 @@ pub(super) fn exists(targets: &Targets, dirs: &ReplicaDirs, journal: &Path) -> b
 pub(super) fn prerequisites(prepared: &Reassigner<'_>, targets: &Targets) -> Vec<String> {
     let cluster = &prepared.view().cluster;
     let (mut brokers, mut topics) = (BTreeSet::new(), BTreeSet::new());
+    let in_place = prepared.report().in_place;
     for original in prepared.originals() {
+        if in_place.contains(&original.partition) {
+            continue;
+        }
         if let Some(target) = targets.get(&original.partition)
             && let Some((name, topic)) = cluster.topics.get_key_value(&original.partition.0)
             && original.replicas.len() < target.len().min(topic.min_isr)

@@ -124,6 +124,13 @@ pub(super) fn warn(filling: &Filling, out: &Output) {
         );
     }
 
+    if !filling.copy_obstacles.is_empty() {
+        out.warn(&format!(
+            "the file only evens out the disks of each broker, so repeat this command once copies \
+             between brokers are possible. They are blocked now: {}",
+            abridged(&filling.copy_obstacles, MAX_NAMED)
+        ));
+    }
     if filling.may_gain_space {
         out.note(
             "a broker that is short of space may have more room once this file is executed, so \

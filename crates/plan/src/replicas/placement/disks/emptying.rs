@@ -7,7 +7,6 @@ use klamm_protocol::BrokerId;
 use thiserror::Error;
 
 use super::Disks;
-use crate::replicas::placement::fill::require_movable;
 use crate::replicas::placement::{Filling, PlacementObstacle};
 use crate::{BrokerStatus, LogDir, PartitionId, ReassignmentGoal, View};
 
@@ -157,7 +156,10 @@ fn move_away(
     let Some(partition) = partition.filter(|partition| partition.replicas.contains(&broker)) else {
         return Ok(());
     };
-    require_movable(view, partition)?;
+    // A move needs no other broker, but a reassignment may be about to remove the replica.
+    if partition.reassigning {
+        return Err(PlacementObstacle::Reassigning);
+    }
 
     let disks = disks.ok_or(PlacementObstacle::UnusableBroker(broker))?;
     if !disks.add_new(id.clone(), bytes) {

@@ -13,6 +13,7 @@ use klamm_protocol::BrokerId;
 
 use super::{Arrival, Disk, Disks, mean_usage};
 use crate::health::risks::NEARLY_FULL_PERCENT;
+use crate::replicas::placement::Filling;
 use crate::replicas::placement::search::TOLERANCE;
 use crate::{PartitionId, View};
 
@@ -135,7 +136,7 @@ impl View {
     /// their own disks.
     pub(crate) fn brokers_with_room_elsewhere(&self) -> BTreeSet<BrokerId> {
         let mut brokers = Disks::of_brokers(self);
-        brokers.retain(|_, disks| disks.fullest() >= NEARLY_FULL);
+        brokers.retain(|&id, disks| self.accepts_replicas(id) && disks.fullest() >= NEARLY_FULL);
 
         let is_visible =
             |(name, index): &PartitionId| self.cluster.partition(name, *index).is_some();
@@ -147,6 +148,43 @@ impl View {
         brokers.retain(|_, disks| disks.fullest() < NEARLY_FULL);
         brokers.into_keys().collect()
     }
+}
+
+/// Returns the moves that even out the disks of each of `brokers`, and copy nothing to another one.
+/// The fullest disks get the `budget` first.
+pub(in crate::replicas::placement) fn even_out_only_disks(
+    view: &View,
+    brokers: &BTreeSet<BrokerId>,
+    mut budget: u64,
+    is_movable: impl Fn(&PartitionId, BrokerId) -> bool,
+) -> Filling {
+    let mut all_disks = Disks::of_brokers(view);
+    all_disks.retain(|id, _| brokers.contains(id));
+
+    let mut moves = Vec::new();
+    for (&broker, disks) in &all_disks {
+        let own_moves = disks.evening_moves(|id| is_movable(id, broker));
+        moves.extend(own_moves.into_iter().map(|change| (broker, change)));
+    }
+    moves.sort_by(|(_, one), (_, other)| other.urgency.total_cmp(&one.urgency));
+
+    for (broker, change) in moves {
+        if let Some(disks) = all_disks.get_mut(&broker)
+            && change.bytes <= budget
+            && disks.is_relief(change)
+        {
+            budget -= change.bytes;
+            disks.make_move(change);
+        }
+    }
+
+    let mut filling = Filling::default();
+    for (&broker, disks) in &all_disks {
+        filling.name_directories(broker, disks);
+        filling.fullest_disks.insert(broker, disks.fullest_disk());
+    }
+    filling.list_moved_partitions(view);
+    filling
 }
 
 /// Returns the members and the moves at the lowest level that works, if that is worth the moves.

@@ -15,7 +15,7 @@ pub(super) struct Target {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The broker has yet to get the replica, or to finish its copy.
+    /// The broker has yet to get the replica, or the partition's other steps must come first.
     Absent,
     /// The replica is in another directory.
     Waiting,

@@ -8,10 +8,10 @@ use klamm_protocol::BrokerId;
 use thiserror::Error;
 
 use super::focus::is_current;
-use super::{Lists, ReassignmentSchedule};
+use super::{Lists, ReassignmentSchedule, SuspendedRetention};
 use crate::TemporaryConfig::DirRate;
 use crate::replicas::reassignment::mover::{Mover, lacks_space};
-use crate::replicas::reassignment::relocation::{Stage, without};
+use crate::replicas::reassignment::relocation::{Stage, is_same_set, without};
 use crate::replicas::reassignment::room::Room;
 use crate::{
     ConfigValues, DirMove, PartitionId, ReassignmentJournal, ReplicaDirs, ReplicaId, View,
@@ -21,9 +21,9 @@ use crate::{
 #[derive(Clone, Debug, Error, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum DirObstacle {
-    /// The broker has no such directory.
-    #[error("broker {0} has no log directory {1}")]
-    Unknown(BrokerId, String),
+    /// The broker has no such directory, but those in the list.
+    #[error("broker {0} has no log directory {1}, but {known}", known = .2.join(", "))]
+    Unknown(BrokerId, String, Vec<String>),
     /// The broker's directories could not be read.
     #[error("broker {0} is down, or does not report its log directories")]
     Unreported(BrokerId),
@@ -73,6 +73,16 @@ impl ReassignmentSchedule {
         }
 
         named.retain(|(_, broker), _| view.reported_dirs(*broker).len() > 1);
+        self.note_unwatched_moves(view, journal, dirs);
+        let moving = named
+            .iter()
+            .filter(|(replica, path)| {
+                view.replica_dir(replica)
+                    .is_some_and(|dir| dir.path != **path)
+            })
+            .map(|((id, _), _)| id);
+        self.keep_in_place(view, moving);
+
         for ((id, broker), path) in named {
             let mover = self.movers.entry(broker);
             let mover = mover.or_insert_with(|| Mover::new(broker, self.options.throttle));
@@ -85,6 +95,29 @@ impl ReassignmentSchedule {
         }
         self.observe(view, self.now);
         Ok(())
+    }
+
+    /// Judges these partitions only by their moves, if the run does not change their replica lists.
+    pub fn keep_in_place<'a>(
+        &mut self,
+        view: &View,
+        ids: impl IntoIterator<Item = &'a PartitionId>,
+    ) {
+        for id in ids {
+            if let Some(relocation) = self.relocations.get_mut(id) {
+                relocation.is_in_place =
+                    relocation.stage == Stage::Finished && !view.reassignments.contains_key(id);
+            }
+        }
+    }
+
+    /// Returns the partitions that keep their replica lists, and only move between directories.
+    pub fn in_place(&self) -> BTreeSet<PartitionId> {
+        self.relocations
+            .values()
+            .filter(|relocation| relocation.is_in_place)
+            .map(|relocation| relocation.id.clone())
+            .collect()
     }
 
     /// Adopts those of the `foreign` rates that limit the moves between directories.
@@ -127,6 +160,9 @@ impl ReassignmentSchedule {
                 moves.extend(mover.start_moves(view, room, limit));
             }
         }
+        for dir_move in &moves {
+            self.retention.add(view, dir_move);
+        }
         moves
     }
 
@@ -148,7 +184,8 @@ impl ReassignmentSchedule {
     }
 
     /// Gives a move up, because the broker has rejected its request.
-    pub fn reject_dir_move(&mut self, (id, broker): &ReplicaId, cause: String) {
+    pub fn reject_dir_move(&mut self, replica @ (id, broker): &ReplicaId, cause: String) {
+        self.retention.remove(replica);
         if let Some(mover) = self.movers.get_mut(broker) {
             mover.reject(id, cause);
         }
@@ -187,10 +224,12 @@ impl ReassignmentSchedule {
     }
 
     pub(super) fn update_movers(&mut self, view: &View) {
-        for mover in self.movers.values_mut() {
+        for (&broker, mover) in &mut self.movers {
             mover.update(view, self.now, |id| is_current(self.focus.as_ref(), id));
 
             let stage = |id: &PartitionId| self.relocations.get(id).map(|found| &found.stage);
+            let needs_stable_state = self.retention.needs_stable_state(broker);
+            mover.hold(|id| needs_stable_state && stage(id) != Some(&Stage::Finished));
             mover.retain(|id| stage(id) != Some(&Stage::Deleted));
             mover.stop("the partition was not reassigned", |id| {
                 matches!(stage(id), Some(Stage::Failed(_)))
@@ -214,6 +253,31 @@ impl ReassignmentSchedule {
             .filter(|(id, mover)| is_selected(mover) && view.is_configurable(**id))
             .map(|(id, _)| (DirRate(id.0), self.options.throttle.to_string()))
             .collect()
+    }
+
+    /// Notes the moves to `dirs` that may have run without a watching run. Only a run that was
+    /// killed leaves its rate in the journal.
+    fn note_unwatched_moves(
+        &mut self,
+        view: &View,
+        journal: &ReassignmentJournal,
+        dirs: &ReplicaDirs,
+    ) {
+        let configs: BTreeSet<_> = journal.configs().collect();
+        let running: BTreeSet<_> = view.dir_moves().map(|found| found.replica()).collect();
+
+        for (replica @ (id, broker), path) in dirs {
+            let was_killed = configs.contains(&DirRate(broker.0));
+            let has_arrived = view
+                .replica_dir(replica)
+                .is_some_and(|dir| dir.has_path(path));
+            if was_killed && self.deleted.contains(id) {
+                let cause = SuspendedRetention::Deleted;
+                self.retention.suspended.insert(replica.clone(), cause);
+            } else if running.contains(replica) || (was_killed && has_arrived) {
+                self.retention.unwatched.insert(replica.clone());
+            }
+        }
     }
 
     /// Finds the directories that cannot hold their `named` replicas at the end of the run.
@@ -265,6 +329,16 @@ impl ReassignmentSchedule {
 }
 
 impl View {
+    /// Gives a `target` the partition's present order, if it has the same replicas.
+    pub fn adopt_order(&self, id: &PartitionId, target: &mut Vec<BrokerId>) {
+        if let Some(present) = self.target_replicas(id)
+            && present.len() == target.len()
+            && is_same_set(&present, target)
+        {
+            *target = present;
+        }
+    }
+
     /// Returns the running moves of the replicas that new `lists` would remove. These must first be
     /// cancelled, or the broker applies no retention to the partition if it gets it again.
     pub fn dir_moves_removed_by(&self, lists: &Lists) -> Vec<DirMove> {
@@ -294,7 +368,8 @@ fn resolve(view: &View, replica: &ReplicaId, path: &str) -> Result<String, DirOb
         return Err(DirObstacle::Unreported(broker));
     }
     let Some(dir) = dirs.iter().find(|dir| dir.has_path(path)) else {
-        return Err(DirObstacle::Unknown(broker, path.to_owned()));
+        let known = dirs.iter().map(|dir| dir.path.clone()).collect();
+        return Err(DirObstacle::Unknown(broker, path.to_owned(), known));
     };
 
     let needs_no_request = dir.replicas.contains_key(id) || dir.future_replicas.contains_key(id);

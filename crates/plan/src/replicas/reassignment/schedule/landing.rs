@@ -150,6 +150,16 @@ impl ReassignmentSchedule {
     /// Cancels the copies that have landed in a directory which was not chosen for them, and which
     /// they would fill. A move could not relieve it, because that runs no faster than the copy.
     pub(super) fn check_landings(&mut self, view: &View) {
+        // This includes the copies that have started and finished since the last view.
+        for (replica, path) in &self.landings.announced {
+            if view
+                .replica_dir(replica)
+                .is_some_and(|dir| dir.path != *path)
+            {
+                self.landings.unsupported.insert(replica.1);
+            }
+        }
+
         let mut strays = Vec::new();
         for relocation in self.in_stage(&Stage::Copying) {
             for broker in relocation.adding(view) {
@@ -168,13 +178,7 @@ impl ReassignmentSchedule {
         } else {
             self.rooms(view)
         };
-        for (replica, path) in strays {
-            let was_announced = self.landings.announced.contains_key(&replica);
-            let (id, broker) = replica;
-            if was_announced {
-                self.landings.unsupported.insert(broker);
-            }
-
+        for ((id, broker), path) in strays {
             let disk = rooms.get(&broker).and_then(|room| room.disk(path));
             let spare = disk.and_then(|disk| disk.spare_above(disk.reserve()));
             if spare.is_some_and(|bytes| bytes < 0) {
