@@ -483,6 +483,41 @@ fn window_grows_only_while_its_copies_gain() {
 }
 
 #[test]
+fn partitions_with_the_fewest_spare_replicas_are_copied_first() {
+    let mut run = Run::new(3, &[1, 2, 3], 0);
+    run.options.batch_size = NonZeroUsize::new(1);
+    run.view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    run.partition(1).reported_isr = list(&[1, 2]);
+    run.partition(2).reported_isr = list(&[1]);
+    run = run.to(&[1, 2, 3, 4]);
+
+    for index in [2, 1, 0] {
+        run.start();
+        assert!(run.schedule.copying().eq([&id(index)]));
+        run.complete_copies();
+    }
+}
+
+#[test]
+fn idle_copies_do_not_overtake_a_busy_partition_that_rejects_writes() {
+    for (min_isr, count) in [(2, 1), (1, 2)] {
+        let mut run = Run::new(3, &[1, 2], 0);
+        run.view.cluster.topics.get_mut("t").unwrap().min_isr = min_isr;
+        for index in [1, 2] {
+            run.partition(index).reported_isr = list(&[1]);
+        }
+        run = run.to(&[1, 2, 3]);
+
+        // The followers of either partition need 400 of the 500 bytes per second that they may take.
+        for index in [1, 2] {
+            run.append(1, index, 200);
+        }
+        run.observe(1);
+        assert_eq!(run.start().len(), count);
+    }
+}
+
+#[test]
 fn broker_receives_no_more_than_the_throttle() {
     let mut run = Run::new(60, &[1], 0);
     for index in run.indexes() {

@@ -73,11 +73,15 @@ impl ReassignmentSchedule {
             .values_mut()
             .filter(|relocation| relocation.stage == Stage::Waiting)
             .collect();
-        waiting.sort_by_cached_key(|relocation| start_rank(&relocation.id, &untested, &self.meter));
+        waiting
+            .sort_by_cached_key(|relocation| start_rank(view, relocation, &untested, &self.meter));
 
         let is_paced = self.options.pace;
         let mut is_queued = false;
         let mut short_of_space = Vec::new();
+        // The brokers of the queued partitions that reject writes. Smaller copies would otherwise
+        // keep their windows too full for those.
+        let mut reserved = BTreeSet::new();
         for relocation in waiting {
             if !is_current(self.focus.as_ref(), &relocation.id) {
                 is_queued = true;
@@ -107,11 +111,18 @@ impl ReassignmentSchedule {
                 }
             };
 
+            let rejects_writes = spare_replicas(view, relocation) < 0;
+            let must_yield = !rejects_writes && brokers(&demand).any(|id| reserved.contains(&id));
+
             // `try_add` reserves room in the windows, so it must be the last condition.
-            let fits = capacity.allows(view, relocation, &demand)
+            let fits = !must_yield
+                && capacity.allows(view, relocation, &demand)
                 && (!is_paced || self.windows.try_add(&demand));
             if !fits {
                 is_queued = true;
+                if rejects_writes {
+                    reserved.extend(brokers(&demand));
+                }
                 continue;
             }
 
@@ -148,7 +159,8 @@ impl ReassignmentSchedule {
             .in_stage(&Stage::Waiting)
             .filter(|relocation| relocation.obstacle.is_none())
             .collect();
-        waiting.sort_by_cached_key(|relocation| start_rank(&relocation.id, &untested, &self.meter));
+        waiting
+            .sort_by_cached_key(|relocation| start_rank(view, relocation, &untested, &self.meter));
 
         let mut capacity = Capacity::new(self.options.batch_size);
         let mut windows = self.windows.emptied();
@@ -331,10 +343,31 @@ impl ReassignmentSchedule {
     }
 }
 
-/// The partitions that allow a trial go first, and the coordinators last.
-fn start_rank(id: &PartitionId, untested: &BTreeSet<PartitionId>, meter: &Meter) -> (bool, bool) {
+/// The most endangered partitions go first. Among equals, those that allow a trial go first, and
+/// the coordinators last.
+fn start_rank(
+    view: &View,
+    relocation: &Relocation,
+    untested: &BTreeSet<PartitionId>,
+    meter: &Meter,
+) -> (isize, bool, bool) {
+    let id = &relocation.id;
     let allows_trial = untested.contains(id) && meter.is_written(id);
-    (is_internal(id), !allows_trial)
+    (
+        spare_replicas(view, relocation),
+        is_internal(id),
+        !allows_trial,
+    )
+}
+
+/// Counts the in-sync replicas above the min ISR. A partition with fewer than none rejects writes.
+fn spare_replicas(view: &View, relocation: &Relocation) -> isize {
+    let Some(now) = relocation.partition(view) else {
+        return isize::MAX;
+    };
+    let topic = &view.cluster.topics[&relocation.id.0];
+    let min_isr = view.cluster.min_isr(topic, now, now.leader);
+    now.reported_isr.len().cast_signed() - min_isr.cast_signed()
 }
 
 /// Explains why a waiting partition must not start its copy, whatever room there is for it.
