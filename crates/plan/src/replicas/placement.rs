@@ -36,6 +36,8 @@ pub struct PlacementOptions {
     pub replication_factor: usize,
     /// The brokers whose replicas are replaced.
     pub remove: BTreeSet<BrokerId>,
+    /// The brokers that get no new replica.
+    pub exclude: BTreeSet<BrokerId>,
     /// Whether a partition with more replicas than a nonzero factor loses the others. The view must
     /// then have the min ISRs.
     ///
@@ -146,7 +148,7 @@ pub fn place_replicas(
     options: &PlacementOptions,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Vec<Assignment>, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
-    let candidates = Candidates::new(view, &options.remove);
+    let candidates = Candidates::new(view, options);
     let mut spreader = Spreader::new(view, &candidates.usable);
     let mut trimmer = options.lowers().then(|| Trimmer::new(view));
 
@@ -208,12 +210,13 @@ pub(crate) fn rackless_brokers(view: &View, removed: &BTreeSet<BrokerId>) -> BTr
 }
 
 impl Candidates {
-    fn new(view: &View, removed: &BTreeSet<BrokerId>) -> Self {
-        let lacking = rackless_brokers(view, removed);
+    fn new(view: &View, options: &PlacementOptions) -> Self {
+        let lacking = rackless_brokers(view, &options.remove);
+        let left_out = &options.remove | &options.exclude;
         let (rackless, usable) = view
             .brokers
             .keys()
-            .filter(|&id| view.accepts_replicas(*id) && !removed.contains(id))
+            .filter(|&id| view.accepts_replicas(*id) && !left_out.contains(id))
             .partition(|&id| lacking.contains(id));
         Self { usable, rackless }
     }

@@ -64,6 +64,42 @@ fn extra_replicas_need_a_stated_factor() {
 }
 
 #[test]
+fn excluded_broker_gets_no_replica_from_any_goal() {
+    let mut raising = ReassignmentGoal::default();
+    raising.replication_factor = Some(3);
+    let mut rebalance = ReassignmentGoal::default();
+    rebalance.rebalance = true;
+
+    for hosted in [0, 1] {
+        let mut lists = [&[1, 2][..], &[2, 3], &[3, 1]].repeat(10);
+        lists.extend([&[4, 1][..]].repeat(hosted));
+        let view = with_sizes(&without_racks(5, &lists), &[100; 31]);
+
+        for mut goal in [removing(1), raising.clone(), adding(5), rebalance.clone()] {
+            let count = |goal: &ReassignmentGoal, id| {
+                let lists = placed(&view, goal).unwrap();
+                lists.iter().filter(|list| list.contains(&id)).count()
+            };
+            assert!(count(&goal, 4) > hosted || !goal.add_brokers.is_empty());
+
+            goal.excluded_brokers = ids(&[4]);
+            assert!(
+                count(&goal, 4) == hosted && count(&goal, 5) >= 10,
+                "{goal:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn exclusion_that_leaves_too_few_brokers_is_an_obstacle() {
+    let mut goal = removing(1);
+    goal.excluded_brokers = ids(&[2, 3]);
+    let result = placed(&without_racks(3, &[&[1, 2]]), &goal);
+    assert_eq!(result, Err(vec![PlacementObstacle::TooFewBrokers(2)]));
+}
+
+#[test]
 fn uneven_topic_blocks_only_its_long_partitions() {
     let view = without_racks(4, &[&[1, 2], &[3]]);
     assert_eq!(placed(&view, &removing(3)).unwrap(), [&[1, 2][..], &[4]]);

@@ -34,6 +34,7 @@ const INCOMPLETE: &str = "not all configs were changed";
 #[group(multiple = false)]
 #[group(conflicts_with_all = ["selection", "partition", "cancel", "dry_run", "yes", "wait"])]
 #[group(conflicts_with_all = ["output", "generate", "goal", "exclude_topic", "execute", "journal"])]
+#[group(conflicts_with = "exclude_broker")]
 pub(super) struct ConfigArgs {
     /// Limit the file's new replicas to --throttle, even while an old replica's broker is down.
     #[arg(long, value_name = "FILE", group = "throttled")]

@@ -45,7 +45,7 @@ const MAX_CHANGES: usize = 10_000;
 #[command(group = ArgGroup::new("generating")
     .args(["generate", "replication_factor", "allow_lower"])
     .args(["remove_broker", "add_broker", "rebalance", "max_bytes", "exclude_topic"])
-    .arg("remove_log_dir")
+    .args(["remove_log_dir", "exclude_broker"])
     .multiple(true)
     .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute"]))]
 pub(super) struct GenerateArgs {
@@ -106,6 +106,11 @@ pub(super) struct GenerateArgs {
     /// Leave out topics that match this name or pattern; may be repeated.
     #[arg(long, value_name = "PATTERN", requires = "generate")]
     exclude_topic: Vec<TopicArg>,
+
+    /// Give this broker no new replica; may be repeated.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
+    #[arg(requires = "generate")]
+    exclude_broker: Vec<BrokerId>,
 }
 
 pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
@@ -113,6 +118,17 @@ pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         return Err(
             Problem::misuse("--replication-factor requires --topic or --all")
                 .next("run 'klamm check' to list the topics with too few replicas"),
+        );
+    }
+    let flags = &args.placement;
+    if let Some(id) = flags
+        .add_broker
+        .iter()
+        .find(|id| flags.exclude_broker.contains(id))
+    {
+        return Err(
+            Problem::misuse(format!("broker {id} cannot be both added and excluded"))
+                .next("remove it from --add-broker or from --exclude-broker"),
         );
     }
     let target = broker_target(&args.connection, out)?;
@@ -250,6 +266,7 @@ fn goal(args: &ReassignmentsArgs) -> ReassignmentGoal {
     let (mut goal, flags) = (ReassignmentGoal::default(), &args.placement);
     goal.remove_brokers.extend(&flags.remove_broker);
     goal.add_brokers.extend(&flags.add_broker);
+    goal.excluded_brokers.extend(&flags.exclude_broker);
     goal.remove_log_dirs
         .extend(flags.remove_log_dir.iter().cloned());
     goal.rebalance = flags.rebalance;
@@ -321,7 +338,8 @@ fn place(
     view: &View,
     out: &Output,
 ) -> Result<Filling, Problem> {
-    view.require_nodes(&(&goal.remove_brokers | &goal.add_brokers))
+    let named = &goal.remove_brokers | &goal.add_brokers;
+    view.require_nodes(&(&named | &goal.excluded_brokers))
         .map_err(plan_problem)?;
     validate_selection(args, view)?;
     warn_if_unmatched(view, &args.placement.exclude_topic, out);
@@ -370,11 +388,15 @@ fn impossible(
     let Some(mut remedy) =
         level_factors(view, goal, &args.kept_flags(), |name| topics.contains(name))
     else {
-        return refusal(
-            NO_FILE,
-            obstacles,
-            "--exclude-topic leaves a topic out instead",
-        );
+        let lacks_brokers = obstacles
+            .keys()
+            .any(|obstacle| matches!(obstacle, PlacementObstacle::TooFewBrokers(_)));
+        let alternative = if lacks_brokers && !goal.excluded_brokers.is_empty() {
+            "or name fewer brokers with --exclude-broker"
+        } else {
+            "--exclude-topic leaves a topic out instead"
+        };
+        return refusal(NO_FILE, obstacles, alternative);
     };
     remedy
         .commands
@@ -389,7 +411,9 @@ fn unreachable_candidates(
     obstacle: &PlacementObstacle,
 ) -> BTreeSet<BrokerId> {
     let mut candidates = &view.cluster.broker_ids() - &goal.remove_brokers;
-    candidates.retain(|&id| view.is_usable(id) && !view.is_cordoned(id));
+    candidates.retain(|&id| {
+        view.is_usable(id) && !view.is_cordoned(id) && !goal.excluded_brokers.contains(&id)
+    });
 
     let mut needed = match *obstacle {
         PlacementObstacle::TooFewBrokers(factor) if factor <= candidates.len() => candidates,
@@ -418,7 +442,8 @@ fn note_higher_factors(view: &View, goal: &ReassignmentGoal, out: &Output) {
 fn warn_of_unused_brokers(view: &View, goal: &ReassignmentGoal, out: &Output) {
     let mut unused: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (&id, broker) in &view.brokers {
-        if !view.accepts_replicas(id) && !goal.remove_brokers.contains(&id) {
+        let is_named = goal.remove_brokers.contains(&id) || goal.excluded_brokers.contains(&id);
+        if !view.accepts_replicas(id) && !is_named {
             let state = if view.is_cordoned(id) {
                 "cordoned"
             } else {

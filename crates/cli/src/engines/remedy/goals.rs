@@ -13,6 +13,7 @@ pub(crate) fn generate_args(goal: &ReassignmentGoal) -> String {
     let mut args = vec![GENERATE.to_owned()];
     args.extend(list_flag("--remove-broker", &goal.remove_brokers));
     args.extend(list_flag("--add-broker", &goal.add_brokers));
+    args.extend(list_flag("--exclude-broker", &goal.excluded_brokers));
     for (id, path) in &goal.remove_log_dirs {
         args.push(command::flag("remove-log-dir", &format!("{id}:{path}")));
     }
@@ -51,6 +52,7 @@ pub(crate) fn level_factors(
     for ((lowest, highest), topics) in by_counts {
         let mut levelled = ReassignmentGoal::default();
         levelled.remove_brokers.clone_from(&goal.remove_brokers);
+        levelled.excluded_brokers.clone_from(&goal.excluded_brokers);
         levelled.topics = topics;
         for (from, to) in [(highest, lowest), (lowest, highest)] {
             if to == lowest || to <= brokers {

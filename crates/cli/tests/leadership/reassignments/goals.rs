@@ -63,6 +63,34 @@ async fn retirement_fails_until_the_broker_is_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn excluded_broker_gets_no_replica_and_stays_in_the_goal() {
+    let f = Fixture::new(&[&[1]]).await;
+    for (excluded, other) in [(2, 3), (3, 2)] {
+        let flags = format!("--remove-broker 1 --exclude-broker {excluded}");
+        let file: Value = serde_json::from_str(&f.generate(&flags).await).unwrap();
+        assert_eq!(file["partitions"][0]["replicas"][0], other);
+        assert_eq!(file["goal"]["excluded_brokers"][0], excluded);
+    }
+
+    for (flags, status, text) in [
+        (
+            "--remove-broker 1 --exclude-broker 2,3",
+            1,
+            "name fewer brokers",
+        ),
+        ("--rebalance --exclude-broker 9", 1, "9"),
+        (
+            "--add-broker 2 --exclude-broker 2",
+            2,
+            "both added and excluded",
+        ),
+    ] {
+        f.expect(&format!("reassignments --generate {flags}"), status, text)
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn deleted_topic_is_skipped() {
     const SKIPPED: &str = "have been deleted: old";
     let mut f = Fixture::new(&[&[1, 2]]).await;

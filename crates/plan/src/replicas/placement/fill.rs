@@ -140,6 +140,7 @@ pub(crate) fn fill_around(
     let terms = Terms {
         brokers: live.filter(|&id| !view.is_cordoned(id)).collect(),
         takers: brokers.clone(),
+        retiring: BTreeSet::new(),
         drained: BTreeSet::new(),
         new: brokers.clone(),
         is_fill: true,

@@ -96,11 +96,14 @@ pub struct BrokerUsage {
     pub capacity: Option<u64>,
 }
 
-/// What a rebalance leaves to an unfinished reassignment.
+/// What a rebalance leaves to an unfinished reassignment, or to the operator.
 #[derive(Default)]
 pub(crate) struct Avoided {
     pub(crate) topics: BTreeSet<SmallString>,
+    /// The brokers that may be retiring.
     pub(crate) brokers: BTreeSet<BrokerId>,
+    /// The brokers that get no new replica, but whose disks are evened out.
+    pub(crate) excluded: BTreeSet<BrokerId>,
 }
 
 /// The input of a rebalance.
@@ -223,11 +226,20 @@ impl<'a> Context<'a> {
         let mut brokers: BTreeSet<_> = self.view.brokers.keys().copied().collect();
         brokers.retain(|&id| require_fillable(self.view, id).is_ok());
 
+        // An excluded broker that is empty must not lower the shares of the others.
+        let excluded = &self.avoided.excluded;
+        let has_replica = |id| {
+            let mut partitions = self.view.cluster.partitions();
+            partitions.any(|(.., partition)| partition.replicas.contains(&id))
+        };
+        brokers.retain(|&id| !excluded.contains(&id) || has_replica(id));
+
         let terms = Terms {
-            takers: &brokers - &self.avoided.brokers,
+            takers: &(&brokers - &self.avoided.brokers) - excluded,
+            retiring: self.avoided.brokers.clone(),
             brokers,
             drained: self.roles.drained.clone(),
-            new: self.roles.new.clone(),
+            new: &self.roles.new - excluded,
             is_fill: false,
             is_counted: &|_, _| true,
             is_movable: &|name, partition| self.is_movable(name, partition),

@@ -34,6 +34,8 @@ pub struct ReassignmentGoal {
     /// The brokers that get [their share](crate::fill_brokers). A goal that has any must neither
     /// remove brokers nor state a factor.
     pub add_brokers: BTreeSet<BrokerId>,
+    /// The brokers that get no new replica. None of them may be a broker to add.
+    pub excluded_brokers: BTreeSet<BrokerId>,
     /// The log directories, by broker and path, whose replicas move to their broker's other disks.
     /// A goal that has any must only select partitions, and must pass [`Self::require_log_dirs`].
     pub remove_log_dirs: BTreeSet<(BrokerId, String)>,
@@ -167,7 +169,9 @@ impl ReassignmentGoal {
             return empty_log_dirs(view, self);
         }
         if self.rebalance {
-            return rebalance_around(view, &avoided(view, underway), self.max_bytes, is_selected);
+            let mut avoided = avoided(view, underway);
+            avoided.excluded.clone_from(&self.excluded_brokers);
+            return rebalance_around(view, &avoided, self.max_bytes, is_selected);
         }
         if !self.add_brokers.is_empty() {
             let pinned = underway.keys().cloned().collect();
@@ -177,6 +181,7 @@ impl ReassignmentGoal {
         let options = PlacementOptions {
             replication_factor: self.replication_factor.unwrap_or_default(),
             remove: self.remove_brokers.clone(),
+            exclude: self.excluded_brokers.clone(),
             allow_lower: self.allow_lower,
         };
         Ok(Filling {

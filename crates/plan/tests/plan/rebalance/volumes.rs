@@ -390,3 +390,11 @@ fn full_disk_is_relieved_while_a_peer_rules_out_copies() {
         assert!(goal().place(&after, &Default::default()).is_err());
     }
 }
+
+#[test]
+fn excluded_broker_still_has_its_disks_evened_out() {
+    let view = broker_with(&[&[190; 5], &[100]]);
+    let mut goal = goal();
+    goal.excluded_brokers.insert(BrokerId(1));
+    assert!(fullest(&execute(&view, &place(&view, &goal)).0) < 0.9);
+}

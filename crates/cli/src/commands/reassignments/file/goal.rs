@@ -16,6 +16,8 @@ pub(super) struct Goal {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     add_brokers: Vec<i32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    excluded_brokers: Vec<i32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     remove_log_dirs: Vec<StoredLogDir>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     rebalance: bool,
@@ -66,6 +68,7 @@ impl From<ReassignmentGoal> for Goal {
         Self {
             remove_brokers: goal.remove_brokers.iter().map(|id| id.0).collect(),
             add_brokers: goal.add_brokers.iter().map(|id| id.0).collect(),
+            excluded_brokers: goal.excluded_brokers.iter().map(|id| id.0).collect(),
             remove_log_dirs: goal.remove_log_dirs.into_iter().map(StoredLogDir).collect(),
             rebalance: goal.rebalance,
             replication_factor: goal.replication_factor,
@@ -82,6 +85,7 @@ impl From<Goal> for ReassignmentGoal {
         let mut goal = Self::default();
         goal.remove_brokers = stored.remove_brokers.into_iter().map(BrokerId).collect();
         goal.add_brokers = stored.add_brokers.into_iter().map(BrokerId).collect();
+        goal.excluded_brokers = stored.excluded_brokers.into_iter().map(BrokerId).collect();
         goal.remove_log_dirs = stored
             .remove_log_dirs
             .into_iter()

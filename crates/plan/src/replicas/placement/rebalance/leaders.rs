@@ -59,7 +59,11 @@ pub(super) fn assign(context: &Context<'_>, cluster: &mut Cluster) {
 
     // While a new broker leads nothing, the others in its lists can appear to be drained too.
     // They must still give it its share.
-    share(context, cluster, context.roles.new.clone());
+    share(
+        context,
+        cluster,
+        &context.roles.new - &context.avoided.excluded,
+    );
     share(context, cluster, newly_drained(cluster));
 
     // The share is too small for a broker with far more replicas than others, as in a small rack.

@@ -105,8 +105,7 @@ impl<'a> Model<'a> {
     fn disk_moves(&self) -> Vec<(usize, DiskMove<'a>)> {
         let mut moves = Vec::new();
         for (index, broker) in self.brokers.iter().enumerate() {
-            // A broker that takes no replica may be retiring.
-            let has_work = |disks: &&Disks<'_>| disks.are_several() && broker.may_take;
+            let has_work = |disks: &&Disks<'_>| disks.are_several() && !broker.is_retiring;
             let Some(disks) = broker.disks.as_ref().filter(has_work) else {
                 continue;
             };

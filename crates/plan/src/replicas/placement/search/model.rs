@@ -48,6 +48,7 @@ pub(super) struct Broker<'a> {
     may_give: bool,
     /// Whether it may get a new replica.
     pub(super) may_take: bool,
+    pub(super) is_retiring: bool,
     is_drained: bool,
     /// Whether it is to get its share of the preferred leaderships.
     is_new: bool,

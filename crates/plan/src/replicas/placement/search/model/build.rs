@@ -33,6 +33,8 @@ pub(in crate::replicas::placement) struct Terms<'a> {
     pub(in crate::replicas::placement) brokers: BTreeSet<BrokerId>,
     /// The brokers that may get new replicas.
     pub(in crate::replicas::placement) takers: BTreeSet<BrokerId>,
+    /// The brokers whose disks are not worth evening out.
+    pub(in crate::replicas::placement) retiring: BTreeSet<BrokerId>,
     /// The brokers that must become no preferred leader.
     pub(in crate::replicas::placement) drained: BTreeSet<BrokerId>,
     /// The brokers that are to get their share of the preferred leaderships.
@@ -286,6 +288,7 @@ fn brokers<'a>(view: &'a View, terms: &Terms<'_>) -> Vec<Broker<'a>> {
             rack: racks[&view.cluster.brokers[id]],
             may_give: !(terms.is_fill && may_take),
             may_take,
+            is_retiring: terms.retiring.contains(id),
             is_drained: terms.drained.contains(id),
             is_new: terms.new.contains(id),
             is_bloated: false,
