@@ -2,6 +2,8 @@
 //! executes new ones.
 
 mod cancel;
+mod clear_throttles;
+mod config_changes;
 mod configs;
 mod dir_moves;
 mod dir_settings;
@@ -134,6 +136,15 @@ pub(crate) struct ReassignmentsArgs {
     #[arg(conflicts_with_all = ["selection", "partition"])]
     execute: Option<PathBuf>,
 
+    /// Remove the throttle rates and the lists of throttled replicas that any tool has left.
+    ///
+    /// Lists them, and prints the commands that set them again. Refuses while a reassignment or a
+    /// move between log directories is running.
+    #[arg(long, group = "change")]
+    #[arg(conflicts_with_all = ["selection", "partition", "throttle", "wait", "output"])]
+    #[arg(conflicts_with_all = ["generating", "ExecuteArgs", "ConfigArgs", "OverrideArgs"])]
+    clear_throttles: bool,
+
     /// The replication throttle, in bytes per second for each broker: 50000000, 50MB, 50MiB.
     ///
     /// The default is 50MB, but --execute keeps the rate of a run that it continues.
@@ -148,11 +159,11 @@ pub(crate) struct ReassignmentsArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "ConfigArgs")]
     journal: Option<PathBuf>,
 
-    /// Show what would be executed or cancelled, without changing the cluster.
+    /// Show what would be executed, cancelled or cleared, without changing the cluster.
     #[arg(long, requires = "change")]
     dry_run: bool,
 
-    /// Execute or cancel without a prompt; required without a terminal.
+    /// Execute, cancel or clear without a prompt; required without a terminal.
     #[arg(short, long, requires = "change")]
     yes: bool,
 
@@ -187,6 +198,18 @@ pub(crate) struct ReassignmentsArgs {
 }
 
 impl ReassignmentsArgs {
+    /// Returns the flag of the action that needs a confirmation.
+    fn change(&self) -> Option<&'static str> {
+        let flags = [
+            ("--cancel", self.cancel),
+            ("--execute", self.execute.is_some()),
+            ("--clear-throttles", self.clear_throttles),
+        ];
+        flags
+            .into_iter()
+            .find_map(|(flag, is_set)| is_set.then_some(flag))
+    }
+
     fn throttle_or_default(&self) -> i64 {
         self.throttle
             .unwrap_or(Reassigner::DEFAULT_THROTTLE.cast_signed())
@@ -214,13 +237,19 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
     if let Some((action, path)) = args.configs.action() {
         return configs::run(action, path, args, out);
     }
-    let is_changing = (args.cancel || args.execute.is_some()) && !args.dry_run;
-    if is_changing && !args.yes && !out.can_ask() {
-        let flag = if args.cancel { "--cancel" } else { "--execute" };
+    let change = args.change().filter(|_| !args.dry_run);
+    let is_changing = change.is_some();
+    if let Some(flag) = change
+        && !args.yes
+        && !out.can_ask()
+    {
         return Err(
             Problem::misuse(format!("{flag} requires --yes without a terminal"))
-                .next("review the reassignments with --dry-run, then add --yes"),
+                .next("review the changes with --dry-run, then add --yes"),
         );
+    }
+    if args.clear_throttles {
+        return clear_throttles::run(args, out);
     }
     if let Some(path) = &args.execute {
         return execute::run(path, args, out);

@@ -110,7 +110,7 @@ pub enum FindingKind {
     IdleBroker,
     /// A broker leads far more partitions than one of its in-sync followers.
     LeaderImbalance,
-    /// A broker has a replication throttle rate, but takes part in no reassignment.
+    /// A broker has a throttle rate, but takes part in no reassignment or move that it would limit.
     IdleThrottle,
     /// A replicated topic's min ISR is below the brokers' default.
     MinIsrBelowDefault,

@@ -36,7 +36,7 @@ pub enum Correction {
     Elect,
     /// Restore a drain, or balance the leaders. An election would not help.
     Reorder,
-    /// Delete this broker's replication throttle rates, which have this source.
+    /// Delete this broker's throttle rates, which have this source.
     RemoveThrottle(BrokerId, SettingSource),
     /// Raise this topic's min ISR to this value, which still lets one replica restart.
     RaiseMinIsr(SmallString, usize),
@@ -120,15 +120,35 @@ impl View {
     }
 
     fn idle_throttles(&self) -> impl Iterator<Item = MaintenanceRisk> {
-        self.brokers_with_idle_throttle().map(|id| {
+        // The throttles cannot be cleared while any move is running.
+        let moving: BTreeSet<_> = self.dir_moves().map(|dir_move| dir_move.broker).collect();
+        let is_any_moving = !moving.is_empty();
+        let idle = move |id, source, detail| {
+            let correction = if is_any_moving {
+                Correction::AwaitReassignment
+            } else {
+                Correction::RemoveThrottle(id, source)
+            };
+            risk(FindingKind::IdleThrottle, detail, correction)
+        };
+
+        let of_copies = self.brokers_with_idle_throttle().map(move |id| {
             let detail = format!(
                 "broker {id} has a replication throttle, but takes part in no reassignment"
             );
             // An own rate hides the others, so the next check reports those.
             let source = self.brokers[&id].throttle_sources.first().copied();
-            let correction = Correction::RemoveThrottle(id, source.unwrap_or(SettingSource::Node));
-            risk(FindingKind::IdleThrottle, detail, correction)
-        })
+            idle(id, source.unwrap_or(SettingSource::Node), detail)
+        });
+        let of_moves = self.brokers.iter().filter_map(move |(&id, broker)| {
+            let is_idle = broker.log_dirs.is_some() && !moving.contains(&id);
+            let source = broker.dir_rate_source.filter(|_| is_idle)?;
+            let detail = format!(
+                "broker {id} has a throttle for moves between log directories, but no move"
+            );
+            Some(idle(id, source, detail))
+        });
+        of_copies.chain(of_moves)
     }
 
     pub(crate) fn brokers_with_idle_throttle(&self) -> impl Iterator<Item = BrokerId> {

@@ -132,6 +132,33 @@ fn min_isr_is_raised_only_with_a_spare_replica() {
 }
 
 #[test]
+fn rate_of_moves_is_a_leftover_only_on_a_broker_without_a_move() {
+    let risks_beside_move_on = |moving: Option<i32>| {
+        let mut view = View::new(cluster(3, &[&[1, 2, 3]]));
+        for (id, broker) in &mut view.brokers {
+            let mut dir = klamm_plan::LogDir::default();
+            if Some(id.0) == moving {
+                dir.future_replicas.insert(("t".into(), 0), 0);
+            }
+            broker.log_dirs = Some(vec![dir]);
+            broker.dir_rate_source = (id.0 == 1).then_some(SettingSource::Node);
+        }
+        risks(&view)
+    };
+
+    let removal = RemoveThrottle(BrokerId(1), SettingSource::Node);
+    assert_eq!(
+        risks_beside_move_on(None),
+        [("idle_throttle", Some(removal))]
+    );
+    assert_eq!(risks_beside_move_on(Some(1)), []);
+    assert_eq!(
+        risks_beside_move_on(Some(2)),
+        [("idle_throttle", Some(AwaitReassignment))]
+    );
+}
+
+#[test]
 fn no_change_is_proposed_unless_the_cluster_is_healthy() {
     let expected = [("idle_throttle", None), ("min_isr_below_default", None)];
     let mut view = after_reassignment(&[1, 2, 3]);

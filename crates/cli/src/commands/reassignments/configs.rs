@@ -6,28 +6,21 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use klamm_client::leadership::read_view;
-use klamm_client::{
-    Admin, ConfigChange, ConfigOperation, ConfigResource, ConfigSource, DescribeConfigsOptions,
-};
+use klamm_client::{Admin, ConfigResource, ConfigSource, DescribeConfigsOptions};
 use klamm_plan::{BrokerId, Partition, View};
 
 use super::ReassignmentsArgs;
+use super::config_changes::{Changes, INCOMPLETE};
 use super::file::{File, MIN_ISR, Override};
-use crate::connect::{block_on, broker_target, client_problem, read_problem};
+use crate::connect::{block_on, broker_target, read_problem};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
-use crate::ui::output::{Output, show};
+use crate::ui::output::Output;
 use crate::ui::progress::reading;
-use crate::ui::table::{abridged, plural};
 
 const RATE: &str = "follower.replication.throttled.rate";
 const REPLICAS: &str = "follower.replication.throttled.replicas";
-/// The resources in one request. Apache Kafka's controller allows 10,000 records.
-const BATCH_SIZE: usize = 1_000;
-/// The number of resources that an error names for each cause.
-const MAX_NAMED: usize = 20;
-const INCOMPLETE: &str = "not all configs were changed";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Single steps, for use with kafka-reassign-partitions.sh")]
@@ -54,14 +47,6 @@ pub(super) enum Action {
     SetThrottle,
     LowerMinIsr,
     RestoreMinIsr,
-}
-
-/// One config change for each resource. A resource that fails does not hold up the others.
-#[derive(Default)]
-struct Changes {
-    planned: BTreeMap<ConfigResource, Vec<ConfigChange>>,
-    /// The resources that stay unchanged, by cause.
-    failed: BTreeMap<String, Vec<ConfigResource>>,
 }
 
 impl ConfigArgs {
@@ -196,47 +181,5 @@ fn new_min_isr(
         Action::RestoreMinIsr => Ok(recorded.original),
         _ if is_capped || is_copying => Ok(Some(recorded.temporary)),
         _ => Err("replicas were added since the file was generated"),
-    }
-}
-
-impl Changes {
-    /// Plans to set a config, or to delete it if `value` is `None`.
-    fn plan(&mut self, resource: ConfigResource, name: &str, value: Option<impl ToString>) {
-        let set = value.map(|it| ConfigOperation::Set(it.to_string().into()));
-        let change = ConfigChange {
-            name: name.into(),
-            operation: set.unwrap_or(ConfigOperation::Delete),
-        };
-        self.planned.insert(resource, vec![change]);
-    }
-
-    fn fail(&mut self, resource: ConfigResource, cause: impl Into<String>) {
-        self.failed.entry(cause.into()).or_default().push(resource);
-    }
-
-    async fn apply(mut self, admin: &Admin, out: &Output) -> Result<Exit, Problem> {
-        let mut changed = 0;
-        while !self.planned.is_empty() {
-            let planned = std::iter::from_fn(|| self.planned.pop_first());
-            let batch = planned.take(BATCH_SIZE).collect();
-            let results = admin
-                .incremental_alter_configs(&batch, Default::default())
-                .await;
-            for (resource, result) in results.map_err(|error| client_problem(INCOMPLETE, &error))? {
-                match result {
-                    Ok(()) => changed += 1,
-                    Err(error) => self.fail(resource, error.to_string()),
-                }
-            }
-        }
-        show(&format!("{} changed\n", plural(changed, "config")), out)?;
-        if self.failed.is_empty() {
-            return Ok(Exit::Done);
-        }
-        let causes = (self.failed.iter())
-            .map(|(cause, resources)| format!("{}: {cause}", abridged(resources, MAX_NAMED)));
-        Err(Problem::failure(INCOMPLETE)
-            .because(Vec::from_iter(causes).join("\n"))
-            .next("resolve the causes, or remove those entries from the file, and repeat this command"))
     }
 }

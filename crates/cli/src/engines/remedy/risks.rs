@@ -10,9 +10,6 @@ use super::{GENERATE, Remedy, add_replicas, min_isr, topic_flag};
 use crate::ui::names::name_nodes;
 use crate::ui::{command, saved_drains, unfinished};
 
-const THROTTLE_RATES: &str =
-    "leader.replication.throttled.rate,follower.replication.throttled.rate";
-
 pub(super) fn word(view: &View, mitigation: &Mitigation, nodes: &BTreeSet<BrokerId>) -> Remedy {
     let advice = match mitigation {
         Mitigation::InspectFollower(problem) => return inspect_follower(nodes, problem.as_ref()),
@@ -169,7 +166,7 @@ fn correct(corrections: &[Correction]) -> Remedy {
         _ => "see \"Risks\" in docs/reference/klamm-check.md",
     };
 
-    // All brokers share the command for a cluster-wide default.
+    // Several corrections can share a command.
     let mut commands = Vec::new();
     for command in corrections.iter().filter_map(command_for) {
         if !commands.contains(&command) {
@@ -191,13 +188,8 @@ fn command_for(correction: &Correction) -> Option<String> {
         Correction::RemoveThrottle(id, SettingSource::File) => {
             format!("# delete the rates from the properties file of broker {id}, and restart it")
         }
-        Correction::RemoveThrottle(id, source) => {
-            let entity = match source {
-                SettingSource::Cluster => "--broker-defaults".to_owned(),
-                _ => format!("--broker {id}"),
-            };
-            let arguments = format!("--alter {entity} --delete-config {THROTTLE_RATES}");
-            command::kafka("kafka-configs.sh", &arguments)
+        Correction::RemoveThrottle(..) => {
+            command::for_all_topics("reassignments --clear-throttles")
         }
         Correction::RaiseMinIsr(topic, value) => min_isr::set(&topic_flag(topic), *value),
         Correction::StoreMinIsr(value) => min_isr::set("--broker-defaults", *value),
@@ -217,9 +209,8 @@ fn resume(instead_of: Option<&Correction>) -> &'static str {
         }
         Some(Correction::Reorder) => "repeat its command, and do not balance",
         Some(Correction::RemoveThrottle(..)) => {
-            "finish it first. An interrupted reassignment leaves such a throttle, and its tool, \
-             which may have run on another host, also clears the topics' lists of throttled \
-             replicas"
+            "finish it first. An interrupted reassignment leaves such a throttle, and may have run \
+             on another host"
         }
         Some(Correction::RaiseMinIsr(..)) => {
             "finish it first. A repeated reassignments --execute restores the original min ISR"

@@ -4,6 +4,8 @@
 use super::execute::{CANCEL, COPYING, EXECUTE};
 use super::*;
 
+const CLEAR: &str = "reassignments --clear-throttles --yes";
+
 impl Fixture {
     /// Writes a file that gives the first `count` partitions of `t` these replicas.
     pub(super) fn write_file(&self, count: usize, replicas: &[i32]) {
@@ -142,9 +144,48 @@ async fn check_prints_the_removal_of_a_default_rate() {
 
     eventually("the advice", async || {
         let report = klamm(&f.line("check")).await.stdout;
-        report.matches("--broker-defaults --delete-config").count() == 1
+        report.matches("reassignments --clear-throttles").count() == 1
     })
     .await;
+    f.expect(CLEAR, 0, "--broker-defaults --add-config").await;
+    f.expect(CLEAR, 0, "no throttles found").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn throttles_of_any_tool_are_cleared_unless_a_reassignment_is_running() {
+    const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+    const LIST: &str = "leader.replication.throttled.replicas";
+
+    let mut f = Fixture::new(&[&[1, 2]]).await;
+    let broker = ConfigResource::broker(BrokerId(1));
+    f.set_config(broker.clone(), DIR_RATE, "7").await;
+    f.expect("check", 0, "a throttle for moves").await;
+    f.set_config(broker, "leader.replication.throttled.rate", "5000000")
+        .await;
+    f.set_config(ConfigResource::topic("t"), LIST, "0:1,0:2")
+        .await;
+    f.set_config(ConfigResource::topic("t"), "min.insync.replicas", "2")
+        .await;
+    let before = f.own_configs().await;
+
+    let dry_run = "reassignments --clear-throttles --dry-run";
+    f.expect(dry_run, 0, &format!("{LIST}=[0:1,0:2]")).await;
+    f.expect(dry_run, 0, "may have lowered").await;
+    f.expect("reassignments --clear-throttles", 2, "requires --yes")
+        .await;
+    f.expect(&format!("{CLEAR} --topic t"), 2, "cannot be used")
+        .await;
+
+    f.kill(3).await;
+    f.reassign(0, &[1, 2, 3]).await;
+    f.expect(CLEAR, 1, "being reassigned or moved: t-0").await;
+    assert_eq!(f.own_configs().await, before);
+
+    f.run("reassignments --cancel --all --yes").await;
+    f.expect(CLEAR, 0, "3 configs changed").await;
+    f.wait_for_config(ConfigResource::topic("t"), LIST, None)
+        .await;
+    assert_eq!(f.own_configs().await, "topic t: min.insync.replicas=2\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

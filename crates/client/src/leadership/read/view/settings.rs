@@ -12,6 +12,7 @@ use crate::{ConfigEntry, ConfigSource};
 
 const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
 const DELETION_DELAY: &str = "log.segment.delete.delay.ms";
+const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 const TRANSACTION_FACTOR: &str = "transaction.state.log.replication.factor";
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
@@ -23,7 +24,7 @@ pub(super) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub(crate) struct Settings(pub(super) BTreeMap<SmallString, ConfigEntry>);
 
 impl Settings {
-    pub(super) const KEYS: [&str; 8] = [
+    pub(super) const KEYS: [&str; 9] = [
         "broker.id",
         FETCH_BACKOFF,
         DELETION_DELAY,
@@ -32,6 +33,7 @@ impl Settings {
         MIN_ISR,
         LEADER_RATE,
         FOLLOWER_RATE,
+        DIR_RATE,
     ];
 
     pub(super) fn apply_to(&self, broker: &mut BrokerState) {
@@ -46,6 +48,15 @@ impl Settings {
         let limits = [LEADER_RATE, FOLLOWER_RATE].into_iter().filter_map(limit);
         broker.throttle_sources = limits.map(source_of).collect();
         broker.follower_rate = limit(FOLLOWER_RATE).and(self.parse(FOLLOWER_RATE));
+
+        // A rate in the properties file is deliberate, because no tool leaves one there.
+        let dir_rate = limit(DIR_RATE).filter(|rate| {
+            matches!(
+                rate.source,
+                ConfigSource::DynamicBroker | ConfigSource::DynamicBrokerDefault
+            )
+        });
+        broker.dir_rate_source = dir_rate.map(source_of);
     }
 
     fn parse<T: FromStr>(&self, key: &str) -> Option<T> {
