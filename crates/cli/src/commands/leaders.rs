@@ -4,6 +4,7 @@
 mod args;
 mod frame;
 mod load;
+mod log_dirs;
 mod report;
 mod run;
 mod size;

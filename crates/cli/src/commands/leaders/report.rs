@@ -8,7 +8,8 @@ use crate::ui::output::Format;
 use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
 
 use super::load::{self, Load};
-use super::size::{self, BrokerSize, Stored};
+use super::log_dirs;
+use super::size::{self, BrokerSize, Sizes, Stored};
 use super::snapshot::{BrokerRow, Snapshot, Totals, is_under_replicated};
 use super::topics::TopicRow;
 
@@ -86,6 +87,9 @@ fn brokers_table(snapshot: &Snapshot, look: Look) -> String {
     if snapshot.brokers.iter().any(|row| row.drained == Some(true)) {
         text += &drained::legend(look);
     }
+    if let Some(dirs) = log_dirs::table(&snapshot.brokers, look) {
+        text = format!("{text}\n{dirs}");
+    }
     format!("{text}\n{}", totals(snapshot, look))
 }
 
@@ -134,6 +138,9 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
         if snapshot.traffic.is_some() {
             columns.extend(load::COLUMNS);
         }
+        if snapshot.sizes.as_ref().is_some_and(Sizes::has_several_dirs) {
+            columns.push(("LOG DIRECTORIES", Align::Left));
+        }
 
         let mut table = Table::new(&columns);
         for (tp, partition) in &snapshot.partitions {
@@ -157,6 +164,8 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
             ];
             cells.extend(snapshot.size_of(tp, partition).map(Stored::cell));
             cells.extend(snapshot.load_of(tp).into_iter().flat_map(Load::cells));
+            let dirs = snapshot.dirs_of(tp, partition).map(log_dirs::list);
+            cells.extend(dirs.map(Cell::from));
             table.row(cells);
         }
         out.push_str(&table.render(look));
@@ -214,7 +223,9 @@ fn plain_broker(row: &BrokerRow) -> String {
         row.drained
             .map_or("-".to_owned(), |drained| drained.to_string()),
     );
-    plain_line(&line, row.load, row.size.map(BrokerSize::plain_fields))
+    let size = row.size.map(BrokerSize::plain_fields);
+    let dirs = row.log_dirs.as_deref().map(log_dirs::plain_fields);
+    plain_line(&line, row.load, [size, dirs])
 }
 
 fn plain_partition(snapshot: &Snapshot, tp: &TopicPartition, partition: &Partition) -> String {
@@ -229,13 +240,15 @@ fn plain_partition(snapshot: &Snapshot, tp: &TopicPartition, partition: &Partiti
         partition.elr.as_deref().map_or("-".to_owned(), ids),
     );
     let size = snapshot.size_of(tp, partition).map(Stored::plain_fields);
-    plain_line(&line, snapshot.load_of(tp), size)
+    let dirs = snapshot.dirs_of(tp, partition).map(log_dirs::list);
+    let dirs = dirs.map(|list| format!("log_dirs={}", word(&list)));
+    plain_line(&line, snapshot.load_of(tp), [size, dirs])
 }
 
-fn plain_line(fields: &str, load: Option<Load>, size_fields: Option<String>) -> String {
+fn plain_line(fields: &str, load: Option<Load>, size_fields: [Option<String>; 2]) -> String {
     let mut parts = vec![printable(fields).to_string()];
     parts.extend(load.map(Load::plain_fields));
-    parts.extend(size_fields);
+    parts.extend(size_fields.into_iter().flatten());
     parts.join(" ") + "\n"
 }
 
@@ -290,6 +303,8 @@ struct PartitionDocument<'a> {
     load: Option<Load>,
     #[serde(flatten)]
     size: Option<Stored>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log_dirs: Option<Vec<Option<&'a str>>>,
 }
 
 fn numbers(ids: &[BrokerId]) -> Vec<i32> {
@@ -315,6 +330,7 @@ pub(super) fn json(
                 elr: partition.elr.as_deref().map(numbers),
                 load: snapshot.load_of(tp),
                 size: snapshot.size_of(tp, partition),
+                log_dirs: snapshot.dirs_of(tp, partition),
             })
     };
     let document = Document {

@@ -6,6 +6,7 @@ use klamm_client::{BrokerId, TopicPartition};
 use klamm_plan::{LogDir, Partition, PartitionId, Unverified, View};
 use serde::Serialize;
 
+use super::log_dirs::DirSize;
 use crate::ui::number::size;
 use crate::ui::table::{Align, Cell, Style, named_brokers, plural};
 
@@ -25,8 +26,16 @@ pub(crate) struct Sizes {
 /// The log directories of one broker.
 #[derive(Clone, Debug)]
 struct Disks {
-    replicas: HashMap<PartitionId, u64>,
-    used: Option<f64>,
+    /// The directories, without their replicas.
+    dirs: Vec<LogDir>,
+    replicas: HashMap<PartitionId, Log>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Log {
+    /// An index of the broker's directories.
+    dir: usize,
+    bytes: u64,
 }
 
 /// The size of some replicas.
@@ -85,7 +94,10 @@ impl Sizes {
             .map(|(id, _)| self.replica(id, broker));
         BrokerSize {
             stored: Stored::sum(replicas),
-            disk_used: self.brokers.get(&broker).and_then(|disks| disks.used),
+            disk_used: self
+                .brokers
+                .get(&broker)
+                .and_then(|disks| used_fraction(&disks.dirs)),
         }
     }
 
@@ -109,23 +121,69 @@ impl Sizes {
         }))
     }
 
+    pub(super) fn has_several_dirs(&self) -> bool {
+        self.brokers.values().any(|disks| disks.dirs.len() > 1)
+    }
+
+    /// Divides the replicas that [`Self::of_broker`] adds up by their directories.
+    pub(super) fn dirs_of_broker(
+        &self,
+        broker: BrokerId,
+        partitions: &[(TopicPartition, Partition)],
+    ) -> Vec<DirSize> {
+        let Some(disks) = self.brokers.get(&broker) else {
+            return Vec::new();
+        };
+
+        let mut sizes = vec![Vec::new(); disks.dirs.len()];
+        for (id, partition) in partitions {
+            if partition.replicas.contains(&broker)
+                && let Some(log) = self.log(id, broker)
+            {
+                sizes[log.dir].push(log.bytes);
+            }
+        }
+        let dirs = disks.dirs.iter().zip(&sizes);
+        dirs.map(|(dir, sizes)| DirSize::new(dir, sizes)).collect()
+    }
+
+    /// Returns the directory of each replica that was read.
+    pub(super) fn dirs_of_partition(
+        &self,
+        id: &TopicPartition,
+        partition: &Partition,
+    ) -> Vec<Option<&str>> {
+        let path = |broker: &BrokerId| {
+            let log = self.log(id, *broker)?;
+            Some(self.brokers[broker].dirs[log.dir].path.as_str())
+        };
+        partition.replicas.iter().map(path).collect()
+    }
+
     fn replica(&self, id: &TopicPartition, broker: BrokerId) -> Option<u64> {
+        Some(self.log(id, broker)?.bytes)
+    }
+
+    fn log(&self, id: &TopicPartition, broker: BrokerId) -> Option<Log> {
         let replicas = &self.brokers.get(&broker)?.replicas;
         replicas.get(&(id.topic.clone(), id.partition.0)).copied()
     }
 }
 
 impl Disks {
-    fn new(dirs: Vec<LogDir>) -> Self {
-        Self {
-            used: used_fraction(&dirs),
-            replicas: dirs.into_iter().flat_map(|dir| dir.replicas).collect(),
+    fn new(mut dirs: Vec<LogDir>) -> Self {
+        let mut replicas = HashMap::new();
+        for (index, dir) in dirs.iter_mut().enumerate() {
+            for (id, bytes) in std::mem::take(&mut dir.replicas) {
+                replicas.insert(id, Log { dir: index, bytes });
+            }
         }
+        Self { dirs, replicas }
     }
 }
 
 /// Returns `None` unless every working directory has reported its volume.
-fn used_fraction(dirs: &[LogDir]) -> Option<f64> {
+pub(super) fn used_fraction(dirs: &[LogDir]) -> Option<f64> {
     let (mut used, mut total) = (0.0, 0.0);
     for dir in dirs.iter().filter(|dir| dir.error.is_none()) {
         let volume = dir.total_bytes?;
@@ -133,6 +191,13 @@ fn used_fraction(dirs: &[LogDir]) -> Option<f64> {
         total += volume as f64;
     }
     (total > 0.0).then(|| (used / total * 1e4).round() / 1e4)
+}
+
+pub(super) fn usage_cell(fraction: Option<f64>) -> Cell {
+    match fraction {
+        Some(used) => percent(used).into(),
+        None => Cell::new("-", Style::Dim),
+    }
 }
 
 /// Rounds down, as `klamm check` does, so that both show the same figure for a disk.
@@ -198,11 +263,7 @@ impl Stored {
 
 impl BrokerSize {
     pub(super) fn cells(self) -> [Cell; 2] {
-        let used = match self.disk_used {
-            Some(used) => percent(used).into(),
-            None => Cell::new("-", Style::Dim),
-        };
-        [self.stored.cell(), used]
+        [self.stored.cell(), usage_cell(self.disk_used)]
     }
 
     pub(super) fn plain_fields(self) -> String {

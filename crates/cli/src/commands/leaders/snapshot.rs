@@ -9,6 +9,7 @@ use crate::ui::patterns::{TopicArg, any_matches};
 
 use super::args::Filter;
 use super::load::{Load, Traffic};
+use super::log_dirs::DirSize;
 use super::size::{BrokerSize, Sizes, Stored};
 
 /// Leadership of the partitions that match a filter.
@@ -48,6 +49,9 @@ pub(crate) struct BrokerRow {
     /// The bytes of the broker's replicas, with `--size`.
     #[serde(flatten)]
     pub(crate) size: Option<BrokerSize>,
+    /// Its log directories, with `--size` if any broker has several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) log_dirs: Option<Vec<DirSize>>,
 }
 
 /// Totals over the matching partitions.
@@ -173,7 +177,11 @@ impl Snapshot {
     /// last.
     pub(crate) fn add_sizes(&mut self, sizes: Sizes) {
         for row in &mut self.brokers {
-            row.size = Some(sizes.of_broker(BrokerId(row.broker), &self.partitions));
+            let id = BrokerId(row.broker);
+            row.size = Some(sizes.of_broker(id, &self.partitions));
+            if sizes.has_several_dirs() {
+                row.log_dirs = Some(sizes.dirs_of_broker(id, &self.partitions));
+            }
         }
 
         self.partitions.sort_by_cached_key(|(id, partition)| {
@@ -185,6 +193,19 @@ impl Snapshot {
     /// Returns the size of one partition, with `--size`.
     pub(crate) fn size_of(&self, id: &TopicPartition, partition: &Partition) -> Option<Stored> {
         Some(self.sizes.as_ref()?.of_partition(id, partition))
+    }
+
+    /// Returns the directory of each replica, with `--size` if any broker has several.
+    pub(crate) fn dirs_of(
+        &self,
+        id: &TopicPartition,
+        partition: &Partition,
+    ) -> Option<Vec<Option<&str>>> {
+        let sizes = self
+            .sizes
+            .as_ref()
+            .filter(|sizes| sizes.has_several_dirs())?;
+        Some(sizes.dirs_of_partition(id, partition))
     }
 
     /// Returns the size of the selected replicas of the matching partitions, with `--size`.

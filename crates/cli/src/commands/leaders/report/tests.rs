@@ -390,7 +390,10 @@ fn sizes() -> Sizes {
     )];
 
     let mut view = View::new(example());
-    for (broker, dirs) in view.brokers.values_mut().zip([first, second]) {
+    for (broker, mut dirs) in view.brokers.values_mut().zip([first, second]) {
+        for (dir, path) in dirs.iter_mut().zip(["/a", "/b"]) {
+            dir.path = path.to_owned();
+        }
         broker.log_dirs = Some(dirs);
     }
     Sizes::new(view)
@@ -412,28 +415,32 @@ fn sizes_are_shown_by_broker_and_largest_partition_first() {
              2  kafka-2.example:9092      1          2    -1         4            0  at least 2.0 MiB          -
              3  down                      0          2    -2         4            4           unknown          -
 
-        5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated
-        stored in all replicas: at least 4.0 MiB; 5 replicas not read
-
-        PARTITION    LEADER  PREFERRED  REPLICAS  ISR   ELR     STORED
-        payments-0        2          2  2,1       2,1   none   2.0 MiB
-        orders.eu-2       1          3  3,1,2     1,2   none  20.0 KiB
-        orders.eu-1       1          2  2,3,1     1,2   none  10.0 KiB
-        orders.eu-0       1          1  1,2,3     1,2   none       0 B
-        orders.us-0    none          3  3         none  3      unknown
+        BROKER  LOG DIRECTORY  REPLICAS    STORED  DISK USED  STATE
+             1  /a                    2  10.0 KiB        10%  online
+             1  /b                    2   1.9 MiB        50%  online
 
         5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated
         stored in all replicas: at least 4.0 MiB; 5 replicas not read
 
-        broker=1 state=up address=kafka-1.example:9092 rack=- leads=3 preferred=1 difference=2 out_of_sync=0 replicas=4 drained=false stored_bytes=2078720 unread=0 disk_used=0.3
-        broker=2 state=up address=kafka-2.example:9092 rack=- leads=1 preferred=2 difference=-1 out_of_sync=0 replicas=4 drained=false stored_bytes=- unread=1 disk_used=-
-        broker=3 state=down address=- rack=- leads=0 preferred=2 difference=-2 out_of_sync=4 replicas=4 drained=false stored_bytes=- unread=4 disk_used=-
+        PARTITION    LEADER  PREFERRED  REPLICAS  ISR   ELR     STORED  LOG DIRECTORIES
+        payments-0        2          2  2,1       2,1   none   2.0 MiB  /a,/b
+        orders.eu-2       1          3  3,1,2     1,2   none  20.0 KiB  -,/b,/a
+        orders.eu-1       1          2  2,3,1     1,2   none  10.0 KiB  -,-,/a
+        orders.eu-0       1          1  1,2,3     1,2   none       0 B  /a,/a,-
+        orders.us-0    none          3  3         none  3      unknown  -
 
-        topic=payments partition=0 leader=2 preferred=2 replicas=2,1 isr=2,1 elr=none stored_bytes=2097152 unread=0
-        topic=orders.eu partition=2 leader=1 preferred=3 replicas=3,1,2 isr=1,2 elr=none stored_bytes=20480 unread=0
-        topic=orders.eu partition=1 leader=1 preferred=2 replicas=2,3,1 isr=1,2 elr=none stored_bytes=10240 unread=0
-        topic=orders.eu partition=0 leader=1 preferred=1 replicas=1,2,3 isr=1,2 elr=none stored_bytes=0 unread=0
-        topic=orders.us partition=0 leader=none preferred=3 replicas=3 isr=none elr=3 stored_bytes=- unread=1
+        5 partitions of 3 topics: 3 off their preferred leader, 1 leaderless, 4 under-replicated
+        stored in all replicas: at least 4.0 MiB; 5 replicas not read
+
+        broker=1 state=up address=kafka-1.example:9092 rack=- leads=3 preferred=1 difference=2 out_of_sync=0 replicas=4 drained=false stored_bytes=2078720 unread=0 disk_used=0.3 log_dirs=/a,/b log_dir_bytes=10240,2068480 log_dir_used=0.1,0.5
+        broker=2 state=up address=kafka-2.example:9092 rack=- leads=1 preferred=2 difference=-1 out_of_sync=0 replicas=4 drained=false stored_bytes=- unread=1 disk_used=- log_dirs=/a log_dir_bytes=2117632 log_dir_used=-
+        broker=3 state=down address=- rack=- leads=0 preferred=2 difference=-2 out_of_sync=4 replicas=4 drained=false stored_bytes=- unread=4 disk_used=- log_dirs=- log_dir_bytes=- log_dir_used=-
+
+        topic=payments partition=0 leader=2 preferred=2 replicas=2,1 isr=2,1 elr=none stored_bytes=2097152 unread=0 log_dirs=/a,/b
+        topic=orders.eu partition=2 leader=1 preferred=3 replicas=3,1,2 isr=1,2 elr=none stored_bytes=20480 unread=0 log_dirs=-,/b,/a
+        topic=orders.eu partition=1 leader=1 preferred=2 replicas=2,3,1 isr=1,2 elr=none stored_bytes=10240 unread=0 log_dirs=-,-,/a
+        topic=orders.eu partition=0 leader=1 preferred=1 replicas=1,2,3 isr=1,2 elr=none stored_bytes=0 unread=0 log_dirs=/a,/a,-
+        topic=orders.us partition=0 leader=none preferred=3 replicas=3 isr=none elr=3 stored_bytes=- unread=1 log_dirs=-
     "#]].assert_eq(&reports.join("\n"));
 }
 
@@ -458,11 +465,15 @@ fn sizes_follow_the_filters_and_combine_with_the_traffic() {
         BROKER  ADDRESS               LEADS  PREFERRED    STORED  DISK USED  TRAFFIC  SHARE
              1  kafka-1.example:9092      2          0  30.0 KiB        30%  300 B/s    30%
 
+        BROKER  LOG DIRECTORY  REPLICAS    STORED  DISK USED  STATE
+             1  /a                    1  10.0 KiB        10%  online
+             1  /b                    1  20.0 KiB        50%  online
+
         2 partitions of 1 topic: 2 off their preferred leader, 0 leaderless, 2 under-replicated
         stored on broker 1: 30.0 KiB
         traffic over 10s: 300 B/s
 
-        {"ok":true,"counts":{"topics":1,"partitions":2,"not_preferred":2,"leaderless":0,"under_replicated":2},"traffic":{"sample_ms":10000,"bytes_per_second":300,"share":0.3,"unmeasured":0},"size":{"stored_bytes":30720,"unread":0},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":2,"preferred":0,"difference":2,"out_of_sync":0,"replicas":2,"drained":false,"bytes_per_second":300,"share":0.3,"unmeasured":0,"stored_bytes":30720,"unread":0,"disk_used":0.3}],"partitions":[{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[],"bytes_per_second":100,"share":0.1,"unmeasured":0,"stored_bytes":20480,"unread":0},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[],"bytes_per_second":200,"share":0.2,"unmeasured":0,"stored_bytes":10240,"unread":0}]}
+        {"ok":true,"counts":{"topics":1,"partitions":2,"not_preferred":2,"leaderless":0,"under_replicated":2},"traffic":{"sample_ms":10000,"bytes_per_second":300,"share":0.3,"unmeasured":0},"size":{"stored_bytes":30720,"unread":0},"brokers":[{"broker":1,"address":"kafka-1.example:9092","rack":null,"up":true,"leads":2,"preferred":0,"difference":2,"out_of_sync":0,"replicas":2,"drained":false,"bytes_per_second":300,"share":0.3,"unmeasured":0,"stored_bytes":30720,"unread":0,"disk_used":0.3,"log_dirs":[{"path":"/a","state":"online","replicas":1,"stored_bytes":10240,"disk_used":0.1},{"path":"/b","state":"online","replicas":1,"stored_bytes":20480,"disk_used":0.5}]}],"partitions":[{"topic":"orders.eu","partition":2,"leader":1,"preferred":3,"replicas":[3,1,2],"isr":[1,2],"elr":[],"bytes_per_second":100,"share":0.1,"unmeasured":0,"stored_bytes":20480,"unread":0,"log_dirs":[null,"/b","/a"]},{"topic":"orders.eu","partition":1,"leader":1,"preferred":2,"replicas":[2,3,1],"isr":[1,2],"elr":[],"bytes_per_second":200,"share":0.2,"unmeasured":0,"stored_bytes":10240,"unread":0,"log_dirs":[null,null,"/a"]}]}
     "#]].assert_eq(&reports.join("\n"));
 }
 
