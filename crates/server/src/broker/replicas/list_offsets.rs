@@ -163,8 +163,10 @@ impl Shared {
     }
 }
 
+/// As in Apache Kafka, only -1 means that the request has no epoch, so a lower one is fenced. Fetch
+/// treats every negative epoch as absent.
 fn known_epoch(epoch: i32) -> Option<LeaderEpoch> {
-    (epoch >= 0).then_some(LeaderEpoch(epoch))
+    (epoch != -1).then_some(LeaderEpoch(epoch))
 }
 
 fn answer(

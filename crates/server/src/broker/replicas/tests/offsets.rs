@@ -102,6 +102,12 @@ async fn list_offsets_and_offset_for_leader_epoch_return_the_correct_offsets() {
     let broker = cluster.replicas(1);
     const OK: ErrorCode = ErrorCode::NONE;
     assert_eq!(list(broker, -1).await, (OK, -1, 0, 0));
+    let mut negative = list_request(-1, -1);
+    negative.topics[0].partitions[0].current_leader_epoch = -2;
+    assert_eq!(
+        send(broker, negative, 11).await.0,
+        ErrorCode::FENCED_LEADER_EPOCH
+    );
     assert_eq!(list(broker, -3).await, (OK, -1, -1, -1));
     for timestamp in [100, 300, 200] {
         produce(broker, 0, 1, at(timestamp)).await;
@@ -132,6 +138,7 @@ async fn list_offsets_and_offset_for_leader_epoch_return_the_correct_offsets() {
         (1, 1, OK, 1, 4),
         (2, -1, OK, -1, -1),
         (0, 0, ErrorCode::FENCED_LEADER_EPOCH, -1, -1),
+        (0, -2, ErrorCode::FENCED_LEADER_EPOCH, -1, -1),
         (0, 2, ErrorCode::UNKNOWN_LEADER_EPOCH, -1, -1),
     ] {
         let response = broker
