@@ -96,6 +96,8 @@ struct Shared {
     /// The logs that were found on disk at startup. A log waits here until the metadata assigns its
     /// partition to this broker.
     found: Mutex<HashMap<Place, UnassignedLog>>,
+    /// The directories that AlterReplicaLogDirs has announced for replicas that the broker lacks.
+    announced: Mutex<HashMap<Place, Arc<LogDir>>>,
     /// The previous broker epoch, if the last shutdown was clean.
     previous_epoch: Option<BrokerEpoch>,
     broker_epoch: AtomicI64,
@@ -187,6 +189,12 @@ impl Shared {
 
     fn found(&self) -> MutexGuard<'_, HashMap<Place, UnassignedLog>> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn announced(&self) -> MutexGuard<'_, HashMap<Place, Arc<LogDir>>> {
+        self.announced
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Resolves a topic's effective configuration.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use klamm_client::{NewTopic, TopicSelection};
+use klamm_client::{BrokerId, NewTopic, TopicPartition, TopicSelection};
 use klamm_log::{MetaProperties, OsDir};
 use klamm_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -96,6 +96,43 @@ async fn alter_all(cluster: &Cluster, dir: &Path, error: ErrorCode) -> usize {
     let response = cluster.connect(1).await.call_version(2, &request).await;
     let results = response.results[0].partitions.iter();
     results.filter(|it| it.error_code == error.0).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_replica_is_created_in_its_announced_directory() {
+    let mut cluster = Cluster::start_dedicated(0).await;
+    let (first, second) = (cluster.path(11), cluster.path(12));
+    cluster.add(2).await;
+    let admin = cluster.admin(2).await;
+    create_topic(&admin, NewTopic::new("spread", PARTITIONS as i32, 1)).await;
+
+    cluster.set(
+        "log.dirs",
+        &format!("{},{}", first.display(), second.display()),
+    );
+    cluster.add(1).await;
+    wait_for_leaders(&cluster, "spread", PARTITIONS).await;
+    let absent = ErrorCode::REPLICA_NOT_AVAILABLE;
+    assert_eq!(alter_all(&cluster, &second, absent).await, PARTITIONS);
+
+    let targets = (0..)
+        .take(PARTITIONS)
+        .map(|index| {
+            (
+                TopicPartition::new("spread", index),
+                Some(vec![BrokerId(2), BrokerId(1)]),
+            )
+        })
+        .collect();
+    admin
+        .alter_partition_reassignments(&targets, Default::default())
+        .await
+        .unwrap();
+    eventually("the new replicas", async || {
+        logs_in(&first) + logs_in(&second) == PARTITIONS
+    })
+    .await;
+    assert_eq!(logs_in(&second), PARTITIONS);
 }
 
 #[tokio::test(flavor = "multi_thread")]

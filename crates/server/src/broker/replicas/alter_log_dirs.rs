@@ -1,14 +1,15 @@
-//! Handles AlterReplicaLogDirs. Replicas cannot move between log directories, but
-//! `kafka-reassign-partitions` also sends this request for a replica's current directory.
+//! Handles AlterReplicaLogDirs. Replicas cannot move between log directories, but tools also send
+//! this request for a replica's current directory, and to announce that of a new replica.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_protocol::ErrorCode;
+use klamm_metadata::Place;
 use klamm_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
+use klamm_protocol::{ErrorCode, PartitionIndex};
 
 use super::describe_log_dirs::absolute;
 use super::log_dir::LogDir;
@@ -26,6 +27,11 @@ impl Replicas {
         request: AlterReplicaLogDirsRequest,
     ) -> AlterReplicaLogDirsResponse {
         let response = self.blocking(move |shared| {
+            // This keeps at most one announcement for each existing partition.
+            let image = shared.context().image;
+            let exists = |place: &Place| image.topics().partition(*place).is_some();
+            shared.announced().retain(|place, _| exists(place));
+
             to_response(&request, |path, topic, index| {
                 let checked = shared.check_log_dir(Path::new(path), topic, index);
                 checked.err().unwrap_or(ErrorCode::NONE)
@@ -46,7 +52,8 @@ impl Replicas {
 }
 
 impl Shared {
-    /// Checks that a local replica is in the log directory at `path`.
+    /// Checks that a local replica is in the log directory at `path`. If the broker lacks the
+    /// replica, it will create it there.
     fn check_log_dir(&self, path: &Path, topic: &str, index: i32) -> Result<(), ErrorCode> {
         let dir = self.online_dir(path)?;
         let context = self.context();
@@ -56,8 +63,17 @@ impl Shared {
         match is_there {
             Ok(true) => Ok(()),
             Ok(false) => Err(CANNOT_MOVE),
-            // The tool retries this error until the reassignment has created the replica.
-            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) => Err(ErrorCode::REPLICA_NOT_AVAILABLE),
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) => {
+                if let Some(topic) = context.image.topics().by_name(topic) {
+                    let place = Place {
+                        topic: topic.id(),
+                        index: PartitionIndex(index),
+                    };
+                    self.announced().insert(place, Arc::clone(dir));
+                }
+                // Kafka's tool retries this error until the reassignment has created the replica.
+                Err(ErrorCode::REPLICA_NOT_AVAILABLE)
+            }
             Err(error) => Err(error),
         }
     }

@@ -249,7 +249,7 @@ impl Shared {
                     topic: topic.name().to_owned(),
                     partition: place.index,
                 };
-                let dir = self.choose_dir(partition)?;
+                let dir = self.choose_dir(place, partition)?;
                 match self.create(place, &name, &dir) {
                     Ok(opened) => UnassignedLog { name, dir, opened },
                     Err(error) => {
@@ -316,10 +316,11 @@ impl Shared {
     }
 
     /// Chooses the log directory for a new replica. The directory assigned in the metadata is
-    /// preferred, and the fallback is the directory with the fewest logs. Returns `None` if the
-    /// assigned directory may be offline. An empty log in another directory would then replace the
-    /// replica's existing data.
-    fn choose_dir(&self, partition: &Partition) -> Option<Arc<LogDir>> {
+    /// preferred, then the announced one, and then the one with the fewest logs. Returns `None` if
+    /// the assigned directory may be offline. An empty log in another directory would then replace
+    /// the replica's existing data.
+    fn choose_dir(&self, place: Place, partition: &Partition) -> Option<Arc<LogDir>> {
+        let announced = self.announced().remove(&place);
         let named = partition.directory(self.broker)?;
         if let Some(dir) = self.dirs.iter().find(|dir| dir.id() == named) {
             return (!dir.is_failed()).then(|| Arc::clone(dir));
@@ -336,6 +337,9 @@ impl Shared {
         if !directory::is_reserved(named) {
             // The directory was removed from this node, so the replica starts empty.
             tracing::warn!(directory = %named, "the replica's assigned directory is not in log.dirs");
+        }
+        if let Some(dir) = announced.filter(|dir| !dir.is_failed()) {
+            return Some(dir);
         }
         let usable = self.dirs.iter().filter(|dir| !dir.is_failed());
         usable

@@ -182,6 +182,7 @@ impl Replicas {
             hosted: RwLock::default(),
             backlog: Mutex::default(),
             found: Mutex::new(found),
+            announced: Mutex::default(),
             previous_epoch,
             broker_epoch: AtomicI64::new(-1),
             offline: watch::Sender::new(offline),
