@@ -112,6 +112,16 @@ impl Mover {
             let is_copying = running.is_some_and(|running| running.adding.contains(&self.broker));
             let was_requested = target.may_be_moving();
             target.update(dirs, id, is_copying);
+            let dir_move = DirMove::new(self.broker, dirs, id, &target.path);
+            let is_elsewhere = dir_move
+                .source
+                .as_ref()
+                .is_some_and(|source| *source != target.path);
+            target.remaining_bytes = if is_elsewhere {
+                dir_move.remaining_bytes()
+            } else {
+                0
+            };
             // `start_moves` decides the obstacle of a waiting replica.
             if target.stage != Stage::Waiting {
                 target.obstacle = None;
@@ -335,6 +345,15 @@ impl Mover {
 
     pub(super) fn is_open(&self) -> bool {
         self.open_count(|_| true) > 0
+    }
+
+    /// Returns the bytes that the unfinished moves lack, even while the broker is down.
+    pub(super) fn remaining_bytes(&self) -> u64 {
+        self.targets
+            .values()
+            .filter(|target| target.may_be_moving() || target.is_pending())
+            .map(|target| target.remaining_bytes)
+            .fold(0, u64::saturating_add)
     }
 
     pub(super) fn moved_bytes(&self) -> u64 {

@@ -163,6 +163,7 @@ fn catch_up_after_a_restart_does_not_cancel_a_move() {
 
     let dirs = std::mem::take(run.dirs(1));
     run.observe(300);
+    assert_eq!(run.schedule.bytes(&run.view).1, 20_000);
     *run.dirs(1) = dirs;
 
     // The follower fetches 30 bytes for each second of the outage, faster than the throttle.

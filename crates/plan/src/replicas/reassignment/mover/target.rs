@@ -11,6 +11,8 @@ pub(super) struct Target {
     /// Why the next step has to wait.
     pub(super) obstacle: Option<String>,
     pub(super) write_rate: WriteRate,
+    /// The bytes that the move lacked when the broker last reported its directories.
+    pub(super) remaining_bytes: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +45,7 @@ impl Target {
             stage: Stage::Absent,
             obstacle: None,
             write_rate: WriteRate::default(),
+            remaining_bytes: 0,
         }
     }
 

@@ -154,10 +154,10 @@ impl ReassignmentSchedule {
 
         for mover in self.movers.values() {
             copied = copied.saturating_add(mover.moved_bytes());
+            remaining = remaining.saturating_add(mover.remaining_bytes());
         }
         for dir_move in self.unfinished_dir_moves(view) {
             copied = copied.saturating_add(dir_move.copied_bytes);
-            remaining = remaining.saturating_add(dir_move.remaining_bytes());
         }
         (copied, remaining)
     }
