@@ -19,6 +19,7 @@
 
 mod changes;
 mod commits;
+mod demotions;
 mod diagnosis;
 mod drains;
 mod elections;
@@ -33,6 +34,7 @@ mod refusals;
 mod relocations;
 mod reorders;
 mod results;
+mod shares;
 mod stops;
 #[cfg(test)]
 mod tests;
@@ -46,11 +48,14 @@ use klamm_client::leadership::plan::Unverified;
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
+use self::demotions::Demotion;
+pub(crate) use self::demotions::Turn;
 pub(crate) use self::diagnosis::{Symptoms, serves_applications};
 pub(crate) use self::elections::ElectionRules;
 use self::evidence::Evidence;
 use self::kills::Kills;
 pub(crate) use self::relocations::{RelocationRules, Targets};
+use self::shares::Shares;
 pub(crate) use self::stops::StopRules;
 use crate::cluster::Cluster;
 use crate::report::{Limit, Milestone};
@@ -98,6 +103,12 @@ pub(crate) enum Check {
     /// After any command, neither the rebalancer nor one failover elects an unfit replica of a list
     /// that the command has set or refused, while a fit one is in sync.
     Order,
+    /// No host elects a broker that was demoted for a compaction or a failed trial while it appears
+    /// drained, unless the operator names it or it is the only successor.
+    Demotion,
+    /// After all restores, no broker has over 110% of its preferred leaders in the original topics,
+    /// plus one. A balance resets that baseline.
+    Share,
     /// A plan or a roll compares its new leaders before it changes a replica order.
     Comparison,
     /// A drain or a weighted balance gives leadership to a drained broker only if no other
@@ -155,6 +166,12 @@ pub(crate) struct Checker {
     elected: BTreeMap<Place, Duration>,
     /// The admissions with which the running process has refused a broker or its replicas.
     refusals: Vec<Admission>,
+    /// The compactions and failed trials for which any command has refused a broker.
+    demotions: BTreeMap<BrokerId, Demotion>,
+    /// Set if several hosts take turns.
+    pub(crate) turn: Option<Turn>,
+    /// Each broker's number of preferred leaders at the start, or after the latest balance.
+    shares: Shares,
     /// The brokers that have failed a trial in any run.
     pub(crate) failed_leaders: BTreeSet<BrokerId>,
     /// When each reorder of the toolkit took effect, except the demotions.

@@ -4,6 +4,7 @@
 mod check;
 mod elect;
 mod hooks;
+mod hosts;
 mod incident;
 mod moves;
 mod pair;
@@ -50,6 +51,10 @@ pub(crate) struct Operator {
     world: World,
     scenario: Scenario,
     plan_file: PathBuf,
+    /// The directory of the default files on this operator's host.
+    state_directory: PathBuf,
+    /// Whether a restore has lacked its file, so that the operator has run the printed balance.
+    is_balance_printed: std::rc::Rc<Cell<bool>>,
     interruptions: RefCell<Vec<u64>>,
     /// The reaction to the next kill or failure.
     reaction: Cell<Reaction>,
@@ -77,6 +82,8 @@ impl Operator {
             failed: RefCell::default(),
             expected: RefCell::default(),
             forced: RefCell::default(),
+            state_directory: plan_file.with_extension("state"),
+            is_balance_printed: Default::default(),
             world,
             scenario,
             plan_file,
@@ -123,6 +130,7 @@ impl Operator {
             Command::Reassign(placement) => self.reassign(placement).await,
             Command::Pair(tasks) => Box::pin(self.run_pair(tasks)).await,
             Command::Hooks => Box::pin(self.run_hooks()).await,
+            Command::Hosts => Box::pin(self.run_hosts()).await,
             Command::Recover { to } => self.recover(to).await,
         }
         self.world.check(Checker::end_command);
@@ -200,11 +208,7 @@ impl Operator {
 
     /// Returns the default files on this operator's host.
     fn drain_files(&self) -> DrainFiles {
-        DrainFiles::new(self.state_directory())
-    }
-
-    fn state_directory(&self) -> PathBuf {
-        self.plan_file.with_extension("state")
+        DrainFiles::new(self.state_directory.clone())
     }
 
     /// Lets the operator read the plan that the command has shown.
@@ -352,7 +356,8 @@ impl Operator {
                 ));
             }
             self.world.checker().note_admission(admission);
-            self.world.checker().note_refusal(admission);
+            self.world
+                .check(|checker, cluster| checker.note_refusal(cluster, admission));
             self.world
                 .check(|checker, cluster| checker.check_admission(cluster, admission));
             self.world

@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 
 use crate::checker::{Check, Violation};
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
-use crate::scenario::{Access, DeniedApi, Mistake, Restart};
+use crate::scenario::{Access, Damage, DeniedApi, Mistake, Restart};
 use crate::steps::Step;
 
 /// The result of one run, or the sum of several.
@@ -40,6 +40,7 @@ pub(crate) enum Milestone {
     Fault(Fault),
     Restart(Restart),
     BadChange(BadChange),
+    Damage(Damage),
     /// A fault has been triggered here.
     Boundary(Boundary),
     CommandFailure(CommandFailure),

@@ -1,5 +1,7 @@
 //! Describes a run: a cluster, a command and a schedule of faults.
 
+#[cfg_attr(not(test), expect(dead_code, reason = "only tests run it"))]
+mod agenda;
 mod random;
 
 use std::collections::BTreeSet;
@@ -9,6 +11,7 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
+pub(crate) use self::agenda::{Action, Damage, Host};
 pub(crate) use self::random::seconds;
 use crate::cluster::LARGE_DISK;
 use crate::fault::{BadChange, CommandFailure, Fault, ScheduledFault, TriggeredFault};
@@ -62,6 +65,8 @@ pub(crate) struct Scenario {
     /// Whether a reassignment's journal is lost when klamm is killed.
     pub(crate) loses_journal: bool,
     pub(crate) rival: Option<Rival>,
+    /// The actions of [`Command::Hosts`].
+    pub(crate) agenda: Vec<Action>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -240,6 +245,8 @@ pub(crate) enum Command {
     /// file. Their start-up hooks then restore them, in a random order or together.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests run it"))]
     Hooks,
+    /// Three hosts, each with its own files, follow the scenario's agenda.
+    Hosts,
     /// The scenario's node is lost.
     Recover {
         /// `--to`.
@@ -366,6 +373,7 @@ impl Scenario {
             reaction: Reaction::Continue,
             loses_journal: false,
             rival: None,
+            agenda: Vec::new(),
         }
     }
 

@@ -3,6 +3,7 @@ mod deadlines;
 mod dir_moves;
 mod drains;
 mod hooks;
+mod hosts;
 mod incidents;
 mod light_traffic;
 mod lookups;

@@ -41,6 +41,7 @@ impl Checker {
             self.elected.insert(change.place, cluster.now);
             self.note_election(cluster, change);
         }
+        self.check_demotion_holds(cluster, change);
         if !self.confirmed.is_empty() {
             self.check_unclean_election(cluster, change, sent_at);
         }

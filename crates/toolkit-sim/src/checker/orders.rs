@@ -10,7 +10,8 @@ use crate::fault::BadChange;
 use crate::scenario::Access;
 
 impl Checker {
-    pub(crate) fn note_refusal(&mut self, admission: &Admission) {
+    pub(crate) fn note_refusal(&mut self, cluster: &Cluster, admission: &Admission) {
+        self.note_demotion(cluster, admission);
         if admission.has_objection() {
             self.refusals.push(admission.clone());
         }
@@ -75,8 +76,16 @@ impl Checker {
                 continue;
             }
 
-            let is_unfit = |id| is_unfit(cluster, partition, id, &refusals);
-            if let Some(id) = find_unfit_successor(partition, is_unfit) {
+            let is_refused_now = |id| is_unfit(cluster, partition, id, &refusals);
+            let is_unfit = |id| is_refused_now(id) || self.is_known_unfit(cluster, partition, id);
+
+            // A drain puts its broker behind one that another host has demoted.
+            let is_drained =
+                |id| cluster.drained.contains(&id) || self.election_rules.drained.contains(&id);
+            let is_better =
+                |fit, unfit| self.turn.is_none() || is_refused_now(unfit) || !is_drained(fit);
+
+            if let Some(id) = find_unfit_successor(partition, is_unfit, is_better) {
                 let replicas = partition.state.replicas();
                 let finding = Finding::new(format!(
                     "the order {replicas:?} of {partition} elects broker {id}"
@@ -121,7 +130,7 @@ fn refuses_preferred(refusal: &Admission, partition: &Partition) -> bool {
     is_refused && partition.state.preferred_leader() == Some(refusal.broker)
 }
 
-/// Only the command's own trial can show that a broker fails as a leader.
+/// Whether the running command can see that the replica is unfit, without an earlier refusal.
 fn is_unfit(
     cluster: &Cluster,
     partition: &Partition,
@@ -147,10 +156,11 @@ fn is_unfit(
 }
 
 /// Returns the unfit replica that the rebalancer, or the stop of the leader before or after its
-/// round, would elect although a fit one is in sync.
+/// round, would elect although a fit one that `is_better` is in sync.
 fn find_unfit_successor(
     partition: &Partition,
     is_unfit: impl Fn(BrokerId) -> bool,
+    is_better: impl Fn(BrokerId, BrokerId) -> bool,
 ) -> Option<BrokerId> {
     let state = &partition.state;
     let in_sync = || {
@@ -174,6 +184,8 @@ fn find_unfit_successor(
         .find_map(|stopped| {
             let mut others = in_sync().filter(|&id| id != stopped);
             let successor = others.next().filter(|&id| is_unfit(id))?;
-            others.any(|id| !is_unfit(id)).then_some(successor)
+            others
+                .any(|id| !is_unfit(id) && is_better(id, successor))
+                .then_some(successor)
         })
 }

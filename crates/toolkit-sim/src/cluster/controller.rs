@@ -291,19 +291,9 @@ impl Cluster {
     /// Creates a topic, without the partitions that would have no active replica. The `returned`
     /// broker leads only those that have no other.
     pub(super) fn create_topic(&mut self, topic: &TopicSpec, returned: Option<BrokerId>) {
-        let (name, topic_id) = (topic.name.as_str(), uuid(self.controller.metadata.offset));
-        self.controller.append(TopicRecord {
-            name: name.into(),
-            topic_id,
-            ..Default::default()
-        });
-        self.controller.append(ConfigRecord {
-            resource_type: ConfigResourceKind::TOPIC.0,
-            resource_name: name.into(),
-            name: MIN_ISR.into(),
-            value: self.spec.own_min_isr(topic).map(Into::into),
-            ..Default::default()
-        });
+        let name = topic.name.as_str();
+        let topic_id = self.add_topic(topic);
+
         let mut hosts = Vec::from_iter((1..=self.spec.brokers).map(BrokerId));
         // The scenario's topics are older than its cordon.
         match self.spec.cordoned.filter(|&id| self.spec.is_cordoned(id)) {
@@ -329,24 +319,68 @@ impl Cluster {
             let Some(leader) = sole_leader.or(leader).or(isr.first()) else {
                 break;
             };
-            let record = PartitionRecord {
-                partition_id: index,
-                topic_id,
-                replicas: replicas.to_wire(),
-                isr: isr.to_wire(),
-                leader: leader.0,
-                leader_epoch: 0,
-                partition_epoch: 0,
-                ..Default::default()
-            };
             let place = Place {
                 topic: topic_id,
                 index: PartitionIndex(index),
             };
-            self.partitions
-                .insert(place, Partition::new(topic, &record, self.now));
-            self.controller.append(record);
+            self.add_partition(topic, place, &replicas, &isr, *leader);
         }
+    }
+
+    /// Creates a topic with one partition, whose `replicas` are all in sync.
+    #[cfg(test)]
+    pub(crate) fn create_assigned_topic(
+        &mut self,
+        topic: &TopicSpec,
+        replicas: &Replicas,
+        leader: BrokerId,
+    ) {
+        let place = Place {
+            topic: self.add_topic(topic),
+            index: PartitionIndex(0),
+        };
+        self.add_partition(topic, place, replicas, replicas, leader);
+        self.spec.topics.push(topic.clone());
+    }
+
+    fn add_topic(&mut self, topic: &TopicSpec) -> Uuid {
+        let (name, topic_id) = (topic.name.as_str(), uuid(self.controller.metadata.offset));
+        self.controller.append(TopicRecord {
+            name: name.into(),
+            topic_id,
+            ..Default::default()
+        });
+        self.controller.append(ConfigRecord {
+            resource_type: ConfigResourceKind::TOPIC.0,
+            resource_name: name.into(),
+            name: MIN_ISR.into(),
+            value: self.spec.own_min_isr(topic).map(Into::into),
+            ..Default::default()
+        });
+        topic_id
+    }
+
+    fn add_partition(
+        &mut self,
+        topic: &TopicSpec,
+        place: Place,
+        replicas: &Replicas,
+        isr: &Replicas,
+        leader: BrokerId,
+    ) {
+        let record = PartitionRecord {
+            partition_id: place.index.0,
+            topic_id: place.topic,
+            replicas: replicas.to_wire(),
+            isr: isr.to_wire(),
+            leader: leader.0,
+            leader_epoch: 0,
+            partition_epoch: 0,
+            ..Default::default()
+        };
+        self.partitions
+            .insert(place, Partition::new(topic, &record, self.now));
+        self.controller.append(record);
     }
 
     pub(super) fn delete_topic(&mut self, name: &str) {

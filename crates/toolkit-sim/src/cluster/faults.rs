@@ -119,6 +119,17 @@ impl Cluster {
         (self.nodes[id].installed == Some(defect)).then_some(id)
     }
 
+    /// Creates a topic with three partitions and no producer.
+    pub(crate) fn create_idle_topic(&mut self, first_broker: BrokerId) {
+        let topic = TopicSpec {
+            name: format!("created{}", self.controller.metadata.offset),
+            partitions: 3,
+            traffic: Traffic::Idle,
+            ..temporary_topic(first_broker)
+        };
+        self.create_topic(&topic, None);
+    }
+
     pub(super) fn follow_schedule(&mut self) {
         for id in (1..=self.spec.nodes()).map(BrokerId) {
             let due = self.due_faults(id);

@@ -166,6 +166,11 @@ impl Cluster {
         let Some(id) = self.defective_broker().or(self.incomplete_broker()) else {
             return;
         };
+        self.recopy_all(id);
+    }
+
+    /// Like [`Self::recopy`], for all partitions.
+    pub(crate) fn recopy_all(&mut self, id: BrokerId) {
         let partitions = self.partitions.values();
         let names = Vec::from_iter(partitions.map(|it| format!("{}-{}", it.topic, it.index)));
         self.recopy(id, &names);

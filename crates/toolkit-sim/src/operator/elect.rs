@@ -27,7 +27,7 @@ impl Operator {
             exit = self.elect_once(spec).await;
         }
         // A drain outlasts the fault that an earlier run has found.
-        let has_saved_drain = !self.drained.borrow().is_empty() || self.state_directory().exists();
+        let has_saved_drain = !self.drained.borrow().is_empty() || self.state_directory.exists();
         if exit.is_err() && (self.has_faults() || has_saved_drain) {
             if spec.runs == 1 {
                 let _ = self.repeat(self.elect_once(spec)).await;

@@ -84,7 +84,7 @@ impl Operator {
 
     /// Runs the restores that the refusals have printed, once their brokers are repaired.
     pub(super) async fn restore_refused(&self) {
-        let entries = std::fs::read_dir(self.state_directory())
+        let entries = std::fs::read_dir(&self.state_directory)
             .into_iter()
             .flatten();
         let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
@@ -127,6 +127,48 @@ impl Operator {
                 .await?;
         }
         Ok(std::fs::remove_file(path)?)
+    }
+
+    /// `restore ID`. Without a file, or with an outdated one, klamm prints a balance.
+    pub(super) async fn restore_broker(&self, admin: &Admin, is_recopied: bool) -> Exit {
+        let mut file = PlanFile::open(&self.plan_file)?;
+        let view = self.read_for_moves(admin).await?;
+        let stored = file.plan().filter(|plan| plan.state() != State::Restored);
+        let Some(mut plan) = stored
+            .filter(|plan| !plan.has_ended_elsewhere(&view.cluster))
+            .cloned()
+        else {
+            let _ = std::fs::remove_file(&self.plan_file);
+            let path = self.state_directory.with_file_name("end-drain.json");
+            let _ = std::fs::remove_file(&path);
+            file = PlanFile::open(path)?;
+            self.is_balance_printed.set(true);
+            let plan =
+                plan_balance(&with_gaps(admin, &view).await, None, &Default::default())?.plan;
+            return self.apply_new(admin, file, plan, view).await;
+        };
+
+        if is_recopied {
+            plan.set_refusals(Default::default());
+        }
+        plan.begin_restore(&view.cluster)?;
+        self.apply(admin, file, plan, None, view, Instant::now())
+            .await?;
+        Ok(std::fs::remove_file(&self.plan_file)?)
+    }
+
+    /// `restore FILE`, after which the lists can differ from the original ones.
+    pub(super) async fn restore_stored(&self, admin: &Admin) -> Exit {
+        let file = PlanFile::open(&self.plan_file)?;
+        let mut plan = file.plan().ok_or("the drain has saved no plan")?.clone();
+        let view = self.read_for_moves(admin).await?;
+        if plan.state() == State::Restored || plan.has_ended_elsewhere(&view.cluster) {
+            return Ok(());
+        }
+
+        plan.begin_restore(&view.cluster)?;
+        self.apply(admin, file, plan, None, view, Instant::now())
+            .await
     }
 
     pub(super) fn set_election_rules(&self, drained: BTreeSet<BrokerId>) {

@@ -3,27 +3,32 @@
 //! Unlike the simulator's operator, these repeat nothing and repair nothing. No checker judges
 //! them, because an override accepts the harm that a checker would report.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::future::ready;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use klamm_client::leadership::plan::policy::Overrides;
-use klamm_client::leadership::plan::{Plan, View, plan_balance, transfer_partitions};
-use klamm_client::leadership::{
-    Check, CheckOptions, Drain, Election, ExecuteOptions, Execution, Executor, ReassignOptions,
-    Reassigner, ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart, WaveOptions,
-    WholeCluster, read_view,
+use klamm_client::leadership::plan::{
+    Cluster, Plan, ReassignmentJournal, RollPlan, View, plan_balance, transfer_partitions,
 };
-use klamm_client::{Admin, BrokerId, ClientError, ElectionType};
+use klamm_client::leadership::{
+    Check, CheckOptions, Drain, DrainFiles, Election, ExecuteOptions, Executor, PlanFile,
+    ReassignOptions, Reassigner, ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart,
+    Selection, WaveOptions, WholeCluster, find_gaps, read_view,
+};
+use klamm_client::{Admin, BrokerId, ClientError, ElectionType, TopicPartition};
 use tokio::time::{Instant, sleep};
 
-use super::{LEADER, SUCCESSOR};
-use crate::cluster::Cluster;
-use crate::fault::Fault;
+use super::evidence::Evidence;
+use super::reaction::Record;
+use super::{BYSTANDER, LEADER, SUCCESSOR};
 use crate::scenario::START;
 use crate::world::World;
 
+/// `--topic`.
+const SELECTED: [&str; 3] = ["refused", "other", "kept"];
 /// `--wait`.
 const WAIT: Duration = Duration::from_secs(5);
 /// How long a fault precedes the command.
@@ -35,24 +40,41 @@ const LONG_WAIT: Duration = Duration::from_secs(120);
 pub(super) enum Command {
     Elect,
     Drain,
+    /// Restores a drain of brokers 1 and 3.
     Restore,
     Transfer,
     Balance,
+    /// Applies a balance that was planned without the evidence.
+    Apply,
     Roll,
     RollWithoutDrain,
     Reassign,
     CheckStop,
 }
 
+#[derive(Default)]
 pub(super) struct Flags {
     pub(super) strict: bool,
+    pub(super) is_dry_run: bool,
     pub(super) overrides: Overrides,
 }
 
 pub(super) struct Outcome {
     pub(super) exit: Exit,
-    /// Whether the successor leads `t0` in the end.
-    pub(super) has_elected: bool,
+    pub(super) is_dry_run: bool,
+    pub(super) before: Topics,
+    pub(super) after: Topics,
+    /// The evidence against the successor in any file.
+    pub(super) recorded: Option<Record>,
+}
+
+/// The only partition of each topic.
+type Topics = BTreeMap<String, Placement>;
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Placement {
+    pub(super) leader: BrokerId,
+    pub(super) replicas: Vec<BrokerId>,
 }
 
 /// `Ok` stands for exit status 0.
@@ -61,77 +83,126 @@ type Exit = Result<(), Box<dyn Error>>;
 /// What a command needs to run.
 pub(super) struct Site<'a> {
     admin: Admin,
-    file: PathBuf,
+    /// The directory of the default files, which also has the command's own.
+    directory: &'a Path,
     flags: &'a Flags,
 }
 
+struct SelectedTopics;
+
 impl Command {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Elect,
         Self::Drain,
         Self::Restore,
         Self::Transfer,
         Self::Balance,
+        Self::Apply,
         Self::Roll,
         Self::RollWithoutDrain,
         Self::Reassign,
         Self::CheckStop,
     ];
+
+    pub(super) fn only_approves_stop(self) -> bool {
+        matches!(self, Self::CheckStop | Self::RollWithoutDrain)
+    }
+
+    /// Whether the command also gives broker 3 a leader.
+    pub(super) fn has_other_move(self) -> bool {
+        !self.only_approves_stop() && !matches!(self, Self::Transfer | Self::Reassign)
+    }
+}
+
+impl Selection for SelectedTopics {
+    fn partitions(&self, cluster: &Cluster, election: ElectionType) -> Vec<TopicPartition> {
+        let mut partitions = WholeCluster.partitions(cluster, election);
+        partitions.retain(|name| SELECTED.contains(&&*name.topic));
+        partitions
+    }
 }
 
 impl<'a> Site<'a> {
-    pub(super) fn run(
-        cluster: Cluster,
-        fault: Option<Fault>,
-        command: Command,
-        flags: &'a Flags,
-    ) -> Outcome {
+    pub(super) fn run(evidence: Evidence, command: Command, flags: &Flags) -> Outcome {
         // The client draws its choice of servers from the thread's generator.
         fastrand::seed(0);
 
-        let directory = crate::scratch_directory();
-        let world = World::new(cluster);
+        let scratch = crate::scratch_directory();
+        let directory = scratch.path();
+        let world = World::new(evidence.boot());
         let operate = async {
             sleep(START).await;
             let _process = world.steps().spawn(&world.cluster(), u64::MAX);
-            let connect = async || {
-                let admin = world.connect_admin(1).await?;
-                let file = directory.path().join("plan.json");
-                Ok::<_, ClientError>(Self { admin, file, flags })
-            };
 
-            let drain = match command {
-                Command::Restore => Some(connect().await?.drain_successor().await?),
-                _ => None,
-            };
-            if let Some(fault) = fault {
+            let no_flags = Flags::default();
+            let site = Site::connect(&world, directory, &no_flags).await;
+            let prepared = site.expect("no fault has begun").prepare(command).await;
+            prepared.expect("no fault has begun");
+            if let Some(fault) = evidence.fault() {
                 world.cluster().inject(fault, SUCCESSOR, Duration::MAX);
-                sleep(FAULT_AGE).await;
             }
-            connect().await?.execute(command, drain).await
+            sleep(FAULT_AGE).await;
+
+            let before = read_topics(&world);
+            let execute = async {
+                Site::connect(&world, directory, flags)
+                    .await?
+                    .execute(command)
+                    .await
+            };
+            (before, execute.await)
         };
 
-        let exit = crate::paused_runtime().block_on(async {
+        let (before, exit) = crate::paused_runtime().block_on(async {
             tokio::select! {
                 biased;
                 never = world.run_unchecked() => never,
-                exit = Box::pin(operate) => exit,
+                result = Box::pin(operate) => result,
             }
         });
-
-        let cluster = world.cluster();
-        let mut partitions = cluster.partitions.values();
-        let has_elected = partitions.any(|it| it.topic == "t0" && it.state.leader() == SUCCESSOR);
-        Outcome { exit, has_elected }
+        Outcome {
+            exit,
+            is_dry_run: flags.is_dry_run,
+            before,
+            after: read_topics(&world),
+            recorded: read_record(directory),
+        }
     }
 
-    async fn execute(&self, command: Command, earlier_drain: Option<Plan>) -> Exit {
+    async fn connect(
+        world: &World,
+        directory: &'a Path,
+        flags: &'a Flags,
+    ) -> Result<Self, ClientError> {
+        Ok(Self {
+            admin: world.connect_admin(1).await?,
+            directory,
+            flags,
+        })
+    }
+
+    /// Saves the plan that `command` reads, if it reads one.
+    async fn prepare(&self, command: Command) -> Exit {
+        match command {
+            // These brokers are preferred but do not lead, so the drain changes no leader.
+            Command::Restore => self.drain([SUCCESSOR, BYSTANDER].into()).await,
+            Command::Apply => {
+                let cluster = selected(&self.read().await?);
+                let plan = plan_balance(&cluster, None, &Default::default())?.plan;
+                Ok(PlanFile::open(self.file())?.save(&plan)?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn execute(&self, command: Command) -> Exit {
         match command {
             Command::Elect => self.elect().await,
-            Command::Drain => self.drain().await,
-            Command::Restore => self.restore(earlier_drain.expect("a drain precedes")).await,
+            Command::Drain => self.drain([LEADER].into()).await,
+            Command::Restore => self.restore().await,
             Command::Transfer => self.transfer().await,
             Command::Balance => self.balance().await,
+            Command::Apply => self.apply().await,
             Command::Roll => self.roll(true).await,
             Command::RollWithoutDrain => self.roll(false).await,
             Command::Reassign => self.reassign().await,
@@ -144,55 +215,62 @@ impl<'a> Site<'a> {
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
         options.leader_wait = Some(WAIT);
+        options.drain_files = self.drain_files();
 
         let mut election = Election::new(&self.admin, ElectionType::Preferred);
-        let is_complete = election.elect(&WholeCluster, options, drop).await?;
+        if self.flags.is_dry_run {
+            let selected = election.select(&SelectedTopics, &options, drop).await?;
+            let view = election.read_view().await?;
+            let comparison = election.compare_leaders(&view, &selected.partitions, &options);
+            comparison.await;
+            return Ok(());
+        }
+
+        let is_complete = election.elect(&SelectedTopics, options, drop).await?;
         require(is_complete, format!("{:?}", election.finish()))
     }
 
-    /// Puts the successor last in `t0`, which changes no leader.
-    async fn drain_successor(&self) -> Result<Plan, Box<dyn Error>> {
-        Ok(self.drain_t0(SUCCESSOR, Default::default()).await?.plan)
-    }
-
-    async fn drain(&self) -> Exit {
-        require_complete(&self.drain_t0(LEADER, self.options()).await?)
-    }
-
-    async fn drain_t0(
-        &self,
-        broker: BrokerId,
-        options: ExecuteOptions,
-    ) -> Result<Execution, Box<dyn Error>> {
+    async fn drain(&self, brokers: BTreeSet<BrokerId>) -> Exit {
         let view = self.read().await?;
-        let mut drain = Drain::of_selected([broker].into(), |topic, _| topic == "t0");
-        let mut plan = drain.plan(&self.admin, &view, None, &options).await?;
+        let mut drain = Drain::of_selected(brokers, |topic, _| SELECTED.contains(&topic));
+        let mut plan = drain
+            .plan(&self.admin, &view, None, &self.options())
+            .await?;
         plan.begin_apply(&view.cluster)?;
-
-        let executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
-        let mut executor = executor.with_drain(drain);
-        executor.run(options, drop).await?;
-        Ok(executor.finish())
+        self.run_plan(plan, Some(drain), view).await
     }
 
-    async fn restore(&self, mut plan: Plan) -> Exit {
+    async fn restore(&self) -> Exit {
         let view = self.read().await?;
+        let mut plan = self.stored_plan()?;
         plan.begin_restore(&view.cluster)?;
-        self.apply(plan, view).await
+        self.run_plan(plan, None, view).await
     }
 
     async fn transfer(&self) -> Exit {
         let view = self.read().await?;
-        let mut plan = transfer_partitions(&view.cluster, "t0", [0], SUCCESSOR)?;
+        let mut plan = transfer_partitions(&view.cluster, "refused", [0], SUCCESSOR)?;
         plan.begin_apply(&view.cluster)?;
-        self.apply(plan, view).await
+        self.run_plan(plan, None, view).await
     }
 
     async fn balance(&self) -> Exit {
         let view = self.read().await?;
-        let mut plan = plan_balance(&view.cluster, None, &Default::default())?.plan;
+        let mut cluster = selected(&view);
+        cluster.mark_incomplete(
+            &find_gaps(&self.admin, &view, |topic, _| SELECTED.contains(&topic)).await,
+        );
+
+        let mut plan = plan_balance(&cluster, None, &Default::default())?.plan;
         plan.begin_apply(&view.cluster)?;
-        self.apply(plan, view).await
+        self.run_plan(plan, None, view).await
+    }
+
+    async fn apply(&self) -> Exit {
+        let view = self.read().await?;
+        let mut plan = self.stored_plan()?;
+        plan.begin_apply(&view.cluster)?;
+        self.run_plan(plan, None, view).await
     }
 
     /// Runs the half of a roll that approves the leader's stop.
@@ -206,25 +284,34 @@ impl<'a> Site<'a> {
         options.expect = overrides.keys;
         options.excluded_listeners = overrides.listeners;
         options.forced_brokers = overrides.brokers;
+        options.drain_files = self.drain_files();
 
-        let mut file = RollFile::open(&self.file)?;
+        let mut file = RollFile::open(self.file())?;
         let mut roll = Roll::plan(&self.admin, options, |_| true, None).await?;
+        if self.flags.is_dry_run {
+            roll.compare_leaders().await;
+            return Ok(());
+        }
         Ok(roll.run(&mut file, |_| ready(Ok(())), drop).await?)
     }
 
-    /// Replaces the leader of `t0` with broker 3.
+    /// Replaces the leader of `refused` with broker 3.
     async fn reassign(&self) -> Exit {
         let mut options = ReassignOptions::default();
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
-        let targets = [(("t0".into(), 0), vec![SUCCESSOR, BrokerId(3)])].into();
+        options.drain_files = self.drain_files();
+        let targets = [(("refused".into(), 0), vec![SUCCESSOR, BYSTANDER])].into();
 
-        let journal = ReassignmentJournalFile::open(&self.file)?;
+        let journal = ReassignmentJournalFile::open(self.file())?;
         let mut reassigner = Reassigner::new(&self.admin, journal).await?;
         reassigner.prepare(&targets, options).await?;
+        if self.flags.is_dry_run {
+            return Ok(());
+        }
+
         reassigner.start().await?;
         reassigner.run(LONG_WAIT, drop).await?;
-
         let report = reassigner.report();
         require(report.is_complete(), format!("{report:?}"))
     }
@@ -234,9 +321,31 @@ impl<'a> Site<'a> {
         options.stop = [LEADER].into();
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
+        options.drain_files = self.drain_files();
 
         let outcome = Check::new(options).run(&self.admin, |_| {}).await?;
         require(outcome.passed, format!("{:?}", outcome.assessment.problems))
+    }
+
+    async fn run_plan(&self, plan: Plan, drain: Option<Drain<'_>>, view: View) -> Exit {
+        let mut executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
+        if let Some(drain) = drain {
+            executor = executor.with_drain(drain);
+        }
+        if self.flags.is_dry_run {
+            executor.compare_leaders(&self.options()).await;
+            return Ok(());
+        }
+
+        let mut file = PlanFile::open(self.file())?;
+        let run = executor.run_saving(self.options(), Some(&mut file), drop);
+        let result = run.await;
+        let execution = executor.finish();
+        file.save(&execution.plan)?;
+        result?;
+
+        let is_complete = execution.is_complete(|topic, _| SELECTED.contains(&topic));
+        require(is_complete, format!("{:?}", execution.outcomes))
     }
 
     async fn read(&self) -> Result<View, Box<dyn Error>> {
@@ -249,19 +358,63 @@ impl<'a> Site<'a> {
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
         options.leader_wait = Some(WAIT);
+        options.drain_files = self.drain_files();
         options
     }
 
-    async fn apply(&self, plan: Plan, view: View) -> Exit {
-        let mut executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
-        executor.run(self.options(), drop).await?;
-        require_complete(&executor.finish())
+    fn stored_plan(&self) -> Result<Plan, Box<dyn Error>> {
+        let file = PlanFile::open(self.file())?;
+        Ok(file.plan().ok_or("no plan was saved")?.clone())
+    }
+
+    fn file(&self) -> PathBuf {
+        self.directory.join("own.json")
+    }
+
+    fn drain_files(&self) -> DrainFiles {
+        DrainFiles::new(self.directory.to_owned())
     }
 }
 
-fn require_complete(execution: &Execution) -> Exit {
-    let is_complete = execution.is_complete(|topic, _| topic == "t0");
-    require(is_complete, format!("{:?}", execution.outcomes))
+/// Returns the cluster with only the selected topics.
+fn selected(view: &View) -> Cluster {
+    let mut cluster = view.cluster.clone();
+    cluster.topics.retain(|name, _| SELECTED.contains(&&**name));
+    cluster
+}
+
+fn read_topics(world: &World) -> Topics {
+    let mut topics = Topics::new();
+    for partition in world.cluster().partitions.values() {
+        let placement = Placement {
+            leader: partition.state.leader(),
+            replicas: partition.state.replicas().to_vec(),
+        };
+        topics.insert(partition.topic.clone(), placement);
+    }
+    topics
+}
+
+fn read_record(directory: &Path) -> Option<Record> {
+    let entries = std::fs::read_dir(directory).expect("the directory exists");
+    entries.flatten().find_map(|entry| {
+        let text = std::fs::read_to_string(entry.path()).ok()?;
+        let (refusals, has_failed) = if let Ok(plan) = Plan::from_json(&text) {
+            (
+                plan.refusals().clone(),
+                plan.failed_leaders().contains(&SUCCESSOR),
+            )
+        } else if let Ok(plan) = RollPlan::from_json(&text) {
+            (plan.refusals, false)
+        } else {
+            (ReassignmentJournal::from_json(&text).ok()?.refusals, false)
+        };
+
+        let compaction = refusals
+            .may_be_compacted(SUCCESSOR)
+            .then_some(Record::Compaction);
+        compaction.or(has_failed.then_some(Record::FailedTrial))
+    })
 }
 
 fn require(has_succeeded: bool, result: String) -> Exit {
