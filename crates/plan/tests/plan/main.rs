@@ -31,6 +31,7 @@ mod reassignment_schedule;
 mod rebalance;
 mod recovery;
 mod released;
+mod released_0_14;
 mod released_0_6;
 mod released_0_7;
 mod released_0_8;
