@@ -119,6 +119,11 @@ impl Cluster {
         (self.nodes[id].installed == Some(defect)).then_some(id)
     }
 
+    /// Runs one round of Kafka's automatic rebalancer.
+    pub(crate) fn rebalance(&mut self) {
+        self.commit(rebalance(&self.controller.view(), MAX_ELECTIONS_PER_ROUND));
+    }
+
     /// Creates a topic with three partitions and no producer.
     pub(crate) fn create_idle_topic(&mut self, first_broker: BrokerId) {
         let topic = TopicSpec {
@@ -196,9 +201,7 @@ impl Cluster {
             }
             Fault::Reassignment if has_controller => self.begin_reassignment(id),
             Fault::ConfigReset if has_controller => self.reset_configs(),
-            Fault::Rebalance if has_controller => {
-                self.commit(rebalance(&self.controller.view(), MAX_ELECTIONS_PER_ROUND));
-            }
+            Fault::Rebalance if has_controller => self.rebalance(),
             _ => {}
         }
     }

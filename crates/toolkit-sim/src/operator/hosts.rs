@@ -71,6 +71,7 @@ impl Operator {
                 exit
             }
             Action::CreateTopic(first) => return self.world.cluster().create_idle_topic(first),
+            Action::Rebalance => return self.world.cluster().rebalance(),
             Action::Damage(broker, damage) => return self.damage(broker, damage, situation).await,
             Action::CorrectPolicy => return self.correct_policy(situation).await,
             Action::Repair => return self.repair(situation).await,

@@ -34,6 +34,8 @@ pub(crate) enum Action {
     Balance(Host),
     /// Kafka places an idle topic, whose first partition prefers this broker.
     CreateTopic(BrokerId),
+    /// A round of Kafka's automatic rebalancer.
+    Rebalance,
     /// The broker restarts, and so leads nothing.
     Damage(BrokerId, Damage),
     /// The operator corrects the cleanup policy of a demoted broker, but copies no replica yet.

@@ -9,13 +9,18 @@ use crate::report::Milestone;
 use crate::scenario::Action::{self, CorrectPolicy, CreateTopic, Repair, Timer, Verify};
 use crate::scenario::Host::{A, B, C};
 use crate::scenario::{Damage, Scenario};
+use crate::traffic::Traffic;
 use crate::{Report, simulate};
 
 const REFUSED: BrokerId = BrokerId(2);
 const OTHER: BrokerId = BrokerId(1);
 
 fn pass(agenda: &[Action]) -> Report {
-    let report = simulate(0, |_| Scenario::of_hosts(agenda.to_vec()));
+    pass_scenario(Scenario::of_hosts(agenda.to_vec()))
+}
+
+fn pass_scenario(scenario: Scenario) -> Report {
+    let report = simulate(0, |_| scenario);
     let is_verified = report.count(Milestone::Checked(Check::Share)) > 0;
     let trace = report.trace.join("\n");
     assert!(report.has_passed() && is_verified, "{trace}\n{report}");
@@ -93,4 +98,68 @@ fn timer_adds_no_leaders_after_the_restore_of_another_host() {
         Action::Restore(B, REFUSED),
         Verify,
     ]);
+}
+
+#[test]
+fn restore_of_a_drain_keeps_the_demotion_that_the_drain_has_made() {
+    for damage in Damage::ALL {
+        let mut scenario = Scenario::of_hosts(vec![
+            Action::Damage(REFUSED, damage),
+            Action::DrainToFile(A, OTHER),
+            Action::RestoreFile(A, OTHER),
+            Action::Rebalance,
+            Repair,
+            Action::Restore(B, REFUSED),
+            Verify,
+        ]);
+
+        // The damaged broker is then the only successor.
+        let topic = &mut scenario.cluster.topics[0];
+        (topic.replication_factor, topic.min_isr) = (2, 1);
+
+        let report = pass_scenario(scenario);
+        assert!(!is_elected_before_repair(&report), "{damage:?}");
+    }
+}
+
+#[test]
+fn refused_restore_keeps_its_broker_drained_until_the_next_one() {
+    for damage in Damage::ALL {
+        let report = pass(&[
+            Action::Drain(A, REFUSED),
+            Action::Damage(REFUSED, damage),
+            Action::Restore(A, REFUSED),
+            Action::Rebalance,
+            Repair,
+            Action::Restore(A, REFUSED),
+            Verify,
+        ]);
+
+        report.assert_order("klamm fails", "next: Repair");
+        assert!(!is_elected_before_repair(&report), "{damage:?}");
+    }
+}
+
+#[test]
+fn timer_ends_its_demotion_once_a_few_gaps_are_closed() {
+    let mut scenario = Scenario::of_hosts(vec![
+        Action::Damage(REFUSED, Damage::Gap),
+        Timer(A),
+        Action::Rebalance,
+        Repair,
+        Verify,
+    ]);
+
+    // A topic without records has no gap, so the broker does not appear drained.
+    scenario.cluster.topics[1].traffic = Traffic::Idle;
+    pass_scenario(scenario);
+}
+
+/// Whether Kafka's rebalancer has elected the refused broker.
+fn is_elected_before_repair(report: &Report) -> bool {
+    let events = report.trace.iter();
+    events
+        .skip_while(|event| !event.contains("next: Rebalance"))
+        .take_while(|event| !event.contains("next: Repair"))
+        .any(|event| event.contains(&format!("(leader {REFUSED},")))
 }

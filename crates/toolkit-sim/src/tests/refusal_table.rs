@@ -19,15 +19,27 @@ const BYSTANDER: BrokerId = BrokerId(3);
 
 #[test]
 fn every_command_follows_every_row() {
+    // A value such as `Drain/Gap` selects one cell, and prints its events.
+    let selected = std::env::var("KLAMM_CELL").ok();
+
     let mut deviations = Vec::new();
     for evidence in Evidence::ALL {
         for command in Command::ALL {
+            let cell = format!("{command:?}/{evidence:?}");
+            if selected.as_ref().is_some_and(|name| !cell.contains(name)) {
+                continue;
+            }
+
             let mut check = |variant: &str, flags: Flags, expected: Reaction| {
                 let outcome = Site::run(evidence, command, &flags);
+                if selected.is_some() {
+                    println!("{cell}, {variant}:\n{}", outcome.trace.join("\n"));
+                }
+
                 let reaction = Reaction::of(command, &outcome);
                 if !expected.allows(&reaction) {
                     deviations.push(format!(
-                        "{command:?} with {evidence:?}, {variant}:\n  expected {expected:?}\n  \
+                        "{cell}, {variant}:\n  expected {expected:?}\n  \
                          found    {reaction:?}\n  {:?}",
                         outcome.exit
                     ));

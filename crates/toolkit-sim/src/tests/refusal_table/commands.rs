@@ -66,10 +66,11 @@ pub(super) struct Outcome {
     pub(super) after: Topics,
     /// The evidence against the successor in any file.
     pub(super) recorded: Option<Record>,
+    pub(super) trace: Vec<String>,
 }
 
 /// The only partition of each topic.
-type Topics = BTreeMap<String, Placement>;
+pub(super) type Topics = BTreeMap<String, Placement>;
 
 #[derive(PartialEq, Eq)]
 pub(super) struct Placement {
@@ -160,12 +161,15 @@ impl<'a> Site<'a> {
                 result = Box::pin(operate) => result,
             }
         });
+
+        let after = read_topics(&world);
         Outcome {
             exit,
             is_dry_run: flags.is_dry_run,
             before,
-            after: read_topics(&world),
+            after,
             recorded: read_record(directory),
+            trace: std::mem::take(&mut world.cluster().report.trace),
         }
     }
 

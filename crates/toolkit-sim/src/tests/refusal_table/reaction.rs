@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::commands::{Command, Outcome};
+use klamm_protocol::BrokerId;
+
+use super::commands::{Command, Outcome, Topics};
 use super::evidence::Evidence;
 use super::{BYSTANDER, SUCCESSOR};
 
@@ -14,6 +16,8 @@ pub(super) struct Reaction {
     /// The topics in which the successor has moved to the end of the list.
     demoted: BTreeSet<String>,
     recorded: Option<Record>,
+    /// Whether a partition has gained or lost a replica.
+    moves_replicas: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +66,7 @@ impl Reaction {
             moves_others: Some(after.keys().any(|topic| has_gained(topic, BYSTANDER))),
             demoted: after.keys().filter(is_demoted).cloned().collect(),
             recorded: outcome.recorded,
+            moves_replicas: brokers_of(before) != brokers_of(after),
         }
     }
 
@@ -71,6 +76,7 @@ impl Reaction {
             moves_others: Some(false),
             demoted: BTreeSet::new(),
             recorded: None,
+            moves_replicas: false,
         }
     }
 
@@ -118,6 +124,7 @@ impl Reaction {
             moves_others: moves_others_after_refusal(evidence, command),
             demoted: demoted.into_iter().map(str::to_owned).collect(),
             recorded,
+            moves_replicas: false,
         }
     }
 
@@ -145,6 +152,7 @@ impl Reaction {
 
         Some(Self {
             moves_others: Some(command.has_other_move()),
+            moves_replicas: command == Reassign && verdict != Verdict::Refused,
             ..Self::without_change(verdict)
         })
     }
@@ -155,7 +163,15 @@ impl Reaction {
             && (self.moves_others.is_none() || self.moves_others == found.moves_others)
             && self.demoted == found.demoted
             && self.recorded == found.recorded
+            && self.moves_replicas == found.moves_replicas
     }
+}
+
+fn brokers_of(topics: &Topics) -> Vec<BTreeSet<&BrokerId>> {
+    let placements = topics.values();
+    placements
+        .map(|placement| placement.replicas.iter().collect())
+        .collect()
 }
 
 /// A command skips only what the refused broker would lead.
