@@ -111,7 +111,7 @@ pub(crate) enum Check {
     Share,
     /// A plan or a roll compares its new leaders before it changes a replica order.
     Comparison,
-    /// A drain or a weighted balance gives leadership to a drained broker only if no other
+    /// A drain or a balance gives leadership to a drained broker only if no other
     /// replica can lead.
     Drain,
     /// A weighted balance that has moves lowers the highest load, unless a faulty leader must move.

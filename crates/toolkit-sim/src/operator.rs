@@ -53,8 +53,8 @@ pub(crate) struct Operator {
     plan_file: PathBuf,
     /// The directory of the default files on this operator's host.
     state_directory: PathBuf,
-    /// Whether a restore has lacked its file, so that the operator has run the printed balance.
-    is_balance_printed: std::rc::Rc<Cell<bool>>,
+    /// Whether a drain has no `--plan`.
+    uses_default_file: bool,
     interruptions: RefCell<Vec<u64>>,
     /// The reaction to the next kill or failure.
     reaction: Cell<Reaction>,
@@ -83,7 +83,7 @@ impl Operator {
             expected: RefCell::default(),
             forced: RefCell::default(),
             state_directory: plan_file.with_extension("state"),
-            is_balance_printed: Default::default(),
+            uses_default_file: false,
             world,
             scenario,
             plan_file,

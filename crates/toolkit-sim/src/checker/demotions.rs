@@ -137,6 +137,11 @@ impl Checker {
     }
 }
 
+/// Whether the lists show a drain or a demotion of broker `id`.
+pub(super) fn stays_behind(cluster: &Cluster, id: BrokerId) -> bool {
+    appears_drained(cluster, id, &BTreeSet::new())
+}
+
 /// Whether broker `id` appears drained, if it is last in the `covered` partitions. Only drained
 /// brokers may follow it in the others.
 fn appears_drained(cluster: &Cluster, id: BrokerId, covered: &BTreeSet<Place>) -> bool {
@@ -150,5 +155,5 @@ fn appears_drained(cluster: &Cluster, id: BrokerId, covered: &BTreeSet<Place>) -
         }
     }
 
-    last == lists || lists >= MIN_LISTS && last * 100 >= lists * DRAINED_PERCENT
+    lists > 0 && last == lists || lists >= MIN_LISTS && last * 100 >= lists * DRAINED_PERCENT
 }

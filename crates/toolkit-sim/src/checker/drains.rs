@@ -30,7 +30,7 @@ impl Checker {
         };
         let partition = &cluster.partitions[&place];
 
-        // Any other command may end a drain, as a restore or a balance by counts does.
+        // Any other command may end a drain, as a restore or a transfer does.
         let rules = &self.election_rules;
         if !rules.keeps_drains && !rules.drained.contains(&partition.state.leader()) {
             cluster.drained.remove(&promoted);

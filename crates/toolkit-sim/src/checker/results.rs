@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::TopicPartition;
 use klamm_protocol::BrokerId;
 
+use super::demotions::stays_behind;
 use super::orders::has_order;
 use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Partition};
@@ -116,8 +117,10 @@ impl Checker {
                 .count()
         };
         let findings = partitions.clone().filter_map(|it| {
-            let mut complete = it.state.isr().iter().filter(|&&id| !it.has_gap_on(id));
-            let id = complete.find(|&&id| {
+            let is_available = |&&id: &&BrokerId| {
+                !it.has_gap_on(id) && !stays_behind(cluster, id) && !self.is_demoted(id)
+            };
+            let id = it.state.isr().iter().filter(is_available).find(|&&id| {
                 let leader = it.state.leader();
                 count(id) + 1 < count(leader)
                     || id != leader && it.state.preferred_leader() == Some(id)

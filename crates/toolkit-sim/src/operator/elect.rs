@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_client::leadership::plan::Plan;
 use klamm_client::leadership::{AdmissionResult, Election, PlanFile, WaveOptions, WholeCluster};
-use klamm_client::{Admin, ElectionType};
+use klamm_client::{Admin, BrokerId, ElectionType};
 use tokio::time::sleep;
 
 use super::{Exit, Operator};
@@ -62,7 +62,9 @@ impl Operator {
     fn confirm_copies(&self) {
         let mut file = PlanFile::open(&self.plan_file).expect("no command is running");
         if let Some(mut plan) = file.plan().filter(|it| !it.refusals().is_empty()).cloned() {
-            plan.set_refusals(Default::default());
+            for broker in (1..=self.scenario.cluster.brokers).map(BrokerId) {
+                plan.refusals_mut().confirm_copy(broker);
+            }
             file.save(&plan).expect("the plan was saved before");
         }
     }

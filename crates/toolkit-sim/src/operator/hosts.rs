@@ -1,7 +1,6 @@
 //! Several hosts that take turns. They share only the cluster.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_client::{Admin, BrokerId};
@@ -9,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{Exit, Operator, RETRY_DELAY};
 use crate::checker::{Checker, Turn};
-use crate::cluster::{CLUSTER_ID, Cluster, TICK};
+use crate::cluster::{Cluster, TICK};
 use crate::fault::BadChange;
 use crate::report::Milestone;
 use crate::scenario::{Action, Damage, ElectSpec, Host, Restart, Scenario};
@@ -118,16 +117,15 @@ impl Operator {
         situation.drained.remove(&broker);
 
         let operator = self.with_default_file(host, broker);
+        let brokers = &operator.scenario.nodes;
         operator.name_broker(broker);
         operator.set_election_rules(BTreeSet::new());
-        let restore = async |admin: &Admin| operator.restore_broker(admin, is_recopied).await;
+        let restore =
+            async |admin: &Admin| operator.restore_brokers(admin, brokers, is_recopied).await;
         let exit = operator
             .execute(&format!("restore {broker}"), restore)
             .await;
 
-        if !operator.plan_file.exists() {
-            self.reset_shares_after_lost_file(situation);
-        }
         if exit.is_ok() && repaired.is_some() {
             self.world.checker().end_demotion(broker);
         }
@@ -136,12 +134,6 @@ impl Operator {
             .is_some_and(|incident| incident.broker == broker);
         if !is_damaged {
             self.require("restore", exit);
-        }
-    }
-
-    fn reset_shares_after_lost_file(&self, situation: &Situation) {
-        if self.is_balance_printed.take() {
-            self.reset_shares(situation);
         }
     }
 
@@ -229,9 +221,7 @@ impl Operator {
 
     fn with_default_file(&self, host: Host, broker: BrokerId) -> Self {
         let mut operator = self.with_drain_file(host, broker);
-        let files = operator.drain_files();
-        let path = files.first_path(CLUSTER_ID, &operator.scenario.nodes);
-        operator.plan_file = path.expect("the host has a directory");
+        operator.uses_default_file = true;
         operator
     }
 
@@ -243,7 +233,7 @@ impl Operator {
 
     /// Returns an operator whose next command runs on `host`, with the plan file `name`.
     fn on_host(&self, host: Host, name: &str) -> Self {
-        let home: PathBuf = self.plan_file.with_file_name(format!("host-{host:?}"));
+        let home = self.plan_file.with_file_name(format!("host-{host:?}"));
         let state_directory = home.join("state");
         std::fs::create_dir_all(&state_directory).expect("the scratch directory is writable");
         self.world.checker().turn = Some(Turn { host, named: None });
@@ -254,7 +244,6 @@ impl Operator {
         };
         Self {
             state_directory,
-            is_balance_printed: self.is_balance_printed.clone(),
             ..Self::new(self.world.clone(), scenario, home.join(name))
         }
     }

@@ -1,22 +1,24 @@
 //! `klamm drain`, `klamm balance`, `klamm transfer` and `klamm restore`.
 
 mod load;
+mod restore;
 
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{
-    Cluster, Move, PartitionId, Plan, State, View, plan_balance, transfer_partitions,
+    BalanceOptions, Cluster, Move, PartitionId, Plan, View, plan_balance, transfer_partitions,
 };
 use klamm_client::leadership::{
-    Drain, DrainDeadline, ExecuteOptions, Execution, Executor, PlanFile, find_gaps, read_view,
+    Drain, DrainDeadline, ExecuteOptions, Execution, Executor, PlanFile, PlanFileError, find_unfit,
+    read_view,
 };
 use klamm_client::{Admin, BrokerId};
 use tokio::time::{Instant, sleep};
 
-use super::{Exit, Operator, was_killed};
+use super::{Exit, Operator};
 use crate::checker::{Checker, ElectionRules};
 
 const RESTORE_WAIT: Duration = Duration::from_secs(60);
@@ -47,12 +49,6 @@ impl Operator {
             .await
     }
 
-    pub(super) async fn restore_once(&self) -> Exit {
-        self.set_election_rules(BTreeSet::new());
-        let restore = async |admin: &Admin| self.restore_plan(admin, &BTreeSet::new()).await;
-        self.execute("restore", restore).await
-    }
-
     pub(super) async fn balance_once(&self) -> Exit {
         self.set_balance_rules();
         self.execute("balance", async |admin| self.balance(admin).await)
@@ -73,104 +69,6 @@ impl Operator {
         }
     }
 
-    /// Restores the plan file, which must return their leadership to the `drained` brokers.
-    /// Returns false if the operator goes back instead.
-    pub(super) async fn restore(&self, drained: &BTreeSet<BrokerId>) -> bool {
-        self.complete("restore", async |admin| {
-            self.restore_plan(admin, drained).await
-        })
-        .await
-    }
-
-    /// Runs the restores that the refusals have printed, once their brokers are repaired.
-    pub(super) async fn restore_refused(&self) {
-        let entries = std::fs::read_dir(&self.state_directory)
-            .into_iter()
-            .flatten();
-        let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
-        paths.sort();
-
-        let rules = self.world.checker().election_rules.clone();
-        for path in paths {
-            self.set_election_rules(BTreeSet::new());
-            let restore = async |admin: &Admin| self.restore_default_file(admin, &path).await;
-            let mut exit = self.execute("restore (refused)", &restore).await;
-            if was_killed(&exit) {
-                exit = self.execute("restore (refused)", &restore).await;
-            }
-
-            // A broker that has failed cannot pass a trial on idle partitions.
-            if exit
-                .as_ref()
-                .is_err_and(|error| error.to_string().contains("partitions are idle"))
-            {
-                self.world.check(Checker::end_command);
-                self.forced
-                    .replace(self.world.checker().failed_leaders.clone());
-                exit = self.execute("restore (forced)", &restore).await;
-            }
-            self.require("restore (refused)", exit);
-            self.world.check(Checker::end_command);
-        }
-        self.world.checker().election_rules = rules;
-    }
-
-    /// The repair has copied any compacted replicas again.
-    async fn restore_default_file(&self, admin: &Admin, path: &Path) -> Exit {
-        let file = PlanFile::open(path)?;
-        let mut plan = file.plan().ok_or("the default file is empty")?.clone();
-        let view = self.read_for_moves(admin).await?;
-        plan.set_refusals(Default::default());
-        if plan.state() != State::Restored {
-            plan.begin_restore(&view.cluster)?;
-            self.apply(admin, file, plan, None, view, Instant::now())
-                .await?;
-        }
-        Ok(std::fs::remove_file(path)?)
-    }
-
-    /// `restore ID`. Without a file, or with an outdated one, klamm prints a balance.
-    pub(super) async fn restore_broker(&self, admin: &Admin, is_recopied: bool) -> Exit {
-        let mut file = PlanFile::open(&self.plan_file)?;
-        let view = self.read_for_moves(admin).await?;
-        let stored = file.plan().filter(|plan| plan.state() != State::Restored);
-        let Some(mut plan) = stored
-            .filter(|plan| !plan.has_ended_elsewhere(&view.cluster))
-            .cloned()
-        else {
-            let _ = std::fs::remove_file(&self.plan_file);
-            let path = self.state_directory.with_file_name("end-drain.json");
-            let _ = std::fs::remove_file(&path);
-            file = PlanFile::open(path)?;
-            self.is_balance_printed.set(true);
-            let plan =
-                plan_balance(&with_gaps(admin, &view).await, None, &Default::default())?.plan;
-            return self.apply_new(admin, file, plan, view).await;
-        };
-
-        if is_recopied {
-            plan.set_refusals(Default::default());
-        }
-        plan.begin_restore(&view.cluster)?;
-        self.apply(admin, file, plan, None, view, Instant::now())
-            .await?;
-        Ok(std::fs::remove_file(&self.plan_file)?)
-    }
-
-    /// `restore FILE`, after which the lists can differ from the original ones.
-    pub(super) async fn restore_stored(&self, admin: &Admin) -> Exit {
-        let file = PlanFile::open(&self.plan_file)?;
-        let mut plan = file.plan().ok_or("the drain has saved no plan")?.clone();
-        let view = self.read_for_moves(admin).await?;
-        if plan.state() == State::Restored || plan.has_ended_elsewhere(&view.cluster) {
-            return Ok(());
-        }
-
-        plan.begin_restore(&view.cluster)?;
-        self.apply(admin, file, plan, None, view, Instant::now())
-            .await
-    }
-
     pub(super) fn set_election_rules(&self, drained: BTreeSet<BrokerId>) {
         self.world.checker().election_rules = ElectionRules {
             admits_leaders: true,
@@ -182,8 +80,7 @@ impl Operator {
 
     fn set_balance_rules(&self) {
         self.set_election_rules(BTreeSet::new());
-        let is_weighted = self.scenario.sample.is_some();
-        self.world.checker().election_rules.keeps_drains = is_weighted;
+        self.world.checker().election_rules.keeps_drains = true;
     }
 
     async fn drain(&self, admin: &Admin) -> Exit {
@@ -192,8 +89,8 @@ impl Operator {
 
     pub(super) async fn drain_brokers(&self, admin: &Admin, brokers: &BTreeSet<BrokerId>) -> Exit {
         let deadline = self.scenario.deadline.map(DrainDeadline::after);
-        let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
+        let file = self.open_file(&view.cluster)?;
         let read_at = Instant::now();
         let unreplicated = self.unreplicated_topics();
         let mut drain =
@@ -217,8 +114,8 @@ impl Operator {
         (topic, index): &PartitionId,
         leader: BrokerId,
     ) -> Exit {
-        let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
+        let file = self.open_file(&view.cluster)?;
         let plan = transfer_partitions(&view.cluster, topic, [*index], leader)?;
         self.apply_new(admin, file, plan, view).await
     }
@@ -228,28 +125,48 @@ impl Operator {
             return self.balance_by_load(admin, duration).await;
         }
 
-        let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
-        let plan = plan_balance(&with_gaps(admin, &view).await, None, &Default::default())?.plan;
+        let file = self.open_file(&view.cluster)?;
+        let cluster = self.with_unfit(admin, &view, &file).await;
+        let mut options = BalanceOptions::default();
+        options.keep_drains(&view.cluster, false);
+
+        let plan = plan_balance(&cluster, None, &options)?.plan;
         self.apply_new(admin, file, plan, view).await?;
         self.world.check(Checker::check_balanced);
         Ok(())
     }
 
-    async fn restore_plan(&self, admin: &Admin, drained: &BTreeSet<BrokerId>) -> Exit {
-        let file = PlanFile::open(&self.plan_file)?;
-        let mut plan = file.plan().ok_or("the drain has saved no plan")?.clone();
-        let view = self.read_for_moves(admin).await?;
-        if plan.state() != State::Restored {
-            plan.begin_restore(&view.cluster)?;
-            self.apply(admin, file, plan, None, view, Instant::now())
-                .await?;
+    /// Opens the command's file, and closes what is stale on its host.
+    fn open_file(&self, cluster: &Cluster) -> Result<PlanFile, PlanFileError> {
+        let mut file = if self.uses_default_file {
+            PlanFile::open(self.default_path(cluster, &self.scenario.nodes))?
+        } else {
+            PlanFile::open(&self.plan_file)?
+        };
+        self.close_stale(&mut file, cluster);
+        Ok(file)
+    }
+
+    fn default_path(&self, cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> PathBuf {
+        let path = self.drain_files().path(cluster, brokers);
+        path.expect("the host has a directory")
+    }
+
+    fn close_stale(&self, file: &mut PlanFile, cluster: &Cluster) {
+        let mut warnings = self.drain_files().except(file.path()).close_stale(cluster);
+        warnings.extend(file.close_stale(cluster));
+        self.note_unverified(&warnings);
+    }
+
+    /// Returns the cluster for a planner that chooses the leaders.
+    async fn with_unfit(&self, admin: &Admin, view: &View, file: &PlanFile) -> Cluster {
+        let options = self.execute_options(file, Duration::ZERO);
+        let mut cluster = view.cluster.clone();
+        for result in find_unfit(admin, view, &options, |_, _| true).await {
+            cluster.unfit.add(&result.unfit);
         }
-        self.world.check(|checker, cluster| {
-            checker.check_replica_order(cluster);
-            checker.check_elected(cluster, |_, id| drained.contains(&id));
-        });
-        Ok(())
+        cluster
     }
 
     async fn read_for_moves(&self, admin: &Admin) -> Result<View, Box<dyn Error>> {
@@ -366,11 +283,4 @@ fn begin(plan: &mut Plan, file: &PlanFile, view: &View) -> Exit {
         plan.supersede(previous, &view.cluster)?;
     }
     Ok(plan.begin_apply(&view.cluster)?)
-}
-
-/// Returns the cluster for a planner that chooses the leaders.
-async fn with_gaps(admin: &Admin, view: &View) -> Cluster {
-    let mut cluster = view.cluster.clone();
-    cluster.mark_incomplete(&find_gaps(admin, view, |_, _| true).await);
-    cluster
 }

@@ -206,6 +206,9 @@ impl Operator {
                     is_uncordoned && obstacles.contains_key(&PlacementObstacle::NoLeader);
             }
         }
+        if let Err(error) = &mut prepared {
+            reassigner.demote_refused(error).await;
+        }
         prepared?;
         self.note_unverified(&reassigner.view().unverified);
         self.note_unverified(reassigner.unverified());

@@ -112,7 +112,6 @@ impl<'a> Responder<'a> {
             | Condition::Interrupted
             | Condition::Drained
             | Condition::NoMaintenance
-            | Condition::RepairedWithoutPlan
             | Condition::OneControllerFailed
             | Condition::OtherTopicsMatter => false,
         }

@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use klamm_client::Admin;
-use klamm_client::leadership::plan::{
-    BalanceOptions, LoadUnit, State, drained_by_order, plan_balance,
-};
-use klamm_client::leadership::{PlanFile, require_readable_logs, sample_traffic};
+use klamm_client::leadership::plan::{BalanceOptions, LoadUnit, State, plan_balance};
+use klamm_client::leadership::{require_readable_logs, sample_traffic};
 
 use crate::checker::Checker;
 use crate::operator::{Exit, Operator};
 
 impl Operator {
     pub(super) async fn balance_by_load(&self, admin: &Admin, duration: Duration) -> Exit {
-        let file = PlanFile::open(&self.plan_file)?;
         let view = self.read_for_moves(admin).await?;
+        let file = self.open_file(&view.cluster)?;
         require_readable_logs(&view, &view.cluster)?;
 
         self.trace("the sample begins");
@@ -28,11 +26,11 @@ impl Operator {
         // Leaders may have changed during the sample, and a new topic has no rates.
         let sampled = view.cluster.topics;
         let view = self.read_for_moves(admin).await?;
-        let mut selected = super::with_gaps(admin, &view).await;
+        let mut selected = self.with_unfit(admin, &view, &file).await;
         selected.topics.retain(|name, _| sampled.contains_key(name));
 
         let mut options = BalanceOptions::default();
-        options.drained = drained_by_order(&view.cluster, None);
+        options.keep_drains(&view.cluster, true);
 
         let interrupted = file.plan().filter(|plan| plan.state() == State::Applying);
         let plan = match interrupted {

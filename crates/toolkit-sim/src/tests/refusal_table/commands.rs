@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use klamm_client::leadership::plan::policy::Overrides;
 use klamm_client::leadership::plan::{
-    Cluster, Plan, ReassignmentJournal, RollPlan, View, plan_balance, transfer_partitions,
+    BalanceOptions, Cluster, Plan, ReassignmentJournal, RollPlan, View, plan_balance,
+    transfer_partitions,
 };
 use klamm_client::leadership::{
     Check, CheckOptions, Drain, DrainFiles, Election, ExecuteOptions, Executor, PlanFile,
     ReassignOptions, Reassigner, ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart,
-    Selection, WaveOptions, WholeCluster, find_gaps, read_view,
+    Selection, WaveOptions, WholeCluster, find_unfit, read_view,
 };
 use klamm_client::{Admin, BrokerId, ClientError, ElectionType, TopicPartition};
 use tokio::time::{Instant, sleep};
@@ -29,6 +30,8 @@ use crate::world::World;
 
 /// `--topic`.
 const SELECTED: [&str; 3] = ["refused", "other", "kept"];
+/// `--exclude-topic`, which a reassignment and a check do not get.
+const EXCLUDED: &str = "excluded";
 /// `--wait`.
 const WAIT: Duration = Duration::from_secs(5);
 /// How long a fault precedes the command.
@@ -219,6 +222,7 @@ impl<'a> Site<'a> {
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
         options.leader_wait = Some(WAIT);
+        options.excluded_topics = vec![EXCLUDED.to_owned()];
         options.drain_files = self.drain_files();
 
         let mut election = Election::new(&self.admin, ElectionType::Preferred);
@@ -241,40 +245,45 @@ impl<'a> Site<'a> {
             .plan(&self.admin, &view, None, &self.options())
             .await?;
         plan.begin_apply(&view.cluster)?;
-        self.run_plan(plan, Some(drain), view).await
+        self.run_plan(self.executor(plan, view).with_drain(drain))
+            .await
     }
 
     async fn restore(&self) -> Exit {
         let view = self.read().await?;
         let mut plan = self.stored_plan()?;
         plan.begin_restore(&view.cluster)?;
-        self.run_plan(plan, None, view).await
+        self.run_plan(self.executor(plan, view)).await
     }
 
     async fn transfer(&self) -> Exit {
         let view = self.read().await?;
         let mut plan = transfer_partitions(&view.cluster, "refused", [0], SUCCESSOR)?;
         plan.begin_apply(&view.cluster)?;
-        self.run_plan(plan, None, view).await
+        self.run_plan(self.executor(plan, view)).await
     }
 
     async fn balance(&self) -> Exit {
         let view = self.read().await?;
         let mut cluster = selected(&view);
-        cluster.mark_incomplete(
-            &find_gaps(&self.admin, &view, |topic, _| SELECTED.contains(&topic)).await,
-        );
+        let is_selected = |topic: &str, _: &_| SELECTED.contains(&topic);
+        for result in find_unfit(&self.admin, &view, &self.options(), is_selected).await {
+            cluster.unfit.add(&result.unfit);
+        }
 
-        let mut plan = plan_balance(&cluster, None, &Default::default())?.plan;
+        let mut options = BalanceOptions::default();
+        options.keep_drains(&view.cluster, false);
+        let mut plan = plan_balance(&cluster, None, &options)?.plan;
         plan.begin_apply(&view.cluster)?;
-        self.run_plan(plan, None, view).await
+        self.run_plan(self.executor(plan, view)).await
     }
 
     async fn apply(&self) -> Exit {
         let view = self.read().await?;
         let mut plan = self.stored_plan()?;
+        plan.require_kept_drains(&view.cluster)?;
         plan.begin_apply(&view.cluster)?;
-        self.run_plan(plan, None, view).await
+        self.run_plan(self.executor(plan, view).saved()).await
     }
 
     /// Runs the half of a roll that approves the leader's stop.
@@ -291,7 +300,7 @@ impl<'a> Site<'a> {
         options.drain_files = self.drain_files();
 
         let mut file = RollFile::open(self.file())?;
-        let mut roll = Roll::plan(&self.admin, options, |_| true, None).await?;
+        let mut roll = Roll::plan(&self.admin, options, |topic| topic != EXCLUDED, None).await?;
         if self.flags.is_dry_run {
             roll.compare_leaders().await;
             return Ok(());
@@ -309,9 +318,13 @@ impl<'a> Site<'a> {
 
         let journal = ReassignmentJournalFile::open(self.file())?;
         let mut reassigner = Reassigner::new(&self.admin, journal).await?;
-        reassigner.prepare(&targets, options).await?;
+        let prepared = reassigner.prepare(&targets, options).await;
         if self.flags.is_dry_run {
-            return Ok(());
+            return Ok(prepared?);
+        }
+        if let Err(mut error) = prepared {
+            reassigner.demote_refused(&mut error).await;
+            return Err(error.into());
         }
 
         reassigner.start().await?;
@@ -331,11 +344,11 @@ impl<'a> Site<'a> {
         require(outcome.passed, format!("{:?}", outcome.assessment.problems))
     }
 
-    async fn run_plan(&self, plan: Plan, drain: Option<Drain<'_>>, view: View) -> Exit {
-        let mut executor = Executor::with_view(&self.admin, plan, view, Instant::now().into_std());
-        if let Some(drain) = drain {
-            executor = executor.with_drain(drain);
-        }
+    fn executor(&self, plan: Plan, view: View) -> Executor<'_> {
+        Executor::with_view(&self.admin, plan, view, Instant::now().into_std())
+    }
+
+    async fn run_plan(&self, mut executor: Executor<'_>) -> Exit {
         if self.flags.is_dry_run {
             executor.compare_leaders(&self.options()).await;
             return Ok(());
@@ -362,6 +375,7 @@ impl<'a> Site<'a> {
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
         options.leader_wait = Some(WAIT);
+        options.excluded_topics = vec![EXCLUDED.to_owned()];
         options.drain_files = self.drain_files();
         options
     }

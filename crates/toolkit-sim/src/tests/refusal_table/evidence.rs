@@ -14,7 +14,7 @@ use crate::scenario::{ClusterSpec, DeniedApi, TopicSpec};
 use crate::traffic::Traffic;
 
 /// The topics, each with its only replica list and its leader.
-const TOPICS: [(&str, &[i32], i32); 6] = [
+const TOPICS: [(&str, &[i32], i32); 7] = [
     ("refused", &[1, 2], 2),
     ("other", &[3, 2], 2),
     // Its follower shows that a fault is the successor's.
@@ -23,6 +23,7 @@ const TOPICS: [(&str, &[i32], i32); 6] = [
     ("preferred", &[1, 3], 3),
     ("followed", &[3, 1, 2], 3),
     ("empty", &[3, 1, 2], 3),
+    ("excluded", &[1, 3], 3),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -112,6 +112,9 @@ impl Reaction {
         if command == Command::Restore {
             demoted.remove("refused");
         }
+        if command == Command::Reassign && !demoted.is_empty() {
+            demoted.insert("excluded");
+        }
 
         let recorded = match evidence {
             Compaction => Some(Record::Compaction),
@@ -124,13 +127,14 @@ impl Reaction {
             moves_others: moves_others_after_refusal(evidence, command),
             demoted: demoted.into_iter().map(str::to_owned).collect(),
             recorded,
-            moves_replicas: false,
+            // A lag passes, so a reassignment copies its replicas, and then waits.
+            moves_replicas: (evidence, command) == (Lag, Command::Reassign),
         }
     }
 
     /// Returns the reaction with the flags that accept `evidence`, if that is certain.
     pub(super) fn with_override(evidence: Evidence, command: Command) -> Option<Self> {
-        use Command::{Balance, Reassign, Roll};
+        use Command::{Balance, Reassign, Roll, RollWithoutDrain};
         use Evidence::{
             DeniedRead, FailingRead, Lag, RefusedConnections, StalledLink, TimedOutConnections,
         };
@@ -139,12 +143,12 @@ impl Reaction {
             (Lag | StalledLink | RefusedConnections | TimedOutConnections, Balance) => {
                 Verdict::Avoided
             }
-            _ if command.only_approves_stop() => Verdict::Accepted,
+            (StalledLink, _) if command.only_approves_stop() => Verdict::Accepted,
             // No override makes a success of a partition that cannot commit.
             (StalledLink, _) => Verdict::Unconfirmed,
             // These also need the min ISR, which any broker may be asked for. No override replaces
             // that read.
-            (FailingRead, Roll | Reassign) => return None,
+            (FailingRead, Roll | RollWithoutDrain | Reassign) => return None,
             // A reassignment must read the throttles that it replaces.
             (DeniedRead, Reassign) => Verdict::Refused,
             _ => Verdict::Accepted,

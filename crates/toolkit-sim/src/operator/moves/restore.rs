@@ -1,0 +1,167 @@
+//! `klamm restore`, of a plan file or by the ids of brokers.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use klamm_client::leadership::PlanFile;
+use klamm_client::leadership::plan::{Cluster, Operation, Plan, PlanError, State, View};
+use klamm_client::{Admin, BrokerId};
+use tokio::time::Instant;
+
+use crate::checker::Checker;
+use crate::operator::{Exit, Operator, was_killed};
+
+impl Operator {
+    /// Restores the plan file, which must return their leadership to the `drained` brokers.
+    /// Returns false if the operator goes back instead.
+    pub(in crate::operator) async fn restore(&self, drained: &BTreeSet<BrokerId>) -> bool {
+        self.complete("restore", async |admin| {
+            self.restore_exactly(admin, drained).await
+        })
+        .await
+    }
+
+    pub(in crate::operator) async fn restore_once(&self) -> Exit {
+        self.set_election_rules(BTreeSet::new());
+        let restore = async |admin: &Admin| self.restore_exactly(admin, &BTreeSet::new()).await;
+        self.execute("restore", restore).await
+    }
+
+    /// Runs the restores that the refusals have printed, once their brokers are repaired. The repair
+    /// has copied any compacted replicas again.
+    pub(in crate::operator) async fn restore_refused(&self) {
+        let entries = std::fs::read_dir(&self.state_directory)
+            .into_iter()
+            .flatten();
+        let mut refused: Vec<_> = entries
+            .flatten()
+            .filter_map(|entry| read_brokers(&entry.path()))
+            .collect();
+        refused.sort();
+
+        let rules = self.world.checker().election_rules.clone();
+        for brokers in refused {
+            self.set_election_rules(BTreeSet::new());
+            let restore = async |admin: &Admin| self.restore_brokers(admin, &brokers, true).await;
+            let mut exit = self.execute("restore (refused)", &restore).await;
+            if was_killed(&exit) {
+                exit = self.execute("restore (refused)", &restore).await;
+            }
+
+            // A broker that has failed cannot pass a trial on idle partitions.
+            if exit
+                .as_ref()
+                .is_err_and(|error| error.to_string().contains("partitions are idle"))
+            {
+                self.world.check(Checker::end_command);
+                self.forced
+                    .replace(self.world.checker().failed_leaders.clone());
+                exit = self.execute("restore (forced)", &restore).await;
+            }
+            self.require("restore (refused)", exit);
+            self.world.check(Checker::end_command);
+        }
+        self.world.checker().election_rules = rules;
+    }
+
+    /// `restore ID`, with `--recopied ID` if the brokers `are_recopied`.
+    pub(in crate::operator) async fn restore_brokers(
+        &self,
+        admin: &Admin,
+        brokers: &BTreeSet<BrokerId>,
+        are_recopied: bool,
+    ) -> Exit {
+        let view = self.read_for_moves(admin).await?;
+        let cluster = &view.cluster;
+        let path = self.default_path(cluster, brokers);
+        let mut file = PlanFile::open(&path)?;
+        self.close_stale(&mut file, cluster);
+
+        let mut plan = self.find_drain(cluster, brokers, file.plan())?;
+        if are_recopied {
+            let others = self.drain_files().except(&path);
+            others.with_recopied(brokers).confirm_copies(cluster)?;
+            for &broker in brokers {
+                plan.refusals_mut().confirm_copy(broker);
+            }
+        }
+
+        if plan.state() != State::Restored {
+            self.begin_restore(admin, file, plan, view).await?;
+            file = PlanFile::open(&path)?;
+            plan = file.plan().expect("the restore has saved it").clone();
+        }
+        if file.plan().is_some() {
+            file.save_default(&plan)?;
+        }
+        Ok(())
+    }
+
+    /// `restore FILE`.
+    pub(in crate::operator) async fn restore_stored(&self, admin: &Admin) -> Exit {
+        let mut file = PlanFile::open(&self.plan_file)?;
+        let view = self.read_for_moves(admin).await?;
+        self.close_stale(&mut file, &view.cluster);
+
+        let plan = file.plan().ok_or("the drain has saved no plan")?.clone();
+        if plan.state() == State::Restored {
+            return Ok(());
+        }
+        self.begin_restore(admin, file, plan, view).await
+    }
+
+    async fn restore_exactly(&self, admin: &Admin, drained: &BTreeSet<BrokerId>) -> Exit {
+        self.restore_stored(admin).await?;
+        self.world.check(|checker, cluster| {
+            checker.check_replica_order(cluster);
+            checker.check_elected(cluster, |_, id| drained.contains(&id));
+        });
+        Ok(())
+    }
+
+    /// Returns the `stored` drain of `brokers`, or else the one that the replica orders show.
+    fn find_drain(
+        &self,
+        cluster: &Cluster,
+        brokers: &BTreeSet<BrokerId>,
+        stored: Option<&Plan>,
+    ) -> Result<Plan, PlanError> {
+        let unrestored = stored.filter(|plan| !plan.drained().is_empty());
+        if let Some(plan) = unrestored.filter(|plan| !plan.moves().is_empty()) {
+            return Ok(plan.clone());
+        }
+
+        let files = self.drain_files().list(cluster);
+        let records: Vec<_> = files.into_iter().map(|(_, plan)| plan).collect();
+        let mut inferred = Plan::infer_drain(cluster, brokers, &records)?;
+        if let Some(stored) = stored {
+            inferred.refusals_mut().add(stored.refusals());
+        }
+
+        match unrestored {
+            Some(plan) if inferred.moves().is_empty() => Ok(plan.clone()),
+            _ => Ok(inferred),
+        }
+    }
+
+    async fn begin_restore(
+        &self,
+        admin: &Admin,
+        file: PlanFile,
+        mut plan: Plan,
+        view: View,
+    ) -> Exit {
+        plan.begin_restore(&view.cluster)?;
+        self.apply(admin, file, plan, None, view, Instant::now())
+            .await
+    }
+}
+
+/// Returns the brokers of the default file at `path`.
+fn read_brokers(path: &Path) -> Option<BTreeSet<BrokerId>> {
+    let plan = Plan::from_json(&std::fs::read_to_string(path).ok()?).ok()?;
+    match plan.operation() {
+        Operation::Drain(brokers) => Some(brokers.clone()),
+        _ => None,
+    }
+}
