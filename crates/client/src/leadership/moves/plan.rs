@@ -85,11 +85,13 @@ impl<'a> Executor<'a> {
     /// at once needs no new one.
     pub fn with_view(
         admin: &'a Admin,
-        plan: Plan,
+        mut plan: Plan,
         view: View,
         read_at: std::time::Instant,
     ) -> Self {
         let view = view.for_moves();
+        plan.note_slow_followers(plan.find_slow_followers(&view.cluster));
+
         Self {
             admin,
             plan: Arc::new(plan),
