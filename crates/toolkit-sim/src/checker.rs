@@ -109,7 +109,7 @@ pub(crate) enum Check {
     /// After all restores, no broker has over 110% of its preferred leaders in the original topics,
     /// plus one. A balance resets that baseline.
     Share,
-    /// A plan or a roll compares its new leaders before it changes a replica order.
+    /// A plan or a roll compares a new leader before it makes that broker preferred.
     Comparison,
     /// A drain or a balance gives leadership to a drained broker only if no other
     /// replica can lead.
@@ -168,6 +168,8 @@ pub(crate) struct Checker {
     refusals: Vec<Admission>,
     /// The compactions and failed trials for which any command has refused a broker.
     demotions: BTreeMap<BrokerId, Demotion>,
+    /// Whether a broker has been restored after a compaction.
+    has_restored_compaction: bool,
     /// Set if several hosts take turns.
     pub(crate) turn: Option<Turn>,
     /// Each broker's number of preferred leaders at the start, or after the latest balance.

@@ -68,9 +68,10 @@ impl Checker {
         self.demotions.contains_key(&id)
     }
 
-    /// A restore of broker `id` has succeeded.
-    pub(crate) fn end_demotion(&mut self, id: BrokerId) {
+    /// A restore of the repaired broker `id` has succeeded.
+    pub(crate) fn end_demotion(&mut self, id: BrokerId, is_recopied: bool) {
         self.demotions.remove(&id);
+        self.has_restored_compaction |= is_recopied;
     }
 
     /// Whether an earlier refusal shows the running command that the replica of `partition` on

@@ -71,6 +71,8 @@ impl Checker {
         let is_founded = match named {
             _ if cluster.spec.access == Access::Tunnel => true,
             None if warning.subject == format!("the values of {SECRET_KEY}") => true,
+            // Another host has restored the broker, and only that one knows of its copy.
+            None if warning.reason.contains("restored elsewhere") => self.has_restored_compaction,
             // The reassignment may have ended before this run began.
             None if warning.reason.contains("the replica set has changed") => cluster
                 .partitions

@@ -1,5 +1,6 @@
 //! Checks that the model has a reason for each refusal. A toolkit that refused everything would
-//! pass all other checks. A refusal by the comparison must also precede every change.
+//! pass all other checks. A refusal by the comparison must also precede every
+//! change in its broker's favour.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use klamm_protocol::BrokerId;
 use super::changes::has_other_fault;
 use super::stops::{outage, quorum_loss};
 use super::{Check, Checker, Evidence, Finding};
-use crate::cluster::{Cluster, Partition};
+use crate::cluster::{Cluster, Partition, Reorder};
 use crate::fault::{BadChange, Fault};
 use crate::report::{Limit, Milestone};
 use crate::scenario::{Access, DeniedApi};
@@ -49,7 +50,8 @@ impl Checker {
         self.require(cluster, Check::Refusal, is_founded, detail);
     }
 
-    /// A run that has refused a broker for its settings or its logs must have changed no order.
+    /// A run that has refused a broker for its settings or its logs must not have made it
+    /// preferred.
     pub(crate) fn check_compared_first(&mut self, cluster: &mut Cluster, admission: &Admission) {
         let is_compared = matches!(
             admission.step,
@@ -64,10 +66,20 @@ impl Checker {
         let replicas = cluster.partitions.values().filter_map(|it| it.replica(id));
         let in_sync_since = replicas.map(|replica| replica.unavailable_at).max();
 
-        let finding = self.first_reorder().map(|at| {
-            Finding::new(format!("broker {id} is refused after a reorder at {at:?}"))
-                .aged(at.saturating_sub(in_sync_since.unwrap_or_default()))
-                .explained(has_other_fault(cluster, self.started_at))
+        let is_promotion = |reorder: &&Reorder| {
+            let is_own =
+                Some(reorder.at) >= self.running_since && reorder.is_rivals == self.is_rival;
+            is_own && reorder.to.first() == Some(&id) && reorder.from[0] != id
+        };
+        let reorders = cluster.partitions.values().flat_map(|it| &it.reorders);
+        let promoted_at = reorders.filter(is_promotion).map(|it| it.at).min();
+
+        let finding = promoted_at.map(|at| {
+            Finding::new(format!(
+                "broker {id} is refused after its promotion at {at:?}"
+            ))
+            .aged(at.saturating_sub(in_sync_since.unwrap_or_default()))
+            .explained(has_other_fault(cluster, self.started_at))
         });
         self.judge(cluster, Check::Comparison, finding.into_iter().collect());
     }

@@ -9,7 +9,7 @@ use super::demotions::stays_behind;
 use super::orders::has_order;
 use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Partition};
-use crate::fault::Fault;
+use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
 
 impl Checker {
@@ -118,7 +118,9 @@ impl Checker {
         };
         let findings = partitions.clone().filter_map(|it| {
             let is_available = |&&id: &&BrokerId| {
-                !it.has_gap_on(id) && !stays_behind(cluster, id) && !self.is_demoted(id)
+                let may_be_compacted = cluster.spec.defect == Some((id, BadChange::Compacts))
+                    && !self.has_restored_compaction;
+                !it.has_gap_on(id) && !stays_behind(cluster, id) && !may_be_compacted
             };
             let id = it.state.isr().iter().filter(is_available).find(|&&id| {
                 let leader = it.state.leader();

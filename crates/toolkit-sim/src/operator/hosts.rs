@@ -127,7 +127,7 @@ impl Operator {
             .await;
 
         if exit.is_ok() && repaired.is_some() {
-            self.world.checker().end_demotion(broker);
+            self.world.checker().end_demotion(broker, is_recopied);
         }
         let is_damaged = situation
             .incident

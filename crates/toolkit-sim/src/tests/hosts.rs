@@ -27,7 +27,7 @@ fn pass_scenario(scenario: Scenario) -> Report {
     report
 }
 
-/// `KLAMM_HOSTS_SEED` selects one seed instead, and prints its events.
+/// `KLAMM_HOSTS_SEED` selects one seed instead. A selected or failed run prints its events.
 fn pass_seeds(mut seeds: Range<u64>) -> Report {
     let selected = std::env::var("KLAMM_HOSTS_SEED").ok();
     if let Some(seed) = &selected {
@@ -38,7 +38,7 @@ fn pass_seeds(mut seeds: Range<u64>) -> Report {
     let mut total = Report::default();
     for seed in seeds {
         let report = simulate(seed, |rng| Scenario::random_hosts(seed, rng));
-        if selected.is_some() {
+        if selected.is_some() || !report.has_passed() {
             println!("{}", report.trace.join("\n"));
         }
         total.add(report);

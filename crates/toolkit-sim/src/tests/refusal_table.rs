@@ -11,7 +11,7 @@ use klamm_protocol::BrokerId;
 
 use self::commands::{Command, Flags, Site};
 use self::evidence::Evidence;
-use self::reaction::{Reaction, Verdict};
+use self::reaction::Reaction;
 
 const SUCCESSOR: BrokerId = BrokerId(1);
 const LEADER: BrokerId = BrokerId(2);
@@ -59,11 +59,7 @@ fn every_command_follows_every_row() {
                     is_dry_run: true,
                     ..evidence.refusing_flags()
                 };
-                check(
-                    "dry run",
-                    flags,
-                    Reaction::without_change(Verdict::Previewed),
-                );
+                check("dry run", flags, Reaction::of_dry_run(evidence));
             }
         }
     }

@@ -9,6 +9,7 @@ use klamm_client::{Admin, BrokerId};
 use tokio::time::Instant;
 
 use crate::checker::Checker;
+use crate::fault::BadChange;
 use crate::operator::{Exit, Operator, was_killed};
 
 impl Operator {
@@ -57,6 +58,11 @@ impl Operator {
                 self.forced
                     .replace(self.world.checker().failed_leaders.clone());
                 exit = self.execute("restore (forced)", &restore).await;
+            }
+            for &broker in brokers.iter().filter(|_| exit.is_ok()) {
+                let is_recopied =
+                    self.scenario.cluster.defect == Some((broker, BadChange::Compacts));
+                self.world.checker().end_demotion(broker, is_recopied);
             }
             self.require("restore (refused)", exit);
             self.world.check(Checker::end_command);

@@ -97,6 +97,14 @@ impl Evidence {
         cluster
     }
 
+    /// Whether this is a passing fault that needs no comparison.
+    pub(super) fn shows_in_view(self) -> bool {
+        matches!(
+            self,
+            Self::Lag | Self::StalledLink | Self::RefusedConnections | Self::TimedOutConnections
+        )
+    }
+
     /// Returns the successor's fault, which begins just before the command.
     pub(super) fn fault(self) -> Option<Fault> {
         match self {

@@ -21,7 +21,7 @@ pub(super) struct Reaction {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+enum Verdict {
     /// It has failed, and the successor does not lead.
     Refused,
     /// It has succeeded, and has elected the successor or approved the stop.
@@ -70,7 +70,16 @@ impl Reaction {
         }
     }
 
-    pub(super) fn without_change(verdict: Verdict) -> Self {
+    /// Returns the reaction of a dry run. It records a compaction, because the operator may correct
+    /// the setting before the next command.
+    pub(super) fn of_dry_run(evidence: Evidence) -> Self {
+        Self {
+            recorded: (evidence == Evidence::Compaction).then_some(Record::Compaction),
+            ..Self::without_change(Verdict::Previewed)
+        }
+    }
+
+    fn without_change(verdict: Verdict) -> Self {
         Self {
             verdict,
             moves_others: Some(false),
@@ -83,15 +92,12 @@ impl Reaction {
     /// Returns the reaction to `evidence` that no flag accepts.
     pub(super) fn by_default(evidence: Evidence, command: Command) -> Self {
         use Command::{Balance, CheckStop, Roll};
-        use Evidence::{
-            Compaction, FailedTrial, Gap, HarmfulSetting, Lag, RefusedConnections, StalledLink,
-            TimedOutConnections,
-        };
+        use Evidence::{Compaction, FailedTrial, Gap, HarmfulSetting, StalledLink};
 
         let verdict = match (evidence, command) {
             // A balance has a choice, and its view or its comparison shows these faults.
-            (Lag | StalledLink | RefusedConnections | TimedOutConnections, Balance)
-            | (HarmfulSetting | Compaction | Gap, Balance) => Verdict::Avoided,
+            (_, Balance) if evidence.shows_in_view() => Verdict::Avoided,
+            (HarmfulSetting | Compaction | Gap, Balance) => Verdict::Avoided,
             // Only an election can show a failed trial. A link ends with the stop of its follower.
             (FailedTrial | StalledLink, _) if command.only_approves_stop() => {
                 return Self::without_change(Verdict::Accepted);
@@ -103,6 +109,8 @@ impl Reaction {
         // Lasting evidence demotes the broker in every list that it covers, selected or not.
         let mut demoted: BTreeSet<_> = match evidence {
             _ if command == CheckStop => BTreeSet::new(),
+            // A balance that avoids the broker refuses nothing, and sorts only its own lists.
+            HarmfulSetting | Compaction | Gap if command == Balance => ["refused"].into(),
             HarmfulSetting | Compaction | FailedTrial => {
                 ["refused", "preferred", "followed", "empty"].into()
             }
@@ -127,22 +135,18 @@ impl Reaction {
             moves_others: moves_others_after_refusal(evidence, command),
             demoted: demoted.into_iter().map(str::to_owned).collect(),
             recorded,
-            // A lag passes, so a reassignment copies its replicas, and then waits.
-            moves_replicas: (evidence, command) == (Lag, Command::Reassign),
+            // A reassignment copies its replicas while it waits for a fault to pass.
+            moves_replicas: command == Command::Reassign && evidence.shows_in_view(),
         }
     }
 
     /// Returns the reaction with the flags that accept `evidence`, if that is certain.
     pub(super) fn with_override(evidence: Evidence, command: Command) -> Option<Self> {
         use Command::{Balance, Reassign, Roll, RollWithoutDrain};
-        use Evidence::{
-            DeniedRead, FailingRead, Lag, RefusedConnections, StalledLink, TimedOutConnections,
-        };
+        use Evidence::{Compaction, DeniedRead, FailingRead, StalledLink};
 
         let verdict = match (evidence, command) {
-            (Lag | StalledLink | RefusedConnections | TimedOutConnections, Balance) => {
-                Verdict::Avoided
-            }
+            (_, Balance) if evidence.shows_in_view() => Verdict::Avoided,
             (StalledLink, _) if command.only_approves_stop() => Verdict::Accepted,
             // No override makes a success of a partition that cannot commit.
             (StalledLink, _) => Verdict::Unconfirmed,
@@ -156,6 +160,9 @@ impl Reaction {
 
         Some(Self {
             moves_others: Some(command.has_other_move()),
+            // The drain has recorded it, and only `--recopied` ends that.
+            recorded: (evidence == Compaction && command == Command::Restore)
+                .then_some(Record::Compaction),
             moves_replicas: command == Reassign && verdict != Verdict::Refused,
             ..Self::without_change(verdict)
         })
@@ -184,10 +191,15 @@ fn moves_others_after_refusal(evidence: Evidence, command: Command) -> Option<bo
         _ if !command.has_other_move() => Some(false),
         // No broker can be compared.
         (Evidence::DeniedRead, _) => Some(false),
-        // The other move may have preceded the trial.
-        (Evidence::FailedTrial, Command::Apply) => None,
+        // A roll stops as soon as it knows that its node cannot, which may be before the drain.
+        (_, Command::Roll) => None,
         // Half of a saved balance could overload a broker.
-        (_, Command::Apply) => Some(false),
+        (
+            Evidence::HarmfulSetting | Evidence::Compaction | Evidence::Gap | Evidence::FailingRead,
+            Command::Apply,
+        ) => Some(false),
+        // The other move precedes the admission, or the wait for a fault to pass.
+        (_, Command::Apply) => None,
         _ => Some(true),
     }
 }
