@@ -193,3 +193,22 @@ fn shared_file_closes_one_broker_at_a_time() {
         assert!([old.leader, Some(BrokerId(4))].contains(&new.leader));
     }
 }
+
+#[test]
+fn second_demotion_leaves_the_restore_to_the_inference() {
+    let before = restarted_ring();
+    let mut first = demote(&before, REFUSED, &harmful_setting());
+    let mut demoted = apply(&mut first, &before);
+    assert!(!first.repeats_demotion(&demoted));
+
+    // A drain has put another broker behind it, and its host refuses it too.
+    demoted.partition_mut("t", 0).unwrap().replicas = ids(&[1, 2, 3]);
+    let mut second = demote(&demoted, REFUSED, &harmful_setting());
+    let after = apply(&mut second, &demoted);
+    assert!(second.holds_back(REFUSED) && second.repeats_demotion(&after));
+
+    let mut inferred = Plan::infer_drain(&after, &ids(&[2]), &[second]).unwrap();
+    let restored = restore(&mut inferred, &after);
+    let preferred = partitions(&restored).filter(|found| found.replicas[0] == REFUSED);
+    assert_eq!(preferred.count(), 4);
+}

@@ -32,7 +32,9 @@ impl Plan {
         let mut restored = cluster.clone();
         for &broker in brokers {
             let mut moves = Vec::new();
-            if let Some(record) = records.iter().find(|record| record.holds_back(broker)) {
+            let can_return =
+                |record: &&Self| record.holds_back(broker) && !record.repeats_demotion(cluster);
+            if let Some(record) = records.iter().find(can_return) {
                 moves = record.moves_that_return(&[broker].into(), &restored);
             }
             if moves.is_empty() {
@@ -66,6 +68,14 @@ impl Plan {
         }
         plan.unselected_leaders = plan.count_unselected_leaders(cluster);
         Ok(plan)
+    }
+
+    /// Whether this plan has refused a broker that an earlier demotion had left without leaders. Its
+    /// restore would return none, so the broker needs an [inferred](Self::infer_drain) one.
+    pub fn repeats_demotion(&self, cluster: &Cluster) -> bool {
+        let mut refused = self.refused_brokers();
+        refused.retain(|&id| self.baseline(id).leaders == 0);
+        !refused.is_empty() && !refused.is_disjoint(&staying_behind(cluster))
     }
 
     /// Whether this drain was [inferred](Self::infer_drain). Its brokers may have been refused on
