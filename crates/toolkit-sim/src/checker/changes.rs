@@ -136,7 +136,9 @@ impl Checker {
     /// An election has reported broker `id` as drained. It must lead nothing that another replica
     /// can take over, even if the run that drained it was killed.
     pub(super) fn check_stays_drained(&mut self, cluster: &mut Cluster, id: BrokerId) {
-        let partitions = cluster.partitions.values();
+        // Between the turns of several hosts, Kafka gives the broker leaders of new topics.
+        let is_checked = |it: &&Partition| self.turn.is_none() || cluster.is_stable(it);
+        let partitions = cluster.partitions.values().filter(is_checked);
         let led = partitions.filter(|it| it.state.leader() == id && it.state.isr().len() > 1);
         let findings = led.map(|it| {
             Finding::new(format!("{it} is not drained, although klamm says so"))

@@ -140,16 +140,30 @@ impl Checker {
 
 /// Whether the lists show a drain or a demotion of broker `id`.
 pub(super) fn stays_behind(cluster: &Cluster, id: BrokerId) -> bool {
-    appears_drained(cluster, id, &BTreeSet::new())
+    let is_last = |id, ignored: &_| is_usually_last(cluster, id, &BTreeSet::new(), ignored);
+
+    // A later drain or demotion has put its own broker last.
+    let mut later: BTreeSet<_> = cluster.nodes.iter().map(|node| node.id).collect();
+    later.retain(|&other| is_last(other, &BTreeSet::new()));
+    is_last(id, &later)
 }
 
 /// Whether broker `id` appears drained, if it is last in the `covered` partitions. Only drained
 /// brokers may follow it in the others.
 fn appears_drained(cluster: &Cluster, id: BrokerId, covered: &BTreeSet<Place>) -> bool {
+    is_usually_last(cluster, id, covered, &cluster.drained)
+}
+
+fn is_usually_last(
+    cluster: &Cluster,
+    id: BrokerId,
+    covered: &BTreeSet<Place>,
+    ignored: &BTreeSet<BrokerId>,
+) -> bool {
     let (mut lists, mut last) = (0, 0);
     for (place, partition) in &cluster.partitions {
         let mut replicas = partition.state.replicas().to_vec();
-        replicas.retain(|other| *other == id || !cluster.drained.contains(other));
+        replicas.retain(|other| *other == id || !ignored.contains(other));
         if replicas.len() > 1 && replicas.contains(&id) {
             lists += 1;
             last += usize::from(covered.contains(place) || replicas.last() == Some(&id));

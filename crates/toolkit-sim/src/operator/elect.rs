@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_client::leadership::plan::Plan;
 use klamm_client::leadership::{AdmissionResult, Election, PlanFile, WaveOptions, WholeCluster};
-use klamm_client::{Admin, BrokerId, ElectionType};
+use klamm_client::{Admin, ElectionType};
 use tokio::time::sleep;
 
 use super::{Exit, Operator};
@@ -44,9 +44,6 @@ impl Operator {
     pub(super) async fn elect_after_restore(&self, spec: ElectSpec) {
         self.restore_refused().await;
         let drained = self.drained.take();
-        if self.plan_file.exists() {
-            self.confirm_copies();
-        }
         if !drained.is_empty() {
             self.restore(&drained).await;
         }
@@ -56,17 +53,6 @@ impl Operator {
         }
         self.require("elect", exit);
         self.world.check(Checker::check_replica_order);
-    }
-
-    /// The repair has copied any compacted replicas again, as `--recopied` says.
-    fn confirm_copies(&self) {
-        let mut file = PlanFile::open(&self.plan_file).expect("no command is running");
-        if let Some(mut plan) = file.plan().filter(|it| !it.refusals().is_empty()).cloned() {
-            for broker in (1..=self.scenario.cluster.brokers).map(BrokerId) {
-                plan.refusals_mut().confirm_copy(broker);
-            }
-            file.save(&plan).expect("the plan was saved before");
-        }
     }
 
     /// No offset shows that a compacted log has been copied again, so the operator forces the broker.

@@ -146,6 +146,7 @@ impl Operator {
             };
             if let Some((id, partitions)) = deployment.incomplete_replicas() {
                 self.recopy(id, &partitions).await;
+                Box::pin(self.restore_refused()).await;
                 // The plan lacks the elections that a roll without a drain has skipped, and the
                 // leaders that the copy has displaced.
                 if error.to_string().contains("all nodes have restarted") {
@@ -159,6 +160,7 @@ impl Operator {
                 continue;
             } else if deployment.had_reason_to_stop() {
                 self.end_faults().await;
+                Box::pin(self.restore_refused()).await;
                 if self.reaction.get() != Reaction::Continue {
                     return self.undo_roll(deployment).await;
                 }

@@ -141,6 +141,23 @@ fn refused_restore_keeps_its_broker_drained_until_the_next_one() {
 }
 
 #[test]
+fn restore_returns_the_leaders_on_a_host_that_has_only_repeated_the_demotion() {
+    let mut scenario = Scenario::of_hosts(vec![
+        Action::Damage(REFUSED, Damage::HarmfulSetting),
+        Timer(A),
+        Action::Drain(B, OTHER),
+        Action::Restore(B, OTHER),
+        Repair,
+        Action::Restore(B, REFUSED),
+        Verify,
+    ]);
+
+    let topic = &mut scenario.cluster.topics[0];
+    (topic.replication_factor, topic.min_isr) = (2, 1);
+    pass_scenario(scenario);
+}
+
+#[test]
 fn timer_ends_its_demotion_once_a_few_gaps_are_closed() {
     let mut scenario = Scenario::of_hosts(vec![
         Action::Damage(REFUSED, Damage::Gap),

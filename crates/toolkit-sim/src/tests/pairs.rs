@@ -37,7 +37,7 @@ fn second_drain_elects_the_drained_broker_only_without_a_choice() {
 #[test]
 fn refused_broker_is_never_elected() {
     for name in ["Drain-Balance/refused", "Roll-WeightedBalance/refused"] {
-        let report = pass(name, Check::Comparison);
+        let report = pass(name, Check::Order);
         let events = report.trace.iter();
         let mut before_repair = events.take_while(|it| !it.contains("node 3 exits"));
         let election = before_repair.find(|it| it.contains("(leader 3,"));

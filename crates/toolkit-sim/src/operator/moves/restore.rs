@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use klamm_client::leadership::PlanFile;
-use klamm_client::leadership::plan::{Cluster, Operation, Plan, PlanError, State, View};
+use klamm_client::leadership::plan::{Cluster, Plan, PlanError, State, View};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::Instant;
 
@@ -31,13 +31,18 @@ impl Operator {
     /// Runs the restores that the refusals have printed, once their brokers are repaired. The repair
     /// has copied any compacted replicas again.
     pub(in crate::operator) async fn restore_refused(&self) {
+        confirm_copies(&self.plan_file);
+
         let entries = std::fs::read_dir(&self.state_directory)
             .into_iter()
             .flatten();
-        let mut refused: Vec<_> = entries
-            .flatten()
-            .filter_map(|entry| read_brokers(&entry.path()))
-            .collect();
+        let mut refused = Vec::new();
+        for path in entries.flatten().map(|entry| entry.path()) {
+            match read_plan(&path).map(|plan| plan.drained()) {
+                Some(brokers) if !brokers.is_empty() => refused.push(brokers),
+                _ => confirm_copies(&path),
+            }
+        }
         refused.sort();
 
         let rules = self.world.checker().election_rules.clone();
@@ -133,7 +138,9 @@ impl Operator {
         stored: Option<&Plan>,
     ) -> Result<Plan, PlanError> {
         let unrestored = stored.filter(|plan| !plan.drained().is_empty());
-        if let Some(plan) = unrestored.filter(|plan| !plan.moves().is_empty()) {
+        let has_originals =
+            |plan: &&Plan| !plan.moves().is_empty() && !plan.repeats_demotion(cluster);
+        if let Some(plan) = unrestored.filter(has_originals) {
             return Ok(plan.clone());
         }
 
@@ -163,11 +170,19 @@ impl Operator {
     }
 }
 
-/// Returns the brokers of the default file at `path`.
-fn read_brokers(path: &Path) -> Option<BTreeSet<BrokerId>> {
-    let plan = Plan::from_json(&std::fs::read_to_string(path).ok()?).ok()?;
-    match plan.operation() {
-        Operation::Drain(brokers) => Some(brokers.clone()),
-        _ => None,
+/// Ends the compactions in the plan at `path`, as the `--recopied` of its next restore would.
+fn confirm_copies(path: &Path) {
+    let Some(mut plan) = read_plan(path).filter(|plan| !plan.refusals().is_empty()) else {
+        return;
+    };
+
+    for (broker, _) in plan.refusals().clone().iter() {
+        plan.refusals_mut().confirm_copy(broker);
     }
+    let mut file = PlanFile::open(path).expect("no command is running");
+    file.save(&plan).expect("the plan was saved before");
+}
+
+fn read_plan(path: &Path) -> Option<Plan> {
+    Plan::from_json(&std::fs::read_to_string(path).ok()?).ok()
 }
