@@ -6,6 +6,7 @@ use klamm_client::leadership::Roll;
 use super::UNCHANGED;
 use super::advice::named;
 use super::args::RollArgs;
+use super::variables::explained;
 use crate::ui::command;
 use crate::ui::errors::Problem;
 
@@ -19,7 +20,7 @@ pub(super) fn warning(roll: &Roll<'_>) -> Option<String> {
 
     Some(format!(
         "{} {verb} drained; if an earlier roll stopped there, continue it with its plan file, \
-         because a new plan accepts the present settings",
+         because a new plan accepts the present settings unless they are risky",
         named(&drained)
     ))
 }
@@ -43,5 +44,5 @@ pub(super) fn problem(args: &RollArgs, broker: BrokerId, cause: &str) -> Problem
     ))
     .because(cause)
     .next(next)
-    .commands(commands)
+    .commands(explained(commands))
 }
