@@ -4,6 +4,7 @@
 mod check;
 mod elect;
 mod hooks;
+mod hosts;
 mod incident;
 mod moves;
 mod pair;
@@ -51,6 +52,10 @@ pub(crate) struct Operator {
     world: World,
     scenario: Scenario,
     plan_file: PathBuf,
+    /// The directory of the default files on this operator's host.
+    state_directory: PathBuf,
+    /// Whether a drain has no `--plan`.
+    uses_default_file: bool,
     interruptions: RefCell<Vec<u64>>,
     /// The reaction to the next kill or failure.
     reaction: Cell<Reaction>,
@@ -78,6 +83,8 @@ impl Operator {
             failed: RefCell::default(),
             expected: RefCell::default(),
             forced: RefCell::default(),
+            state_directory: plan_file.with_extension("state"),
+            uses_default_file: false,
             world,
             scenario,
             plan_file,
@@ -124,6 +131,7 @@ impl Operator {
             Command::Reassign(placement) => self.reassign(placement).await,
             Command::Pair(tasks) => Box::pin(self.run_pair(tasks)).await,
             Command::Hooks => Box::pin(self.run_hooks()).await,
+            Command::Hosts => Box::pin(self.run_hosts()).await,
             Command::Recover { to } => self.recover(to).await,
             Command::Unclean { recovers, forced } => {
                 Box::pin(self.repeat_unclean(recovers, forced)).await
@@ -204,11 +212,7 @@ impl Operator {
 
     /// Returns the default files on this operator's host.
     fn drain_files(&self) -> DrainFiles {
-        DrainFiles::new(self.state_directory())
-    }
-
-    fn state_directory(&self) -> PathBuf {
-        self.plan_file.with_extension("state")
+        DrainFiles::new(self.state_directory.clone())
     }
 
     /// Lets the operator read the plan that the command has shown.
@@ -356,7 +360,8 @@ impl Operator {
                 ));
             }
             self.world.checker().note_admission(admission);
-            self.world.checker().note_refusal(admission);
+            self.world
+                .check(|checker, cluster| checker.note_refusal(cluster, admission));
             self.world
                 .check(|checker, cluster| checker.check_admission(cluster, admission));
             self.world
