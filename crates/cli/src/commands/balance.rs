@@ -186,7 +186,10 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             notes::explain(&balance, args, out);
             balance.plan
         };
-        warn_about_kept_drains(&balance.kept_drains, cluster, out);
+        if !balance.kept_drains.is_empty() {
+            let kept = &balance.kept_drains & &cluster.drained_below_share();
+            warn_about_kept_drains(&kept, cluster, out);
+        }
 
         Ok(Planned {
             weights,

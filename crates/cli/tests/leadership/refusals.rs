@@ -186,3 +186,14 @@ async fn every_command_that_sees_a_compaction_records_it() {
         f.expect(transfer, 1, "may have compacted").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn override_for_other_partitions_does_not_end_a_demotion() {
+    let f = with_refused_preferred_leader().await;
+    f.expect("elect --all", 1, REFUSED).await;
+
+    for selection in ["--topic t --partition 0", "--all --exclude-topic t"] {
+        f.expect_refusal(&format!("elect {selection} --expect log.retention.ms"))
+            .await;
+    }
+}

@@ -18,6 +18,7 @@ pub use self::inference::{drained_by_order, staying_behind};
 pub use self::record::{DrainReason, RestoreCondition};
 use crate::leaders::assign::Problem;
 use crate::leaders::planners::{prefer, prefer_eligible, require_other_broker};
+use crate::leaders::share::scope_of;
 use crate::policy::Evidence;
 use crate::{Cluster, Move, Operation, Partition, Plan, PlanError};
 
@@ -168,7 +169,13 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
                 moves.extend(self.demote(name, partition, leader));
             }
         }
-        Plan::new(cluster, Operation::Drain((*brokers).clone()), moves)
+
+        let mut plan = Plan::new(cluster, Operation::Drain((*brokers).clone()), moves);
+        plan.topics = scope_of(cluster, |name, partition| {
+            let is_hosted = partition.replicas.iter().any(|id| brokers.contains(id));
+            is_hosted && (self.is_selected)(name, partition.index)
+        });
+        plan
     }
 
     /// The strongest preference comes first.

@@ -13,6 +13,7 @@
 //! | `needs_trial` | Whether a broker was drained because it had failed |
 //! | `drain_reasons` | `failed_trial` or `failed_check` for each such broker, by id |
 //! | `demoted_brokers` | By id: the harmful `settings`, and whether the broker is `drained` too |
+//! | `topics` | The topics that a drain covers, each with its number of partitions at that time |
 //! | `unselected_leaders` | How many partitions of its topics a drain has left to its brokers |
 //!
 //! Only a roll writes `needs_trial` and `drain_reasons`. In a plan file, they and `demoted_brokers`
@@ -32,6 +33,7 @@ use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::leaders::share::Scope;
 use crate::{DrainReason, Move, Operation, Plan, Refusal, Refusals, State, Unfit};
 
 const VERSION: u32 = 1;
@@ -79,6 +81,8 @@ struct Document {
     unselected_leaders: usize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     inferred: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    topics: Scope,
     state: State,
     partitions: Vec<Entry>,
 }
@@ -131,6 +135,7 @@ impl Plan {
             refused_brokers: self.refusals.clone(),
             demoted_brokers: BTreeMap::new(),
             inferred: self.is_inferred,
+            topics: self.topics.clone(),
             unselected_leaders: self.unselected_leaders,
             state: self.state,
             partitions: self
@@ -141,7 +146,10 @@ impl Plan {
         };
         document.checksum = Some(document.compute_checksum());
         // Quotes inside strings are escaped, so the pattern matches only the start of an entry.
-        document.compact().replace("{\"topic\":", "\n  {\"topic\":") + "\n"
+        document
+            .compact()
+            .replace("{\"topic\":\"", "\n  {\"topic\":\"")
+            + "\n"
     }
 
     /// Parses and validates a plan. Whitespace, key order and a byte order mark do not matter.
@@ -228,6 +236,7 @@ impl Document {
             reasons: BTreeMap::new(),
             refusals: self.refused_brokers,
             is_inferred: self.inferred,
+            topics: self.topics,
             unselected_leaders: self.unselected_leaders,
             yielded,
             unfit: Unfit::default(),

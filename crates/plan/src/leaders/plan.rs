@@ -14,6 +14,7 @@ use std::fmt;
 use klamm_protocol::{BrokerId, SmallString, Uuid};
 use serde::{Deserialize, Serialize};
 
+use crate::leaders::share::Scope;
 use crate::view::cluster::id_list;
 use crate::{
     BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Refusals, Topic, Unfit,
@@ -31,6 +32,8 @@ pub struct Plan {
     pub(crate) refusals: Refusals,
     /// See [`Self::is_inferred`].
     pub(crate) is_inferred: bool,
+    /// The topics that a drain covers, even if it has no move there.
+    pub(crate) topics: Scope,
     /// The number of partitions of a drain's topics that still prefer its brokers, because it has
     /// not selected them.
     pub(crate) unselected_leaders: usize,
@@ -182,6 +185,7 @@ impl Plan {
             reasons: BTreeMap::new(),
             refusals: Refusals::default(),
             is_inferred: false,
+            topics: Scope::new(),
             unselected_leaders: 0,
             yielded: BTreeSet::new(),
             unfit: Unfit::default(),
@@ -687,6 +691,11 @@ impl Move {
     /// Returns the partition's topic name and index.
     pub fn id(&self) -> PartitionId {
         (self.topic.clone(), self.partition)
+    }
+
+    /// Whether the partition is known to have reached the target order.
+    pub fn is_applied(&self) -> bool {
+        self.applied
     }
 
     /// Returns the partition if another plan or tool has reordered its replicas.

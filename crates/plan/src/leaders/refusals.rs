@@ -83,6 +83,11 @@ impl Refusal {
         (are_settings_expected && !self.failed_trial) || overrides.brokers.contains(&broker)
     }
 
+    /// Whether this has evidence that a restore ends.
+    fn explains_demotion(&self) -> bool {
+        self.failed_trial || self.has_gaps || !self.settings.is_empty()
+    }
+
     /// Adds the evidence of `other`.
     pub fn add(&mut self, other: &Self) {
         let before = self.clone();
@@ -142,7 +147,7 @@ impl Refusals {
     pub fn of_deletions(&self) -> Self {
         let mut kept = self.clone();
         for (broker, refusal) in self.iter() {
-            if refusal.failed_trial || refusal.has_gaps || !refusal.settings.is_empty() {
+            if refusal.explains_demotion() {
                 kept.end_demotion(broker);
             }
         }
@@ -164,14 +169,24 @@ impl Refusals {
         });
     }
 
-    /// Removes and returns the records of the brokers that were demoted, and have about their
-    /// preferred leaders again. `cluster` should have all topics.
+    /// Removes and returns the compactions of the brokers that were behind, and have about their
+    /// preferred leaders again. The evidence of a demotion [ends with its plan](Plan::close_stale).
     pub fn close_stale(&mut self, cluster: &Cluster) -> Self {
+        self.close(cluster, |_, refusal| !refusal.explains_demotion())
+    }
+
+    /// Removes and returns the stale records that satisfy `may_close`.
+    pub(crate) fn close(
+        &mut self,
+        cluster: &Cluster,
+        may_close: impl Fn(BrokerId, &Refusal) -> bool,
+    ) -> Self {
         self.note_demoted(cluster);
 
         let is_stale = |&id: &i32, refusal: &mut Refusal| {
             let baseline = refusal.demoted_in.as_ref();
-            baseline.is_some_and(|baseline| baseline.is_regained(BrokerId(id), cluster))
+            may_close(BrokerId(id), refusal)
+                && baseline.is_some_and(|baseline| baseline.is_regained(BrokerId(id), cluster))
         };
         Self(self.0.extract_if(.., is_stale).collect())
     }
@@ -193,7 +208,7 @@ impl Refusals {
         };
 
         change(refusal);
-        if !refusal.covers_all_lists() && refusal.settings.is_empty() && !refusal.has_gaps {
+        if !refusal.may_be_compacted && !refusal.explains_demotion() {
             self.0.remove(&broker.0);
         }
     }

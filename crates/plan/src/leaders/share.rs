@@ -12,12 +12,15 @@ use crate::{Cluster, Partition, PartitionId};
 /// A broker has about its preferred leaders again at this percentage of them.
 const REGAINED_PERCENT: usize = 80;
 
+/// Topics with their numbers of partitions. Kafka chooses the preferred leaders of later topics and
+/// partitions, so those say nothing about a drain.
+pub(crate) type Scope = BTreeMap<String, usize>;
+
 /// What a broker had before its drain or its demotion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with topics and leaders")]
 pub(crate) struct Baseline {
-    /// Other topics say nothing, because they may be new or may not have been selected.
-    pub(crate) topics: BTreeSet<String>,
+    pub(crate) topics: Scope,
     /// The number of their partitions that preferred the broker, or 0 if that is unknown.
     pub(crate) leaders: usize,
 }
@@ -36,19 +39,19 @@ type ByHolder<'a> = BTreeMap<BrokerId, Vec<(&'a SmallString, i32)>>;
 impl Baseline {
     /// The baseline of a broker whose earlier leaders are unknown.
     pub(crate) fn of_all_topics(broker: BrokerId, cluster: &Cluster) -> Self {
-        let hosted = cluster
-            .topics
-            .iter()
-            .filter(|(_, topic)| lists_of(broker, &topic.partitions).next().is_some());
-
         Self {
-            topics: hosted.map(|(name, _)| name.to_string()).collect(),
+            topics: scope_of(cluster, |_, partition| partition.replicas.contains(&broker)),
             leaders: 0,
         }
     }
 
     /// Returns this baseline if `broker` has replicas in its topics, and is first in none of them.
-    pub(crate) fn if_demoted(self, broker: BrokerId, cluster: &Cluster) -> Option<Self> {
+    pub(crate) fn if_demoted(mut self, broker: BrokerId, cluster: &Cluster) -> Option<Self> {
+        for (name, count) in &mut self.topics {
+            let topic = cluster.topics.get(name.as_str());
+            *count = topic.map_or(0, |topic| topic.partitions.len()).min(*count);
+        }
+
         let lists: Vec<_> = self.lists(broker, cluster).collect();
         let is_first = lists.iter().any(|list| list.replicas[0] == broker);
         (!lists.is_empty() && !is_first).then_some(self)
@@ -56,7 +59,18 @@ impl Baseline {
 
     /// Whether `broker` has about its leaders again, or its share if that is less.
     pub(crate) fn is_regained(&self, broker: BrokerId, cluster: &Cluster) -> bool {
-        let share = share_of(self.lists(broker, cluster)).round() as usize;
+        // A broker that is alone in its rack is in every list, but leads no more than the others.
+        let replicated = self
+            .partitions(cluster)
+            .filter(|found| found.replicas.len() > 1);
+        let replicated: Vec<_> = replicated.collect();
+        let hosts: BTreeSet<_> = replicated
+            .iter()
+            .flat_map(|found| &found.replicas)
+            .collect();
+        let mean = replicated.len().div_ceil(hosts.len().max(1));
+
+        let share = mean.min(share_of(self.lists(broker, cluster)).round() as usize);
         let expected = match self.leaders {
             0 => share,
             recorded => recorded.min(share),
@@ -90,11 +104,44 @@ impl Baseline {
         broker: BrokerId,
         cluster: &'a Cluster,
     ) -> impl Iterator<Item = &'a Partition> {
-        self.topics
-            .iter()
-            .filter_map(|name| cluster.topics.get(name.as_str()))
-            .flat_map(move |topic| lists_of(broker, &topic.partitions))
+        self.partitions(cluster)
+            .filter(move |partition| is_list_of(broker, partition))
     }
+
+    fn partitions<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Partition> {
+        partitions_in(&self.topics, cluster).map(|(_, partition)| partition)
+    }
+}
+
+/// Returns the topics that have a partition which satisfies `counts`.
+pub(crate) fn scope_of(
+    cluster: &Cluster,
+    counts: impl Fn(&SmallString, &Partition) -> bool,
+) -> Scope {
+    cluster
+        .topics
+        .iter()
+        .filter(|(name, topic)| topic.partitions.iter().any(|found| counts(name, found)))
+        .map(|(name, topic)| (name.to_string(), topic.partitions.len()))
+        .collect()
+}
+
+/// Iterates over the partitions of `scope` that still exist.
+pub(crate) fn partitions_in<'a>(
+    scope: &Scope,
+    cluster: &'a Cluster,
+) -> impl Iterator<Item = (&'a SmallString, &'a Partition)> {
+    scope
+        .iter()
+        .filter_map(|(name, &count)| Some((cluster.topics.get_key_value(name.as_str())?, count)))
+        .flat_map(|((name, topic), count)| {
+            let partitions = topic.partitions.iter().take(count);
+            partitions.map(move |partition| (name, partition))
+        })
+}
+
+fn is_list_of(broker: BrokerId, partition: &Partition) -> bool {
+    partition.replicas.len() > 1 && partition.replicas.contains(&broker)
 }
 
 /// Iterates over the replicated `partitions` that have a replica on `broker`.
@@ -102,9 +149,9 @@ pub(crate) fn lists_of(
     broker: BrokerId,
     partitions: &[Partition],
 ) -> impl Iterator<Item = &Partition> {
-    partitions.iter().filter(move |partition| {
-        partition.replicas.len() > 1 && partition.replicas.contains(&broker)
-    })
+    partitions
+        .iter()
+        .filter(move |partition| is_list_of(broker, partition))
 }
 
 /// Returns how many of `partitions` each of their replicas would lead in an even placement.

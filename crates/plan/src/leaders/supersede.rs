@@ -54,6 +54,9 @@ impl Plan {
         for (&id, &reason) in &previous.reasons {
             self.raise_reason(id, reason);
         }
+        for (topic, &count) in &previous.topics {
+            self.topics.entry(topic.clone()).or_insert(count);
+        }
         self.slow_followers.extend(&previous.slow_followers);
         self.state = State::Applying;
         Ok(())

@@ -124,7 +124,11 @@ fn restore_on_another_host_ends_every_kind_of_evidence() {
         let mut record = demote(&before, REFUSED, &evidence);
         let mut demoted = apply(&mut record, &before);
 
-        // Kafka gives the broker leaders in a new topic, which show nothing.
+        // Kafka gives the broker leaders in a new topic and in new partitions, which show nothing.
+        let mut grown = demoted.clone();
+        let added = ring(3, 24).partitions.split_off(12);
+        grown.topics.get_mut("t").unwrap().partitions.extend(added);
+        assert!(record.close_stale(&grown).is_empty());
         demoted.topics.insert("new".into(), ring(3, 120));
         assert!(record.close_stale(&demoted).is_empty());
         assert_eq!(record.refused_brokers(), [REFUSED].into());
@@ -134,6 +138,26 @@ fn restore_on_another_host_ends_every_kind_of_evidence() {
         assert_eq!(record.state(), State::Restored);
         assert!(record.refusals().is_empty());
     }
+}
+
+#[test]
+fn own_unfinished_restore_does_not_end_the_evidence() {
+    let mut gaps = Refusal::default();
+    gaps.has_gaps = true;
+    let mut before = cluster(3, &[]);
+    before.topics.insert("t".into(), ring(3, 30));
+    fail_over(&mut before, 2);
+    let mut record = demote(&before, REFUSED, &gaps);
+    let demoted = apply(&mut record, &before);
+
+    // One of its ten partitions still has a gap.
+    record.begin_restore(&demoted).unwrap();
+    let mut now = record.forecast(&demoted);
+    *now.partition_mut("t", 1).unwrap() = demoted.partition("t", 1).unwrap().clone();
+    record.record(&now);
+
+    assert!(record.close_stale(&now).is_empty());
+    assert_eq!(record.refused_brokers(), [REFUSED].into());
 }
 
 #[test]

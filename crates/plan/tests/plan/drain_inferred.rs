@@ -144,3 +144,34 @@ fn file_of_a_rack_gives_one_broker_its_partitions_and_its_evidence() {
         before.leader_counts()
     );
 }
+
+#[test]
+fn broker_that_is_in_every_list_gets_no_more_than_the_others() {
+    let lists = [&[1, 2][..], &[2, 1], &[3, 1], &[4, 1]].repeat(6);
+    let (_, after) = drained(&cluster(4, &lists), &[1]);
+    assert_eq!(
+        restore_without_file(&after, &[1]).leader_counts()[&DRAINED],
+        6
+    );
+}
+
+#[test]
+fn demotion_in_small_topics_is_restored_once() {
+    let mut before = rings(3, &[51]);
+    for number in 0..30 {
+        let list = [0, 1, 2].map(|offset| (number + offset) % 3 + 1);
+        let topic = Topic::new(None, vec![Partition::new(0, ids(&list))]);
+        before.topics.insert(format!("t{number}").into(), topic);
+    }
+    assert_eq!(restore_without_file(&before, &[1]), before);
+
+    fail_over(&mut before, 1);
+    let mut demotion = Plan::demotion(&before, DRAINED, |topic, _| topic != "ring-0");
+    let restored = restore_without_file(&apply(&mut demotion, &before), &[1]);
+    let preferred = |cluster: &Cluster| {
+        let lists = partitions(cluster);
+        lists.filter(|found| found.replicas[0] == DRAINED).count()
+    };
+    assert_eq!(preferred(&restored), 27);
+    assert_eq!(preferred(&restore(&mut demotion, &restored)), 27);
+}

@@ -145,7 +145,9 @@ impl PlannedElection<'_> {
             return Ok(None);
         };
 
-        self.election.run(&self.partitions, options, notify).await?;
+        self.election
+            .run_selected(self.request, &self.partitions, options, notify)
+            .await?;
         if !self.request.includes_hidden_topics() {
             return Ok(None);
         }

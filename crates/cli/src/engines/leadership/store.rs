@@ -202,7 +202,10 @@ impl<'a> Store<'a> {
         {
             let mut plan = Plan::without_changes(cluster, broker);
             plan.refusals_mut().clone_from(refusals);
-            return self.save_default(&plan);
+            if let Err(problem) = self.save_default(&plan) {
+                self.out.warn(&problem.summary());
+            }
+            return Ok(());
         }
 
         self.journal

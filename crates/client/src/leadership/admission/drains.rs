@@ -43,12 +43,13 @@ impl DrainRecord<'_> {
         }
     }
 
-    /// Returns the partitions of the drains that no restore has begun to undo.
+    /// Returns the partitions that a drain has yet to move, unless a restore has begun to undo it.
     pub(crate) fn listed(&self) -> BTreeSet<PartitionId> {
         self.plan()
             .filter(|plan| !plan.is_restore())
             .into_iter()
             .flat_map(Plan::moves)
+            .filter(|change| !change.is_applied())
             .map(|change| (change.topic.clone(), change.partition))
             .collect()
     }

@@ -173,7 +173,7 @@ impl DrainFiles {
 
     /// Whether a file of any cluster holds a refused broker. This needs no request.
     pub(crate) fn may_hold_refusals(&self) -> bool {
-        let holds_refusal = |plan: Plan| !plan.refused_brokers().is_empty();
+        let holds_refusal = |plan: Plan| !plan.refusals().is_empty();
         self.paths("drain-")
             .iter()
             .any(|path| read_plan(path).is_ok_and(holds_refusal))

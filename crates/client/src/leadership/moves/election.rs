@@ -17,6 +17,7 @@ use klamm_plan::{
 use klamm_protocol::SmallString;
 
 use self::demoted::EarlierRefusals;
+use self::selection::Listed;
 pub use self::selection::{Selected, Selection, WholeCluster};
 pub use self::unclean::ReplicaComparison;
 use super::batched::{WaveOptions, Work, run_waves};
@@ -122,7 +123,7 @@ impl<'a> Election<'a> {
         self
     }
 
-    /// Runs [`Self::select`], [`Self::run`], [`Self::elect_hidden`] and [`Self::conclude`], and
+    /// Runs [`Self::select`], [`Self::run_selected`], [`Self::elect_hidden`] and [`Self::conclude`], and
     /// returns [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
     pub async fn elect(
         &mut self,
@@ -133,7 +134,8 @@ impl<'a> Election<'a> {
         let selected = self.select(selection, &options, &mut notify).await?;
 
         let includes_hidden = selection.includes_hidden_topics() && !options.strict;
-        self.run(&selected.partitions, options, notify).await?;
+        self.run_selected(selection, &selected.partitions, options, notify)
+            .await?;
         if includes_hidden {
             self.elect_hidden(&selected.cluster).await?;
         }
@@ -182,11 +184,23 @@ impl<'a> Election<'a> {
     /// and no faulty broker may lead one. An unclean election skips a partition without
     /// [proof](Self::compare_replicas), and fails if an elected one stays below its min ISR.
     ///
-    /// A preferred election puts a broker last if lasting evidence refuses it. It first restores
-    /// such a broker if `options` accept that evidence, or if it had only gaps and does not appear
-    /// drained.
+    /// A preferred election puts a broker last if lasting evidence refuses it.
     pub async fn run(
         &mut self,
+        partitions: &[TopicPartition],
+        options: WaveOptions,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        self.run_selected(&Listed(partitions), partitions, options, notify)
+            .await
+    }
+
+    /// Like [`Self::run`], for the `partitions` of a `selection`. This first restores a demoted
+    /// broker whose partitions are all selected, if `options` accept the evidence against it, or if
+    /// it had only gaps and does not appear drained.
+    pub async fn run_selected(
+        &mut self,
+        selection: &impl Selection,
         partitions: &[TopicPartition],
         options: WaveOptions,
         mut notify: impl FnMut(Event),
@@ -197,7 +211,7 @@ impl<'a> Election<'a> {
         let is_whole_cluster = !options.checks_only_selected;
         let counts_all = is_strict && is_whole_cluster;
 
-        let review = Box::pin(self.review_records(&options, &mut notify));
+        let review = Box::pin(self.review_records(selection, &options, &mut notify));
         let EarlierRefusals { drained, demoted } = review.await?;
         self.admissions = drained;
 

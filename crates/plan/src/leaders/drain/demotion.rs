@@ -6,6 +6,7 @@
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use crate::leaders::share::scope_of;
 use crate::{Cluster, Move, Operation, Plan, State};
 
 impl Plan {
@@ -39,6 +40,9 @@ impl Plan {
 
         let mut plan = Self::new(cluster, Operation::Drain([broker].into()), moves);
         plan.state = State::Applying;
+        plan.topics = scope_of(cluster, |name, partition| {
+            partition.replicas.contains(&broker) && is_covered(name, partition.index)
+        });
         plan
     }
 

@@ -158,24 +158,29 @@ impl Cluster {
             return drained;
         }
 
+        let shares = self.balanced_counts();
+        drained.retain(|&id| {
+            // A broker that is down regains its preferred partitions without a balance.
+            let held = self.partitions().filter(|(.., partition)| {
+                partition.leader == Some(id) || partition.preferred_leader() == Some(id)
+            });
+            shares.get(&id).is_some_and(|&share| share > held.count())
+        });
+        drained
+    }
+
+    /// Returns how many partitions each broker would lead after a balance, once all are in sync.
+    pub(crate) fn balanced_counts(&self) -> BTreeMap<BrokerId, usize> {
         let problem = Problem::new(self, |_, partition, candidates| {
             candidates.extend(&partition.replicas);
         });
         let balanced = problem.even_out_counts(false, usize::MAX).leaders;
 
-        drained.retain(|&id| {
-            let share = balanced
-                .iter()
-                .filter(|&&leader| leader == Some(id))
-                .count();
-
-            // A broker that is down regains its preferred partitions without a balance.
-            let held = self.partitions().filter(|(.., partition)| {
-                partition.leader == Some(id) || partition.preferred_leader() == Some(id)
-            });
-            share > held.count()
-        });
-        drained
+        let mut counts = BTreeMap::new();
+        for leader in balanced.into_iter().flatten() {
+            *counts.entry(leader).or_default() += 1;
+        }
+        counts
     }
 }
 

@@ -9,8 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use super::inference::{drained_among, staying_behind};
-use crate::leaders::share::{Offer, choose, lists_of, share_of};
+use crate::leaders::share::{Offer, choose, lists_of, scope_of, share_of};
 use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State, Topic};
+
+/// A broker that lacks this percentage of its share is not merely last in a small topic by chance.
+const LACKING_PERCENT: usize = 20;
 
 impl Plan {
     /// Returns an applied drain of `brokers`, whose restore returns their leadership. It is
@@ -61,6 +64,9 @@ impl Plan {
             State::Applied
         };
         plan.is_inferred = true;
+        plan.topics = scope_of(cluster, |_, partition| {
+            partition.replicas.iter().any(|id| brokers.contains(id))
+        });
         for (broker, refusal) in records.iter().flat_map(|record| record.refusals.iter()) {
             if brokers.contains(&broker) {
                 plan.refusals.record(broker, refusal);
@@ -92,18 +98,23 @@ fn share_moves(
     appears_drained: bool,
     behind: &BTreeSet<BrokerId>,
 ) -> Vec<Move> {
+    let share = cluster.balanced_counts().get(&broker).copied().unwrap_or(0);
+    let preferred = cluster
+        .partitions()
+        .filter(|(.., partition)| partition.preferred_leader() == Some(broker));
+    let lacking = share.saturating_sub(preferred.count());
+    let is_far_below = lacking * 100 >= share * LACKING_PERCENT;
+
     let mut offers = Vec::new();
-    let mut total_due = 0.0;
     for (name, topic) in &cluster.topics {
         let lists = || lists_of(broker, &topic.partitions);
         let (held, mut others): (Vec<_>, Vec<_>) =
             lists().partition(|partition| partition.replicas[0] == broker);
         let due = share_of(lists()) - held.len() as f64;
-        total_due += due;
 
         // A demotion for a setting omits the topics that have their own value.
         let is_last = |partition: &Partition| partition.replicas.last() == Some(&broker);
-        let is_demoted = due >= 1.0 && lists().all(is_last);
+        let is_demoted = (due >= 1.0 || is_far_below) && lists().all(is_last);
         if due > 0.0 && (appears_drained || is_demoted) {
             others.retain(|partition| !partition.reassigning);
             offers.push(Offer {
@@ -114,8 +125,14 @@ fn share_moves(
         }
     }
 
+    // A broker that is alone in its rack is in every list, but must lead no more than the others.
     let offered: f64 = offers.iter().map(|offer| offer.due).sum();
-    let chosen = choose(cluster, &offers, offered.min(total_due).round() as usize);
+    let count = lacking.min(offered.round() as usize);
+    for offer in &mut offers {
+        offer.due *= (count as f64 / offered).min(1.0);
+    }
+
+    let chosen = choose(cluster, &offers, count);
     if chosen.is_empty() {
         return Vec::new();
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use crate::leaders::share::{Baseline, Offer, choose};
+use crate::leaders::share::{Baseline, Offer, Scope, choose, partitions_in};
 use crate::{Cluster, Move, Operation, Partition, PartitionId, Plan, Refusals, State};
 
 impl Plan {
@@ -19,13 +19,17 @@ impl Plan {
         if self.verify_cluster(cluster).is_err() {
             return Refusals::default();
         }
-        let closed = self.refusals.close_stale(cluster);
 
-        // The leaders may be those that an interrupted restore of this plan has returned.
+        // The leaders may be those that an unfinished restore of this plan has returned.
         if self.is_restore() && self.excess(cluster).is_empty() {
-            return closed;
+            let mut unfinished = self.drained();
+            unfinished.retain(|&id| !self.missing_leaders(id, cluster).is_empty());
+            return self
+                .refusals
+                .close(cluster, |id, _| !unfinished.contains(&id));
         }
 
+        let closed = self.refusals.close(cluster, |_, _| true);
         let (ended, mut remaining): (BTreeSet<_>, BTreeSet<_>) = self
             .drained()
             .into_iter()
@@ -111,11 +115,21 @@ impl Plan {
 
     /// Returns this plan's topics, and the leaders that it has taken from `broker`.
     pub(crate) fn baseline(&self, broker: BrokerId) -> Baseline {
-        let topics: BTreeSet<_> = self.moves.iter().map(|change| &change.topic).collect();
         Baseline {
-            topics: topics.into_iter().map(ToString::to_string).collect(),
+            topics: self.scope(),
             leaders: self.leader_moves(broker).count(),
         }
+    }
+
+    /// Returns this plan's topics. A file that does not list them has only those of its moves.
+    fn scope(&self) -> Scope {
+        let mut scope = self.topics.clone();
+        for moves in self.moves.chunk_by(|a, b| a.topic == b.topic) {
+            scope
+                .entry(moves[0].topic.to_string())
+                .or_insert(usize::MAX);
+        }
+        scope
     }
 
     /// Counts the partitions of this plan's topics that prefer a drained broker, and have no move.
@@ -126,18 +140,16 @@ impl Plan {
             return 0;
         }
 
-        let topics: BTreeSet<_> = self.moves.iter().map(|change| &change.topic).collect();
         let moved: BTreeSet<_> = self
             .moves
             .iter()
             .map(|change| (&change.topic, change.partition))
             .collect();
 
-        cluster
-            .partitions()
-            .filter(|(name, _, partition)| topics.contains(name) && partition.replicas.len() > 1)
-            .filter(|(name, _, partition)| !moved.contains(&(name, partition.index)))
-            .filter(|(.., partition)| brokers.contains(&partition.replicas[0]))
+        partitions_in(&self.scope(), cluster)
+            .filter(|(name, partition)| !moved.contains(&(name, partition.index)))
+            .filter(|(_, partition)| partition.replicas.len() > 1)
+            .filter(|(_, partition)| brokers.contains(&partition.replicas[0]))
             .count()
     }
 

@@ -5,14 +5,15 @@
 //!
 //! An election runs that restore itself if its overrides name the evidence. It also does so for gaps,
 //! which expire, unless the broker appears drained, because the election may be a scheduled one.
+//! Either needs a selection of all the partitions that the restore elects.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use klamm_plan::{Cluster, Move, Plan, Refusal, drained_by_order};
+use klamm_plan::{Cluster, Move, Plan, Refusal, Unverified, drained_by_order};
 use tokio::time::Instant;
 
-use super::Election;
+use super::{Election, Selection};
 use crate::leadership::admission::{DrainRecord, Policy};
 use crate::leadership::moves::demotion::demote;
 use crate::leadership::moves::paced::PacedWork;
@@ -50,20 +51,22 @@ impl Election<'_> {
     /// with the decisions of those restores.
     pub(super) async fn review_records(
         &mut self,
+        selection: &impl Selection,
         options: &WaveOptions,
         notify: &mut impl FnMut(Event),
     ) -> Result<EarlierRefusals, LeadershipError> {
         let Some(cluster) = self.observe_for_records(options).await? else {
             return Ok(EarlierRefusals::default());
         };
-        self.unverified.extend(match &mut self.plan_file {
-            Some(file) => file.close_stale(&cluster),
-            None => options.drain_files.close_stale(&cluster),
-        });
+        self.unverified
+            .extend(self.policy.files.close_stale(&cluster));
+        if let Some(file) = &mut self.plan_file {
+            self.unverified.extend(file.close_stale(&cluster));
+        }
 
         let mut decisions = Vec::new();
         for (path, plan) in self.list_records(&cluster, options) {
-            if is_restore_due(&plan, &cluster, options) {
+            if is_restore_due(&plan, &cluster, options) && is_selected(&plan, &cluster, selection) {
                 decisions.extend(Box::pin(self.restore(path, options, notify)).await?);
             }
         }
@@ -107,7 +110,8 @@ impl Election<'_> {
         }
     }
 
-    /// Returns the drained brokers that still lead a partition which their record lists. Their
+    /// Returns the drained brokers that still lead a partition which their drain has yet to move.
+    /// Their
     /// followers may be stalled, and then no election gets as far as their admission.
     pub(super) fn find_interrupted_drains(&self) -> BTreeSet<BrokerId> {
         let cluster = &self.view().cluster;
@@ -130,6 +134,7 @@ impl Election<'_> {
             leaders.extend(
                 plan.moves()
                     .iter()
+                    .filter(|change| !change.is_applied())
                     .filter_map(leader)
                     .filter(|id| drained.contains(id)),
             );
@@ -152,11 +157,9 @@ impl Election<'_> {
         &self,
         options: &WaveOptions,
     ) -> Result<Option<Cluster>, LeadershipError> {
-        let has_record = match self.plan() {
-            _ if self.election_type != ElectionType::Preferred => false,
-            Some(plan) => !plan.drained().is_empty(),
-            None => self.plan_file.is_none() && options.drain_files.may_hold_refusals(),
-        };
+        let is_preferred = self.election_type == ElectionType::Preferred;
+        let has_record =
+            is_preferred && (!self.drained().is_empty() || options.drain_files.may_hold_refusals());
         if !has_record {
             return Ok(None);
         }
@@ -168,6 +171,7 @@ impl Election<'_> {
     fn list_records(&self, cluster: &Cluster, options: &WaveOptions) -> Vec<(PathBuf, Plan)> {
         let mut records = match self.plan_file.as_ref().zip(self.plan()) {
             Some((file, plan)) => vec![(file.path().to_owned(), plan.clone())],
+            None if self.plan_file.is_some() => Vec::new(),
             None => options.drain_files.list(cluster),
         };
         for (_, plan) in &mut records {
@@ -225,6 +229,11 @@ impl Election<'_> {
         };
 
         let view = boxed(read_view(self.admin, Default::default())).await?;
+        let mut unaccepted = plan.refused_brokers();
+        unaccepted.retain(|&broker| {
+            let evidence = plan.refusals().get(broker);
+            !evidence.is_some_and(|found| found.is_accepted(broker, &options.overrides))
+        });
         plan.begin_restore(&view.cluster)?;
         let mut executor = Executor::with_view(self.admin, plan, view, Instant::now().into_std());
 
@@ -239,16 +248,27 @@ impl Election<'_> {
             excluded_topics: options.excluded_topics.clone(),
             ..Default::default()
         };
-        let result = executor.run_saving(options, Some(&mut *file), notify).await;
-        let execution = executor.finish();
+        if !unaccepted.is_empty() {
+            Box::pin(executor.compare_leaders(&options)).await;
+            let forecast = executor.forecast(&options);
+            if !shows_end_of_gaps(&forecast, &unaccepted) {
+                return Ok(forecast.admissions);
+            }
+        }
 
+        // A restore can be repeated without its progress, so a full disk must not stop the election.
+        let result = executor.run(options, notify).await;
+        let execution = executor.finish();
         let saved = if is_default {
             file.save_default(&execution.plan)
         } else {
             file.save(&execution.plan)
         };
+        if let Err(error) = saved {
+            let subject = format!("that {} records its restore", path.display());
+            self.unverified.push(Unverified::new(None, subject, error));
+        }
         self.add_elections(&execution);
-        saved.map_err(LeadershipError::Journal)?;
 
         match result {
             Ok(()) | Err(LeadershipError::NotAdmitted(_)) => Ok(execution.admissions),
@@ -282,6 +302,40 @@ fn is_restore_due(plan: &Plan, cluster: &Cluster, options: &WaveOptions) -> bool
     };
 
     !plan.refused_brokers().is_empty() && plan.drained().iter().all(may_return)
+}
+
+/// Whether `selection` has every partition that the restore of `plan` would elect. An override must
+/// not accept a loss in any other.
+fn is_selected(plan: &Plan, cluster: &Cluster, selection: &impl Selection) -> bool {
+    let mut reordered = cluster.clone();
+    let mut elected = Vec::new();
+    for change in plan.moves() {
+        if let Some(partition) = reordered.partition_mut(&change.topic, change.partition)
+            && plan.drained().contains(&change.original[0])
+            && partition.leader != Some(change.original[0])
+        {
+            partition.replicas.clone_from(&change.original);
+            elected.push(topic_partition(&change.id()));
+        }
+    }
+
+    let selected = selection.partitions(&reordered, ElectionType::Preferred);
+    let selected: BTreeSet<_> = selected.into_iter().collect();
+    elected.iter().all(|name| selected.contains(name))
+}
+
+/// Whether the `forecast` of a restore proves that gaps of the `brokers` have ended. A denied read
+/// would only warn in that restore.
+fn shows_end_of_gaps(forecast: &Execution, brokers: &BTreeSet<BrokerId>) -> bool {
+    let results: Vec<_> = forecast
+        .admissions
+        .iter()
+        .filter(|result| brokers.contains(&result.broker))
+        .collect();
+    let is_compared = results.iter().all(|result| result.unverified.is_empty());
+    let has_objection = results.iter().any(|result| result.has_objection());
+
+    is_compared && (!has_objection || forecast.outcomes.contains(&Outcome::Changed))
 }
 
 /// Says what an earlier run has done because of `evidence`.

@@ -58,6 +58,15 @@ impl Selection for WholeCluster {
     }
 }
 
+/// Selects exactly these partitions.
+pub(super) struct Listed<'a>(pub(super) &'a [TopicPartition]);
+
+impl Selection for Listed<'_> {
+    fn partitions(&self, _: &Cluster, _: ElectionType) -> Vec<TopicPartition> {
+        self.0.to_vec()
+    }
+}
+
 /// The result of [`Election::select`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]

@@ -88,14 +88,16 @@ impl Executor<'_> {
 
         let mut policy = options.policy();
         policy.until = self.deadline().map(|deadline| deadline.half);
+        self.admissions.clear();
         if self.drain.is_none() {
             Box::pin(self.sort_unfit(&policy)).await;
         }
 
         let incoming = incoming_of(&self.plan, &self.view);
         let refusals = Arc::make_mut(&mut self.plan).refusals_mut();
-        self.admissions = screen(self.admin, &self.view, &incoming, &policy, refusals).await;
-        self.refuse_unrepaired();
+        for result in screen(self.admin, &self.view, &incoming, &policy, refusals).await {
+            result.merge_into(&mut self.admissions);
+        }
 
         // Only a run ends the record of a compaction.
         for broker in recopied {

@@ -28,18 +28,16 @@ impl Executor<'_> {
         self.is_all_or_nothing || (keeps_its_places && effect == Some(Effect::ReordersFollowers))
     }
 
-    /// Refuses a broker that this plan restores after a refusal, if it is still unfit as a follower.
-    /// Otherwise, a restore that elects nothing would end the evidence without a repair.
-    pub(super) fn refuse_unrepaired(&mut self) {
+    /// Returns those of the `followers` that this plan restores after a refusal, and that still fail
+    /// their comparison. Otherwise, a restore that elects nothing would end their evidence.
+    pub(super) fn find_unrepaired(&self, followers: &[Admission]) -> Vec<Admission> {
         let refused = self.plan.refused_brokers();
-        let mut unrepaired = self.followers.clone();
-        unrepaired.retain(|result| {
-            self.restores(result) && refused.contains(&result.broker) && !result.is_admitted()
-        });
-
-        for result in unrepaired {
-            result.merge_into(&mut self.admissions);
-        }
+        followers
+            .iter()
+            .filter(|result| self.restores(result) && refused.contains(&result.broker))
+            .filter(|result| !result.is_admitted())
+            .cloned()
+            .collect()
     }
 
     /// Demotes the refused brokers. This ends the run, because the new orders would block its moves.

@@ -118,12 +118,15 @@ impl Executor<'_> {
         let refusals = Arc::make_mut(&mut self.plan).refusals_mut();
         let mut results =
             compare_followers(self.admin, &self.view, &followers, policy, refusals).await;
+        let unrepaired = self.find_unrepaired(&results);
         results.retain(|result| !result.unfit.is_empty());
         if !results.is_empty() {
             Arc::make_mut(&mut self.plan).sort_unfit(&unfit_of(&results), cluster);
         }
         self.followers = results;
-        self.refuse_unrepaired();
+        for result in unrepaired {
+            result.merge_into(&mut self.admissions);
+        }
     }
 
     /// Returns the refusals to record, and the decisions that the run has made so far.
