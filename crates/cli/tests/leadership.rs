@@ -59,7 +59,8 @@ const EVEN: &[&[i32]] = &[
 /// With this setting, leaders move a few at a time, and without long pauses.
 const SHORT_BACKOFF: &[(&str, &str)] = &[("replica.fetch.backoff.ms", "50")];
 const NEW_LEADER_FAILED: &str = "broker 3 does not serve its new partitions";
-const SKEWED: &[&[i32]] = &led_by_first::<12>();
+const SKEWED: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 12];
+const UNBALANCED: &[&[i32]] = &led_by_first::<12>();
 
 /// Three brokers and a topic `t`. In commands, `@` stands for a scratch directory.
 struct Fixture {
@@ -370,7 +371,7 @@ async fn restore_waits_for_a_drained_broker_to_rejoin_the_isr_before_moving_lead
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_command_interrupted_by_a_signal_completes_when_rerun() {
-    let f = Fixture::new(SKEWED).await;
+    let f = Fixture::new(UNBALANCED).await;
     let before = f.partitions().await;
     for with in [Signal::INT, Signal::KILL] {
         for (command, counts) in [

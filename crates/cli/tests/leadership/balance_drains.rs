@@ -57,7 +57,7 @@ async fn every_balance_keeps_a_drain_and_prints_its_restore() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn saved_balance_does_not_end_a_later_drain() {
-    let f = Fixture::new(SKEWED).await;
+    let f = Fixture::new(UNBALANCED).await;
     f.run("balance --plan @p --dry-run").await;
     f.demote(3).await;
 
@@ -86,7 +86,7 @@ async fn balance_names_a_broker_without_leaders_before_its_prompt_and_in_its_res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reused_file_is_named_and_does_not_block_the_way_out_of_a_drain() {
-    let f = Fixture::new(&SKEWED[..6]).await;
+    let f = Fixture::new(&UNBALANCED[..6]).await;
     for is_reused in [false, true] {
         let line = f.line("balance --plan balance.json");
         let finished = f.run_in_scratch(&line).await;

@@ -61,7 +61,8 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced() {
-    let mut f = Fixture::with(&[&[1, 2, 3], &[2, 1, 3], &[3, 2, 1]], NO_FENCING).await;
+    let lists = [[1, 2, 3].as_slice(), &[2, 1, 3], &[3, 2, 1]].repeat(2);
+    let mut f = Fixture::with(&lists, NO_FENCING).await;
     f.run("drain 1 --plan @p").await;
     f.reassign(2, &[1, 3, 2]).await;
     let snapshot = usable_cluster(&f.admin).await;
@@ -95,7 +96,7 @@ async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced()
     assert_eq!(f.leaders_at(3).await, before);
 
     f.run("drain 2 --plan @q").await;
-    assert_eq!(f.leaders_at(3).await, [3, 3, 3]);
+    assert_eq!(f.leaders_at(3).await, [3; 6]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,8 +32,8 @@ async fn elect_leaves_out_excluded_topics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn balance_leaves_out_excluded_topics() {
-    let f = Fixture::new(SKEWED).await;
-    f.create("u", &SKEWED[..3]).await;
+    let f = Fixture::new(UNBALANCED).await;
+    f.create("u", &UNBALANCED[..3]).await;
     f.expect("balance --exclude-topic t", 0, "2 partitions changed")
         .await;
     assert_eq!(f.counts().await, [12, 0, 0]);
@@ -73,7 +73,7 @@ async fn transfer_takes_a_list() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_plan_may_be_a_flag() {
-    let f = Fixture::new(SKEWED).await;
+    let f = Fixture::new(UNBALANCED).await;
     f.run("balance --dry-run --plan @p").await;
     f.run("apply --plan @p --no-pace").await;
     assert_eq!(f.counts().await, [4, 4, 4]);

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Broker 1 leads 60 partitions, which takes several waves to change.
-const MANY: &[&[i32]] = &led_by_first::<60>();
+const MANY: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 60];
 const ELECT: &str = "elect --election-type preferred --all-topic-partitions";
 
 impl Fixture {
@@ -54,7 +54,7 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_plans_continue() {
-    let f = Fixture::with(MANY, SHORT_BACKOFF).await;
+    let f = Fixture::with(&led_by_first::<60>(), SHORT_BACKOFF).await;
     let before = f.partitions().await;
     f.interrupt_and_repeat("drain 1 --plan @p", Signal::KILL, [0, 30, 30])
         .await;

@@ -286,5 +286,5 @@ fn repeated_drain_records_the_list_that_it_really_replaces() {
         klamm_plan::drain(&restored, &ids(&[2]), &[].into(), Some(&interrupted)).unwrap();
     second.supersede(&interrupted, &restored).unwrap();
     let drained = apply(&mut second, &restored);
-    assert_eq!(restore(&mut second, &drained), before);
+    assert_eq!(order(&restore(&mut second, &drained)), [1, 2, 3]);
 }

@@ -106,11 +106,13 @@ fn share_moves(
     let is_far_below = lacking * 100 >= share * LACKING_PERCENT;
 
     let mut offers = Vec::new();
+    let mut total_due = 0.0;
     for (name, topic) in &cluster.topics {
         let lists = || lists_of(broker, &topic.partitions);
         let (held, mut others): (Vec<_>, Vec<_>) =
             lists().partition(|partition| partition.replicas[0] == broker);
         let due = share_of(lists()) - held.len() as f64;
+        total_due += due;
 
         // A demotion for a setting omits the topics that have their own value.
         let is_last = |partition: &Partition| partition.replicas.last() == Some(&broker);
@@ -127,7 +129,7 @@ fn share_moves(
 
     // A broker that is alone in its rack is in every list, but must lead no more than the others.
     let offered: f64 = offers.iter().map(|offer| offer.due).sum();
-    let count = lacking.min(offered.round() as usize);
+    let count = lacking.min(offered.min(total_due).round() as usize);
     for offer in &mut offers {
         offer.due *= (count as f64 / offered).min(1.0);
     }
