@@ -179,6 +179,10 @@ pub enum RecoveryObstacle {
     /// This broker [may acknowledge](RecoveryReplica::may_acknowledge) writes.
     #[error("broker {0} may still acknowledge writes, which the election would discard")]
     UnverifiedStop(BrokerId),
+    /// This clean candidate is online, so Kafka would have elected it unless it is shutting down.
+    /// An unclean election would then skip it.
+    #[error("broker {0} is in the ISR or ELR, but is shutting down or about to be elected")]
+    ShuttingDown(BrokerId),
 }
 
 /// Chooses the new leader of an offline partition: the replica with the best log, as
@@ -369,6 +373,13 @@ impl RecoveryPlan {
         partition: &Partition,
         to: Option<BrokerId>,
     ) -> Result<BrokerId, RecoveryObstacle> {
+        if to.is_none()
+            && let Some(winner) = self.kafka_choice.and_then(|id| self.replica(id))
+            && winner.is_clean_candidate
+        {
+            return Err(RecoveryObstacle::ShuttingDown(winner.broker));
+        }
+
         let running: Vec<_> = self
             .replicas
             .iter()
@@ -483,6 +494,7 @@ impl RecoveryObstacle {
             Self::Changed => "changed",
             Self::Starting(_) => "broker_starting",
             Self::UnverifiedStop(_) => "unverified_stop",
+            Self::ShuttingDown(_) => "shutting_down",
         }
     }
 }

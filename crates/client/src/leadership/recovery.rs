@@ -215,10 +215,12 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Whether a partition is offline, and a replica that it keeps has not been read.
+    /// Whether a partition is offline, and a replica that it keeps is unread or shutting down.
     fn awaits_replica(&self, plan: &RecoveryPlan) -> bool {
-        if plan.election == Err(RecoveryObstacle::HasLeader) {
-            return false;
+        match plan.election {
+            Err(RecoveryObstacle::HasLeader) => return false,
+            Err(RecoveryObstacle::ShuttingDown(_)) => return true,
+            _ => {}
         }
         plan.replicas
             .iter()

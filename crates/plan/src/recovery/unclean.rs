@@ -60,6 +60,9 @@ pub enum UncleanObstacle {
     /// The partition is not offline yet, but this leader is dead or hung.
     #[error("its leader, broker {0}, does not work, but is not fenced")]
     FaultyLeader(BrokerId),
+    /// See [`RecoveryObstacle::ShuttingDown`].
+    #[error("{}", RecoveryObstacle::ShuttingDown(*.0))]
+    ShuttingDown(BrokerId),
     /// The comparison was outdated before the request.
     #[error("a replica's broker has started or stopped while the logs were compared")]
     ReplicasChanged,
@@ -76,6 +79,7 @@ impl UncleanObstacle {
             Self::UnreadLog { .. } | Self::DeniedRead { .. } => "unread_log",
             Self::UnknownReplicas => "unknown_replicas",
             Self::FaultyLeader(_) => "faulty_broker",
+            Self::ShuttingDown(_) => "shutting_down",
             Self::ReplicasChanged => "replicas_changed",
         }
     }
@@ -108,15 +112,6 @@ impl RecoveryPlan {
             return Err(UncleanObstacle::StillServing { winner, fenced });
         }
 
-        // A member of the ISR or the ELR has every committed record.
-        if self
-            .replica(winner)
-            .is_some_and(|replica| replica.is_clean_candidate)
-            && self.kafka_choice.is_some()
-        {
-            return Ok(Some(winner));
-        }
-
         // No replica order changes such an election, so a recovery could not do better.
         let is_overruled = matches!(self.election, Err(RecoveryObstacle::Overruled(_)));
         let is_denied = |broker| {
@@ -135,6 +130,7 @@ impl RecoveryPlan {
             Err(RecoveryObstacle::Unreadable { broker: unread, .. }) => {
                 Err(UncleanObstacle::UnreadLog { winner, unread })
             }
+            Err(RecoveryObstacle::ShuttingDown(id)) => Err(UncleanObstacle::ShuttingDown(id)),
             Err(_) => Err(UncleanObstacle::ReplicasChanged),
         }
     }

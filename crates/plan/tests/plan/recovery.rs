@@ -144,7 +144,9 @@ fn unclean_recovery_is_refused_if_the_elr_would_make_kafka_elect_another_replica
     let overruled = Err(RecoveryObstacle::Overruled(BrokerId(2)));
     case.partition().reported_isr.clear();
     case.partition().elr = Some(ids(&[2]));
+    case.options.to = Some(BrokerId(3));
     assert_eq!(case.election(), overruled);
+    case.options.to = None;
     case.partition().elr = Some(Vec::new());
     case.partition().last_known_elr = Some(ids(&[2]));
     assert_eq!(case.election(), overruled);
@@ -226,7 +228,7 @@ fn recovery_discards_the_saved_replica_order_after_a_reassignment_or_topic_id_ch
 #[test]
 fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() {
     let mut elections = 0;
-    for seed in 0..2_000 {
+    for seed in 0..3_000 {
         let mut rng = Rng::with_seed(seed);
         let mut replicas = [1, 2, 3, 4, 5];
         rng.shuffle(&mut replicas);
@@ -290,6 +292,11 @@ fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() 
                     "seed {seed}: recovery was refused although Kafka elects the most recent log"
                 );
             }
+            Err(RecoveryObstacle::ShuttingDown(id)) => assert!(
+                case.cluster.is_online(&partition, id)
+                    && case.plan().replica(id).unwrap().is_clean_candidate,
+                "seed {seed}: broker {id} is not an online member of the ISR or ELR"
+            ),
             Err(other) => panic!("seed {seed}: recovery was refused unexpectedly: {other}"),
         }
     }
@@ -460,10 +467,18 @@ fn unclean_election_needs_the_best_log_first_and_a_live_replica() {
 }
 
 #[test]
-fn eligible_leader_replica_needs_no_comparison() {
-    let mut case = Case::new();
-    case.logs.insert(BrokerId(2), unread(UnreadCause::Denied));
-    case.partition().reported_isr = Vec::new();
-    case.partition().elr = Some(ids(&[3]));
-    assert_eq!(case.unclean(&[]), Ok(Some(BrokerId(3))));
+fn online_clean_candidate_refuses_both_elections_unless_forced() {
+    for (isr, elr) in [(&[][..], Some(ids(&[3]))), (&[3], None)] {
+        let mut case = Case::new();
+        let partition = case.partition();
+        (partition.isr, partition.reported_isr, partition.elr) = (ids(isr), ids(isr), elr);
+
+        let id = BrokerId(3);
+        assert_eq!(case.unclean(&[]), Err(UncleanObstacle::ShuttingDown(id)));
+        assert_eq!(case.election(), Err(RecoveryObstacle::ShuttingDown(id)));
+
+        assert_eq!(case.unclean(&[3]), Ok(Some(id)));
+        case.options.to = Some(id);
+        assert_eq!(case.election().unwrap().0, 3);
+    }
 }

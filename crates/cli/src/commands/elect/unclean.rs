@@ -23,6 +23,7 @@ pub(super) fn error_name(obstacle: UncleanObstacle) -> &'static str {
         UncleanObstacle::Starting { .. } => "BROKER_STARTING",
         UncleanObstacle::UnknownReplicas => "UNKNOWN_REPLICAS",
         UncleanObstacle::FaultyLeader(_) => "FAULTY_BROKER",
+        UncleanObstacle::ShuttingDown(_) => "SHUTTING_DOWN",
         UncleanObstacle::ReplicasChanged => "REPLICAS_CHANGED",
         _ => "UNREAD_LOG",
     }
@@ -71,6 +72,10 @@ pub(super) fn advice(obstacle: UncleanObstacle) -> String {
         UncleanObstacle::FaultyLeader(leader) => format!(
             "If broker {leader} has just crashed, repeat this command once the controller has \
              fenced it, usually within 20 s. Otherwise, run 'klamm check'."
+        ),
+        UncleanObstacle::ShuttingDown(broker) => format!(
+            "Repeat this command. If broker {broker} is shutting down, restart it instead, which \
+             keeps every committed record."
         ),
         _ => "Repeat this command.".to_owned(),
     }

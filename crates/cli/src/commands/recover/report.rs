@@ -398,6 +398,10 @@ fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static
              may also be about to elect that log. --to accepts the worse log, and loses the \
              offsets under DISCARDS"
         }
+        RecoveryObstacle::ShuttingDown(_) => {
+            "repeat this command. If that broker is shutting down, restart it instead, which keeps \
+             every committed record"
+        }
         RecoveryObstacle::Reassigning => {
             "replace the reassignment with one that lists the best replica first, and repeat this \
              command; or accept Kafka's choice with --to"
