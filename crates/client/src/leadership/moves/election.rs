@@ -622,8 +622,12 @@ impl Work for Election<'_> {
 
         // An empty request checks the authorization.
         if wave.is_empty() || is_unclean || !partitions.is_empty() {
+            // A repeated request could arrive after its proof has expired.
+            let once =
+                (is_unclean && !partitions.is_empty()).then(|| session::sending_once(self.admin));
+            let admin = once.as_ref().unwrap_or(self.admin);
             let outcomes = &mut self.outcomes;
-            elect(self.admin, self.election_type, &partitions, false, outcomes).await?;
+            elect(admin, self.election_type, &partitions, false, outcomes).await?;
         }
 
         Ok(wave.iter().filter(|id| self.has_failed(id)).count())

@@ -563,3 +563,25 @@ async fn unclean_election_fails_if_the_eligible_replicas_cannot_be_read() {
     );
     assert_eq!(cluster.metadata().topics[0].partitions[0].leader_id, -1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_is_not_repeated_after_a_lost_response() {
+    let cluster = offline_with_a_choice();
+    let requests = Arc::new(Mutex::new(0));
+    for server in &cluster.brokers {
+        let requests = requests.clone();
+        server.on(move |_, _: ElectLeadersRequest| {
+            *requests.lock().unwrap() += 1;
+            Reply::Close
+        });
+    }
+
+    let admin = cluster.admin().await;
+    let mut election = Election::new(&admin, ElectionType::Unclean);
+    let names = [partition("t", 0)];
+    let result = election.run(&names, WaveOptions::default(), drop).await;
+
+    assert!(result.is_err());
+    assert_eq!(*requests.lock().unwrap(), 1);
+    assert_eq!(election.finish()[&names[0]], Outcome::Unknown);
+}
