@@ -40,6 +40,14 @@ pub enum UncleanObstacle {
         /// The broker whose log cannot be read yet.
         starting: BrokerId,
     },
+    /// The read of the quorum has failed, so a fenced broker is not known to be down.
+    #[error("broker {fenced} may be starting, and DescribeQuorum has failed")]
+    MayBeStarting {
+        /// The controller's choice.
+        winner: BrokerId,
+        /// The broker that may have the best log.
+        fenced: BrokerId,
+    },
     /// A running broker's log is unknown.
     #[error("failed to read the log on broker {unread}, which may be the best one")]
     UnreadLog {
@@ -75,7 +83,7 @@ impl UncleanObstacle {
             Self::BetterLog { .. } => "better_log",
             Self::StillServing { .. } => "still_serving",
             Self::UnverifiedStop(_) => "unverified_stop",
-            Self::Starting { .. } => "broker_starting",
+            Self::Starting { .. } | Self::MayBeStarting { .. } => "broker_starting",
             Self::UnreadLog { .. } | Self::DeniedRead { .. } => "unread_log",
             Self::UnknownReplicas => "unknown_replicas",
             Self::FaultyLeader(_) => "faulty_broker",

@@ -20,7 +20,9 @@ pub(super) fn error_name(obstacle: UncleanObstacle) -> &'static str {
         UncleanObstacle::BetterLog { .. } => "BETTER_LOG",
         UncleanObstacle::StillServing { .. } => "STILL_SERVING",
         UncleanObstacle::UnverifiedStop(_) => "UNVERIFIED_STOP",
-        UncleanObstacle::Starting { .. } => "BROKER_STARTING",
+        UncleanObstacle::Starting { .. } | UncleanObstacle::MayBeStarting { .. } => {
+            "BROKER_STARTING"
+        }
         UncleanObstacle::UnknownReplicas => "UNKNOWN_REPLICAS",
         UncleanObstacle::FaultyLeader(_) => "FAULTY_BROKER",
         UncleanObstacle::ShuttingDown(_) => "SHUTTING_DOWN",
@@ -49,6 +51,10 @@ pub(super) fn advice(obstacle: UncleanObstacle) -> String {
             "Wait until broker {starting} has started, and run 'klamm recover' if the partition is \
              still offline. To truncate its log instead, repeat this command with --force-broker \
              {winner}."
+        ),
+        UncleanObstacle::MayBeStarting { winner, fenced } => format!(
+            "Check the controllers with 'klamm check', and repeat this command. To give up the \
+             records of broker {fenced} instead, add --force-broker {winner}."
         ),
         UncleanObstacle::UnreadLog { winner, unread } => format!(
             "Run 'klamm recover', which names the cause, and elects the best replica once broker \

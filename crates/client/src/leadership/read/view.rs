@@ -56,7 +56,7 @@ pub(crate) use replication::wait_for_followers;
 pub(crate) use scope::{Scope, partitions_where};
 pub(crate) use settings::MIN_ISR;
 pub(crate) use sizes::Sizes;
-pub(crate) use starting::find_starting;
+pub(crate) use starting::{find_starting, retry_find_starting};
 
 use self::metadata::MetadataReader;
 use crate::leadership::read::metadata::require_complete;

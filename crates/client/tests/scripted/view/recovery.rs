@@ -585,3 +585,39 @@ async fn unclean_election_is_not_repeated_after_a_lost_response() {
     assert_eq!(*requests.lock().unwrap(), 1);
     assert_eq!(election.finish()[&names[0]], Outcome::Unknown);
 }
+
+#[tokio::test(start_paused = true)]
+async fn failed_quorum_read_refuses_an_unclean_election_beside_a_fenced_replica() {
+    let (winner, fenced) = (BrokerId(1), BrokerId(2));
+    let refused = skipped(UncleanObstacle::MayBeStarting { winner, fenced });
+    let denied = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    for (failing, error, forced, expected) in [
+        (&[1, 3][..], None, None, &refused),
+        (
+            &[1, 3],
+            Some(ErrorCode::UNKNOWN_SERVER_ERROR),
+            None,
+            &refused,
+        ),
+        (&[1, 3], None, Some(winner), &Outcome::Changed),
+        (&[1, 3], denied, None, &Outcome::Changed),
+        (&[1], None, None, &Outcome::Changed),
+        (&[3], None, None, &Outcome::Changed),
+    ] {
+        let cluster = offline_with_a_choice();
+        for &id in failing {
+            cluster
+                .broker(id)
+                .on(move |_, _: DescribeQuorumRequest| match error {
+                    Some(code) => Reply::Answer(DescribeQuorumResponse {
+                        error_code: code.0,
+                        ..Default::default()
+                    }),
+                    None => Reply::Silence,
+                });
+        }
+
+        let (outcome, _) = elect_uncleanly(&cluster, forced).await;
+        assert_eq!(outcome, *expected, "brokers {failing:?}, {error:?}");
+    }
+}

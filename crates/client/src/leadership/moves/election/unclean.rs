@@ -13,7 +13,7 @@ use klamm_protocol::SmallString;
 
 use super::Election;
 use crate::leadership::moves::find;
-use crate::leadership::read::view::{find_starting, forwarder, list_brokers};
+use crate::leadership::read::view::{find_starting, forwarder, list_brokers, retry_find_starting};
 use crate::leadership::recovery::{read_elr, wait_for_min_isrs};
 use crate::leadership::session;
 use crate::leadership::{
@@ -210,7 +210,8 @@ impl ReplicaComparison {
 
         // The reads can take seconds, and a replica that has returned meanwhile could win.
         let was_starting = view.starting.clone();
-        find_starting(&reader, view).await;
+        let has_failed =
+            !find_starting(&reader, view).await && !boxed(retry_find_starting(admin, view)).await;
         let latest = list_brokers(&forwarder(admin)).await?;
         let has_changed = |replica: &RecoveryReplica| {
             let id = &replica.broker;
@@ -220,12 +221,19 @@ impl ReplicaComparison {
 
         for (id, plan) in &plans {
             let name = topic_partition(id);
+            let is_down = |replica: &&RecoveryReplica| replica.state == ReplicaState::BrokerDown;
+            let down = plan.replicas.iter().find(is_down);
+
             match plan.prove_present_order(forced) {
                 Err(obstacle) => self.skip(&name, obstacle),
                 Ok(_) if plan.replicas.iter().any(has_changed) => {
                     self.skip(&name, UncleanObstacle::ReplicasChanged);
                 }
                 Ok(Some(winner)) if forced.contains(&winner) => {}
+                Ok(Some(winner)) if has_failed && let Some(down) = down => {
+                    let fenced = down.broker;
+                    self.skip(&name, UncleanObstacle::MayBeStarting { winner, fenced });
+                }
                 Ok(Some(_)) => self.warn_of_stopped(plan, view, forced),
                 // This is the controller's response too, unless a replica has returned.
                 Ok(None) => {
