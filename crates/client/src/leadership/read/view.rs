@@ -44,7 +44,7 @@ pub(crate) use liveness::{failure_reason, list_brokers};
 pub(crate) use log_dirs::describe_log_dirs;
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
-pub(crate) use min_isr::{caps_min_isr, lowest_min_isrs};
+pub(crate) use min_isr::{caps_min_isr, lowest_min_isrs, read_permitted_min_isrs};
 pub use platform::PlatformError;
 pub use poller::ViewPoller;
 pub use quorum::{confirm_quorum, fetch_age};

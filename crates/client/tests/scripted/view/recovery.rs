@@ -621,3 +621,40 @@ async fn failed_quorum_read_refuses_an_unclean_election_beside_a_fenced_replica(
         assert_eq!(outcome, *expected, "brokers {failing:?}, {error:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn repeated_unclean_election_fails_below_the_min_isr_of_a_readable_topic() {
+    let (denied, failed) = (
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode::UNKNOWN_SERVER_ERROR,
+    );
+    for (errors, expected) in [
+        ([ErrorCode::NONE; 2], "below"),
+        ([denied, ErrorCode::NONE], "below"),
+        ([denied, denied], "warning"),
+        ([denied, failed], "unreadable"),
+    ] {
+        let cluster = offline_with_a_choice();
+        set_leader(&cluster, 1);
+        large::set_isr(&cluster, 0, &[1]);
+        cluster.add_topic("a", [1]);
+        records::set_described(&cluster, move |_, resource| {
+            match errors[usize::from(resource.resource_name == "t")] {
+                ErrorCode::NONE => Ok(vec![("min.insync.replicas", "2", 1)]),
+                code => Err(code),
+            }
+        });
+
+        let admin = cluster.admin().await;
+        let mut election = Election::new(&admin, ElectionType::Unclean);
+        let names = [partition("a", 0), partition("t", 0)];
+        let found = match election.run(&names, WaveOptions::default(), drop).await {
+            Err(LeadershipError::BelowMinIsr { .. }) => "below",
+            Err(LeadershipError::Unreadable { .. }) => "unreadable",
+            Ok(()) if !election.unverified().is_empty() => "warning",
+            other => panic!("{errors:?}: {other:?}"),
+        };
+        assert_eq!(found, expected, "{errors:?}");
+        assert_eq!(election.finish()[&names[1]], Outcome::NotNeeded);
+    }
+}

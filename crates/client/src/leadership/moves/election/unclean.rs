@@ -13,12 +13,14 @@ use klamm_protocol::SmallString;
 
 use super::Election;
 use crate::leadership::moves::find;
-use crate::leadership::read::view::{find_starting, forwarder, list_brokers, retry_find_starting};
+use crate::leadership::read::view::{
+    find_starting, forwarder, list_brokers, read_permitted_min_isrs, retry_find_starting,
+};
 use crate::leadership::recovery::{read_elr, wait_for_min_isrs};
 use crate::leadership::session;
 use crate::leadership::{
-    LeadershipError, Outcome, ViewOptions, boxed, compare_replicas, observe_merged, read_min_isr,
-    read_view, topic_partition,
+    LeadershipError, Outcome, ViewOptions, boxed, compare_replicas, observe_merged, read_view,
+    topic_partition,
 };
 use crate::{Admin, BrokerId, ErrorCode, PartitionError, TopicPartition, TopicSelection};
 
@@ -105,15 +107,15 @@ impl Election<'_> {
         Ok(())
     }
 
-    /// Fails unless each elected partition has a working leader, and reaches its min ISR. With
-    /// `counts_all`, a dead leader of any partition fails too: once it is fenced, its partitions may
-    /// need an election.
+    /// Fails unless each partition has a working leader, and reaches its min ISR, if it was elected
+    /// or needed no election: an earlier run may have elected it. With `counts_all`, a dead leader of
+    /// any partition fails too: once it is fenced, its partitions may need an election.
     pub(super) async fn verify_unclean(&mut self, counts_all: bool) -> Result<(), LeadershipError> {
         let elected: BTreeSet<PartitionId> = self
             .outcomes
-            .keys()
-            .filter(|name| self.is_elected(name))
-            .map(|name| (name.topic.clone(), name.partition.0))
+            .iter()
+            .filter(|(_, outcome)| matches!(outcome, Outcome::Changed | Outcome::NotNeeded))
+            .map(|(name, _)| (name.topic.clone(), name.partition.0))
             .collect();
         if elected.is_empty() && !counts_all {
             return Ok(());
@@ -144,7 +146,7 @@ impl Election<'_> {
     }
 
     /// Waits for the leaders and the followers of the `elected` partitions, and returns their min
-    /// ISRs. One that cannot be read is 0, and causes a warning.
+    /// ISRs. One whose read is denied is 0, and causes a warning.
     async fn await_elected(
         &mut self,
         elected: &BTreeSet<PartitionId>,
@@ -155,17 +157,33 @@ impl Election<'_> {
 
         let topics = TopicSelection::named(topics_of(elected));
         let (mut cluster, _) = observe_merged(self.admin, &topics).await?;
-        let subject = "that the elected partitions reach their min ISR";
-        let mut is_read = true;
-        if let Err(error) = read_min_isr(&impatient(self.admin), &mut cluster).await {
-            self.unverified.push(Unverified::new(None, subject, error));
-            is_read = false;
+
+        // A partition that had its leader and has a full ISR needs no wait.
+        let mut open = BTreeSet::new();
+        for (name, _, partition) in cluster.partitions() {
+            let id = (name.clone(), partition.index);
+            let is_short = partition.isr.len() < partition.replicas.len();
+            if elected.contains(&id) && (is_short || self.is_elected(&topic_partition(&id))) {
+                open.insert(id);
+            }
+        }
+        if open.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
+        let names = topics_of(&open);
+        cluster.topics.retain(|name, _| names.contains(name));
+        let denials = read_permitted_min_isrs(self.admin, &mut cluster).await?;
+        if let Some(denial) = denials.values().next() {
+            let subject = "that the elected partitions reach their min ISR";
+            self.unverified.push(Unverified::new(None, subject, denial));
         }
 
         let mut min_isrs = BTreeMap::new();
         for (name, topic, partition) in cluster.partitions() {
             let id = (name.clone(), partition.index);
-            if elected.contains(&id) {
+            if open.contains(&id) {
+                let is_read = !denials.contains_key(name);
                 let min_isr = is_read.then(|| cluster.min_isr(topic, partition, partition.leader));
                 min_isrs.insert(id, min_isr.unwrap_or(0));
             }

@@ -21,6 +21,8 @@ use crate::{
 /// factor. No API reports that rule or the release itself.
 const CAPPING_PRODUCE_VERSION: i16 = 10;
 
+const DENIED: &str = "this user lacks DESCRIBE_CONFIGS on the topic";
+
 /// A topic's min ISR, or the reason why it is unknown.
 type Value = Result<MinIsr, String>;
 
@@ -46,17 +48,32 @@ struct OpenTopics {
 /// Sets the min ISR of every topic, for each broker that hosts it. Requires DESCRIBE_CONFIGS on
 /// the topics.
 pub async fn read_min_isr(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
+    match read_permitted_min_isrs(admin, cluster).await?.pop_first() {
+        Some((_, denial)) => Err(denial),
+        None => Ok(()),
+    }
+}
+
+/// Like [`read_min_isr`], but returns the error of each topic whose read is denied.
+pub(crate) async fn read_permitted_min_isrs(
+    admin: &Admin,
+    cluster: &mut Cluster,
+) -> Result<BTreeMap<SmallString, LeadershipError>, LeadershipError> {
     let mut view = View::new(cluster.clone());
     let names = cluster.topics.keys().cloned().collect();
     read_topics(&Brokers::responding(admin, &view), &mut view, names).await?;
 
-    if let Some((name, error)) = view.min_isr_errors.pop_first() {
-        let subject = format!("{MIN_ISR} of topic {name}");
-        return Err(LeadershipError::unreadable(subject, error));
+    let mut denials = BTreeMap::new();
+    for (name, reason) in view.min_isr_errors {
+        let error = LeadershipError::unreadable(format!("{MIN_ISR} of topic {name}"), &reason);
+        if reason != DENIED {
+            return Err(error);
+        }
+        denials.insert(name, error);
     }
 
     *cluster = view.cluster;
-    Ok(())
+    Ok(denials)
 }
 
 /// Returns the lowest min ISR that a responding broker applies to each of the `topics` of `view`.
@@ -315,9 +332,7 @@ async fn describe(admin: &Admin, topics: &[SmallString]) -> Result<Values, Clien
                     .ok_or_else(|| "the response has no valid value".to_owned()),
                 Err(error) => match error.code {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => continue,
-                    ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                        Err("this user lacks DESCRIBE_CONFIGS on the topic".to_owned())
-                    }
+                    ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(DENIED.to_owned()),
                     _ => Err(error.to_string()),
                 },
             };
