@@ -68,11 +68,11 @@ async fn election_names_only_a_leader_with_an_inherited_short_retention() {
 /// Elects the whole cluster, in which broker `host` has a hidden topic. Returns the result, and
 /// whether a request had no list of partitions.
 async fn elect_beside_hidden_topic(
+    cluster: Cluster,
     election_type: ElectionType,
     host: Option<usize>,
     options: WaveOptions,
 ) -> (Result<bool, LeadershipError>, bool) {
-    let cluster = site(2, false);
     if let Some(host) = host {
         set_logs(&cluster, host, &["t", "hidden"]);
     }
@@ -117,7 +117,8 @@ async fn hidden_topics_are_not_elected_while_their_broker_has_a_short_retention(
         let mut options = WaveOptions::default();
         options.overrides.keys = expected.iter().map(|key| key.parse().unwrap()).collect();
         let (result, has_null_list) =
-            elect_beside_hidden_topic(ElectionType::Preferred, Some(host), options).await;
+            elect_beside_hidden_topic(site(2, false), ElectionType::Preferred, Some(host), options)
+                .await;
 
         let is_refused = matches!(result, Err(LeadershipError::HiddenTopicsAtRisk(_)));
         assert_eq!(
@@ -132,8 +133,13 @@ async fn hidden_topics_are_not_elected_while_their_broker_has_a_short_retention(
 #[tokio::test(start_paused = true)]
 async fn unclean_election_of_the_cluster_fails_beside_a_hidden_topic() {
     for host in [Some(3), None] {
-        let (result, has_null_list) =
-            elect_beside_hidden_topic(ElectionType::Unclean, host, WaveOptions::default()).await;
+        let (result, has_null_list) = elect_beside_hidden_topic(
+            site(2, false),
+            ElectionType::Unclean,
+            host,
+            WaveOptions::default(),
+        )
+        .await;
 
         let is_refused = matches!(result, Err(LeadershipError::HiddenTopics));
         assert_eq!(
@@ -142,5 +148,28 @@ async fn unclean_election_of_the_cluster_fails_beside_a_hidden_topic() {
             "{result:?}"
         );
         assert!(!has_null_list);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hidden_topics_are_not_elected_after_a_failed_read_of_a_retention() {
+    for (code, host, is_sent) in [
+        (ErrorCode::UNKNOWN_SERVER_ERROR, Some(2), false),
+        (ErrorCode::UNKNOWN_SERVER_ERROR, None, true),
+        (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, Some(2), true),
+    ] {
+        let cluster = site(2, false);
+        set_configs(&cluster, 2, Err(code));
+        let options = WaveOptions::default();
+        let (result, has_null_list) =
+            elect_beside_hidden_topic(cluster, ElectionType::Preferred, host, options).await;
+
+        let is_refused = matches!(result, Err(LeadershipError::Unreadable { .. }));
+        assert_eq!(
+            (result.is_ok(), is_refused),
+            (is_sent, !is_sent),
+            "{result:?}"
+        );
+        assert_eq!(has_null_list, is_sent);
     }
 }

@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Unverified, View};
+use klamm_plan::{BrokerId, BrokerStatus, Cluster, Unverified, View};
 
 use super::{Election, REPORT_TIMEOUT};
 use crate::leadership::moves::find;
-use crate::leadership::{
-    LeadershipError, Outcome, Poller, ShortRetention, ViewOptions, boxed, observe, read_view,
-};
+use crate::leadership::{LeadershipError, Outcome, Poller, ViewOptions, boxed, observe, read_view};
 use crate::{ConfigResource, DescribeConfigsOptions, ElectionType, TopicPartition, TopicSelection};
 
 /// A hung broker must not hold up the election.
@@ -24,7 +22,8 @@ impl Election<'_> {
     /// has refused or skipped, or that has restarted meanwhile. It is therefore sent only after a
     /// [complete](Self::is_complete) run, and only if it would change no visible partition.
     ///
-    /// This fails if a broker that may host a hidden topic has a [`ShortRetention`].
+    /// This fails if a broker that may host a hidden topic has a
+    /// [`ShortRetention`](crate::leadership::ShortRetention), or a failed read leaves that open.
     /// An unclean election never sends it, and fails if it finds a hidden topic.
     pub async fn elect_hidden(&mut self, cluster: &Cluster) -> Result<bool, LeadershipError> {
         if !self.may_hide_topics(cluster).await {
@@ -66,19 +65,33 @@ impl Election<'_> {
 
     /// A hidden topic's own configs are unknown, so it may inherit each of its broker's defaults.
     async fn protect_hidden(&self, cluster: &Cluster) -> Result<(), LeadershipError> {
-        let found = self.read_short_retentions(cluster).await;
-        if found.is_empty() {
+        let (found, mut failures) = self.read_short_retentions(cluster).await;
+        if found.is_empty() && failures.is_empty() {
             return Ok(());
         }
 
         let view = self.read_log_dirs().await?;
-        let may_host_hidden = |short: &ShortRetention| {
-            let broker = view.brokers.get(&short.broker);
+        let may_host_hidden = |id: &BrokerId| {
+            let broker = view.brokers.get(id);
             broker.is_some_and(|broker| broker.log_dirs.is_none() || !broker.hidden.is_empty())
         };
-        match found.into_iter().find(may_host_hidden) {
-            Some(short) => Err(LeadershipError::HiddenTopicsAtRisk(Box::new(short))),
-            None => Ok(()),
+        if let Some(short) = found
+            .into_iter()
+            .find(|short| may_host_hidden(&short.broker))
+        {
+            return Err(LeadershipError::HiddenTopicsAtRisk(Box::new(short)));
+        }
+
+        // A run without elections has no view, so it has also tried the unreachable brokers.
+        failures.retain(|&id, _| view.status(id).is_some_and(BrokerStatus::responds));
+
+        // The unread broker may have the shorter retention, or the longer one.
+        match failures.pop_first() {
+            Some((id, error)) if view.brokers.keys().any(may_host_hidden) => {
+                let subject = format!("the default retention of broker {id}");
+                Err(LeadershipError::unreadable(subject, error))
+            }
+            _ => Ok(()),
         }
     }
 

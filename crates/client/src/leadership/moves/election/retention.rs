@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use klamm_plan::{Cluster, View};
+use klamm_plan::{BrokerId, Cluster, View};
 
 use super::Election;
 use crate::leadership::admission::{find_short_retentions, retain_inherited};
-use crate::leadership::read::profile::read_profiles;
+use crate::leadership::read::profile::{ProfileError, read_profiles};
 use crate::leadership::{ShortRetention, boxed};
 
 impl Election<'_> {
@@ -15,7 +15,7 @@ impl Election<'_> {
     /// broker keeps, except those that the last run has refused or accepted. This fails no election,
     /// because a roll that lowers a retention looks the same.
     pub async fn find_short_leaders(&self, cluster: &Cluster) -> Vec<ShortRetention> {
-        let mut found = self.read_short_retentions(cluster).await;
+        let (mut found, _) = self.read_short_retentions(cluster).await;
         found.retain(|short| {
             let mut admissions = self.admissions.iter();
             !admissions
@@ -38,8 +38,12 @@ impl Election<'_> {
         found
     }
 
-    /// Compares the brokers whose settings can be read.
-    pub(super) async fn read_short_retentions(&self, cluster: &Cluster) -> Vec<ShortRetention> {
+    /// Compares the brokers whose settings can be read. Also returns the failed reads, except those
+    /// that are denied or ruled out.
+    pub(super) async fn read_short_retentions(
+        &self,
+        cluster: &Cluster,
+    ) -> (Vec<ShortRetention>, BTreeMap<BrokerId, ProfileError>) {
         // The run's view knows which brokers do not respond.
         let view = match &self.view {
             Some(view) => Cow::Borrowed(view),
@@ -47,11 +51,21 @@ impl Election<'_> {
         };
 
         let brokers = view.brokers.keys().copied().collect();
-        let profiles: BTreeMap<_, _> = boxed(read_profiles(self.admin, &view, None, &brokers))
-            .await
-            .into_iter()
-            .filter_map(|(id, profile)| Some((id, profile.ok()?)))
-            .collect();
-        find_short_retentions(&view, &profiles, &self.policy)
+        let (mut profiles, mut failures) = (BTreeMap::new(), BTreeMap::new());
+        for (id, result) in boxed(read_profiles(self.admin, &view, None, &brokers)).await {
+            match result {
+                Ok(profile) => {
+                    profiles.insert(id, profile);
+                }
+                Err(error) if error.is_denied() || error.is_ruled_out() => {}
+                Err(error) => {
+                    failures.insert(id, error);
+                }
+            }
+        }
+        (
+            find_short_retentions(&view, &profiles, &self.policy),
+            failures,
+        )
     }
 }
