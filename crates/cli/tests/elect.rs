@@ -537,6 +537,11 @@ async fn election_dry_run_predicts_the_new_leader_from_the_elr() {
     };
     let cluster = FakeCluster::start(&[1, 2], &[("a", vec![leaderless])]).await;
     let flags = "--election-type unclean --all-topic-partitions --dry-run --output plain";
-    let run = klamm(&format!("elect {} {flags}", cluster.flag())).await;
+    let line = format!("elect {} {flags}", cluster.flag());
+
+    let run = klamm(&line).await;
+    assert!(run.stdout.contains("error_name=SHUTTING_DOWN"), "{run}");
+
+    let run = klamm(&format!("{line} --force-broker 2")).await;
     assert!(run.stdout.ends_with("leader_after=2\n"), "{run}");
 }

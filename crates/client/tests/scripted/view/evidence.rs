@@ -291,6 +291,7 @@ async fn unclean_recovery_is_blocked_while_a_fenced_broker_is_starting_up() {
         let cluster = healthy(&modern(), 1);
         cluster.metadata().brokers.remove(1);
         cluster.metadata().topics[0].partitions[0].leader_id = -1;
+        large::set_isr(&cluster, 0, &[2]);
         set_end_offset(&cluster, 1, || 0);
         set_quorum(&cluster, stopped);
         assert_eq!(causes(&view(&cluster).await), [cause]);

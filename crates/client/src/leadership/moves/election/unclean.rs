@@ -22,7 +22,9 @@ use crate::leadership::{
     LeadershipError, Outcome, ViewOptions, boxed, compare_replicas, observe_merged, read_view,
     topic_partition,
 };
-use crate::{Admin, BrokerId, ErrorCode, PartitionError, TopicPartition, TopicSelection};
+use crate::{
+    Admin, BrokerId, ClientError, ErrorCode, PartitionError, TopicPartition, TopicSelection,
+};
 
 /// The limit for each broker. The partitions are offline, so a hung broker must not hold up those
 /// of the other brokers for long.
@@ -146,7 +148,7 @@ impl Election<'_> {
     }
 
     /// Waits for the leaders and the followers of the `elected` partitions, and returns their min
-    /// ISRs. One whose read is denied is 0, and causes a warning.
+    /// ISRs. One whose read is denied or unsupported is 0, and causes a warning.
     async fn await_elected(
         &mut self,
         elected: &BTreeSet<PartitionId>,
@@ -173,17 +175,26 @@ impl Election<'_> {
 
         let names = topics_of(&open);
         cluster.topics.retain(|name, _| names.contains(name));
-        let denials = read_permitted_min_isrs(self.admin, &mut cluster).await?;
-        if let Some(denial) = denials.values().next() {
+        let (unread, reason) = match read_permitted_min_isrs(self.admin, &mut cluster).await {
+            Ok(mut denials) => (
+                denials.keys().cloned().collect(),
+                denials.pop_first().map(|(_, error)| error),
+            ),
+            Err(error @ LeadershipError::Client(ClientError::Unsupported { .. })) => {
+                (names, Some(error))
+            }
+            Err(error) => return Err(error),
+        };
+        if let Some(reason) = reason {
             let subject = "that the elected partitions reach their min ISR";
-            self.unverified.push(Unverified::new(None, subject, denial));
+            self.unverified.push(Unverified::new(None, subject, reason));
         }
 
         let mut min_isrs = BTreeMap::new();
         for (name, topic, partition) in cluster.partitions() {
             let id = (name.clone(), partition.index);
             if open.contains(&id) {
-                let is_read = !denials.contains_key(name);
+                let is_read = !unread.contains(name);
                 let min_isr = is_read.then(|| cluster.min_isr(topic, partition, partition.leader));
                 min_isrs.insert(id, min_isr.unwrap_or(0));
             }
