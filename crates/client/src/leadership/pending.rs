@@ -4,7 +4,7 @@
 //! sends it to the controller again after its own request timeout. A client that gives up earlier,
 //! or repeats the request, can therefore have its later changes overwritten by the first attempt.
 //!
-//! This covers replica lists, and the unclean election of a recovery. A drain or a take-back sends
+//! This covers replica lists, and unclean elections. A drain or a take-back sends
 //! its requests through another broker than the one that loses leadership.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

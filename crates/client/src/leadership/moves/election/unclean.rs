@@ -14,7 +14,7 @@ use klamm_protocol::SmallString;
 use super::Election;
 use crate::leadership::moves::find;
 use crate::leadership::read::view::{
-    find_starting, forwarder, list_brokers, read_permitted_min_isrs, retry_find_starting,
+    Brokers, find_starting, forwarder, list_brokers, read_permitted_min_isrs, retry_find_starting,
 };
 use crate::leadership::recovery::{read_elr, wait_for_min_isrs};
 use crate::leadership::session;
@@ -88,7 +88,12 @@ impl Election<'_> {
         partitions: &mut Vec<TopicPartition>,
     ) -> Result<(), LeadershipError> {
         let mut comparison = ReplicaComparison::default();
-        if self.compares_replicas {
+        if self.compares_replicas && !partitions.is_empty() {
+            // The request is sent once, so its broker must reach the controller. This can take
+            // seconds, and therefore precedes the proof.
+            let listed = View::new(list_brokers(&forwarder(self.admin)).await?);
+            boxed(Brokers::responding(self.admin, &listed).find_forwarders()).await;
+
             comparison = self.compare_replicas(partitions, &self.forced).await?;
         } else if self.forced.is_empty() {
             for name in partitions.iter() {

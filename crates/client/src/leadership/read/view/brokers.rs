@@ -95,7 +95,7 @@ impl<'a> Brokers<'a> {
     ///
     /// A broker notices that a former controller is silent only when a request that it has forwarded
     /// times out. This also starts that timeout on every broker.
-    pub(super) async fn find_forwarders(&self) -> bool {
+    pub(crate) async fn find_forwarders(&self) -> bool {
         // All requests must end, because a pending one would block its connection.
         let requests = self.spawn(|_, broker| async move { broker.describe_quorum().await });
         let responses = requests.join_all().await;
