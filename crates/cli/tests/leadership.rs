@@ -72,7 +72,7 @@ struct Fixture {
 /// Lists that prefer broker 1. The followers take turns, so that neither stays behind in a balance.
 const fn led_by_first<const N: usize>() -> [&'static [i32]; N] {
     let mut lists = [&[1, 2, 3] as &[i32]; N];
-    let mut index = 1;
+    let mut index = 0;
     while index < N {
         lists[index] = &[1, 3, 2];
         index += 2;
@@ -401,7 +401,7 @@ async fn leadership_command_interrupted_by_a_signal_completes_when_rerun() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rerunning_drain_or_balance_moves_no_leader_to_a_broker_that_has_failed() {
-    let mut f = Fixture::new(SKEWED).await;
+    let mut f = Fixture::new(UNBALANCED).await;
     let before = f.partitions().await;
     for (command, counts) in [
         ("drain 1 --plan @p", [0, 12, 0]),

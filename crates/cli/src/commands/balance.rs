@@ -164,7 +164,11 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
 
         let may_move =
             |topic: &str, _: &_| selected.topics.contains_key(topic) && is_movable(topic);
-        for result in reading(admin, out, find_unfit(admin, latest, execution, may_move)).await {
+
+        // A balance has a choice, so it avoids even a forced broker's incomplete replicas.
+        let mut unforced = execution.clone();
+        unforced.overrides.brokers.clear();
+        for result in reading(admin, out, find_unfit(admin, latest, &unforced, may_move)).await {
             notes::warn_about_avoided(&result, out);
             selected.unfit.add(&result.unfit);
         }

@@ -288,8 +288,12 @@ pub(crate) fn refusal_problem(
         .as_ref()
         .filter(|_| admission.stranded.is_none())
     {
+        let taken_back = match admission.result {
+            AdmissionResult::Failed => format!("{}, and ", taken_back(admission)),
+            _ => String::new(),
+        };
         let next = format!(
-            "the broker stays drained; {}. See docs/guides/refused-broker.md. This command then \
+            "{taken_back}the broker stays drained; {}. See docs/guides/refused-broker.md. This command then \
              checks it again, and restores its leaders:",
             repair(admission)
         );
@@ -323,11 +327,7 @@ fn advise(admission: &Admission, cluster: &Cluster) -> (String, Vec<String>) {
 
     let repair = repair(admission);
     if admission.result == AdmissionResult::Failed {
-        let mut taken_back = "klamm has taken the broker's trial back".to_owned();
-        if admission.step == Some(AdmissionStep::Replication) {
-            taken_back += ", which loses the acks=1 records that it accepted";
-        }
-
+        let taken_back = taken_back(admission);
         if !cluster.prefers(broker) {
             let next = format!("{repair}, and then repeat this command. {taken_back}");
             return (next, Vec::new());
@@ -352,6 +352,16 @@ fn advise(admission: &Admission, cluster: &Cluster) -> (String, Vec<String>) {
         ),
     };
     (next, Vec::new())
+}
+
+/// Says that a failed trial has been undone.
+fn taken_back(admission: &Admission) -> &'static str {
+    match admission.step {
+        Some(AdmissionStep::Replication) => {
+            "klamm has taken the broker's trial back, which loses the acks=1 records that it accepted"
+        }
+        _ => "klamm has taken the broker's trial back",
+    }
 }
 
 /// Returns the steps for a broker that has failed its trial, and that Kafka could elect again.

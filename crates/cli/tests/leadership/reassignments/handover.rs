@@ -79,7 +79,7 @@ async fn balance_keeps_the_leaders_of_a_topic_whose_reassignment_may_be_unfinish
     let rate = "leader.replication.throttled.rate";
     f.set_config(ConfigResource::broker(BrokerId(1)), rate, "1000000")
         .await;
-    f.create("other", &[&[1, 3], &[1, 3]]).await;
+    f.create("other", &[&[1, 3], &[1, 3], &[3, 1]]).await;
     let before = f.partitions().await;
 
     for weight in ["count", "size", "bytes --sample 10ms --pace --strict"] {
@@ -90,7 +90,7 @@ async fn balance_keeps_the_leaders_of_a_topic_whose_reassignment_may_be_unfinish
         assert!(before_sample.contains(UNFINISHED), "{balance}");
         assert_eq!(f.partitions().await, before);
     }
-    f.wait(|cluster| cluster.leader_counts()[&BrokerId(3)] == 2)
+    f.wait(|cluster| cluster.leader_counts()[&BrokerId(3)] == 3)
         .await;
 
     f.expect("apply @saved --dry-run", 0, UNFINISHED).await;

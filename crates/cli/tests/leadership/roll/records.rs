@@ -56,6 +56,10 @@ impl Case {
         write_script(f.expand("@hook"), HOOK);
         f.create("other", &[if is_proven { &[2, 3] } else { &[3, 2] }])
             .await;
+        if command.starts_with("balance") {
+            // A balance gives nothing to a broker that is last in all its lists.
+            f.create("idle", &[&[3, 2, 1]]).await;
+        }
         let producer = Producer::connect(f.config.clone(), Default::default())
             .await
             .unwrap();
@@ -177,9 +181,9 @@ impl Case {
         .await;
     }
 
-    fn has_refusal(&self) -> bool {
+    fn records_compaction(&self) -> bool {
         let plan = fs::read_to_string(self.f.expand("@p")).unwrap_or_default();
-        plan.contains("refused_brokers")
+        plan.contains(r#""may_be_compacted":true"#)
     }
 }
 
@@ -195,25 +199,31 @@ async fn for_each_case(test: impl AsyncFn(Case, bool)) {
 async fn bare_command_keeps_the_records() {
     for_each_case(async |mut case, is_proven| {
         let preview = case.keep("--dry-run", 0, SHORTER).await;
+
+        // A balance plans around the broker.
+        if case.command.starts_with("balance") {
+            case.keep(FORCE, 0, SHORTER).await;
+            case.set_retention(7).await;
+            case.keep("", 0, INCOMPLETE).await;
+            return;
+        }
         assert!(
             preview.stderr.contains("would refuse broker 2"),
             "{preview}"
         );
         case.keep(FORCE, 1, SHORTER).await;
+
+        // An election has demoted the broker, so its restore takes over.
+        let election = case.command.starts_with("elect").then_some(case.command);
+        if election.is_some() {
+            case.keep("", 1, "because of log.retention.ms").await;
+            case.command = "restore @p";
+        }
         case.keep("", 1, SHORTER).await;
-        assert!(!case.has_refusal());
+        assert!(!case.records_compaction());
 
         case.set_retention(7).await;
-
-        // An election has saved its demotion in the file, which a dry run would overwrite.
-        let is_election = case.command.starts_with("elect");
-        if !is_election {
-            case.keep("--dry-run", 0, GAP).await;
-        }
-        if case.command.starts_with("balance") {
-            case.keep("", 0, INCOMPLETE).await;
-            return;
-        }
+        case.keep("--dry-run", 0, GAP).await;
         let refusal = case.keep("", 1, GAP).await;
 
         // Each command takes both of the printed ways out.
@@ -224,10 +234,11 @@ async fn bare_command_keeps_the_records() {
             case.run("", 0, "").await;
         } else {
             case.recopy().await;
-            if is_election {
-                case.f.run("restore @p").await;
-            }
             case.keep("", 0, "").await;
+        }
+        if let Some(election) = election {
+            case.command = election;
+            case.run("", 0, "").await;
         }
     })
     .await;
@@ -340,20 +351,11 @@ async fn refused_reassignment_protects_from_elections() {
     let file = r#"{"partitions": [{"topic": "new", "partition": 0, "replicas": [1, 2]}]}"#;
     fs::write(case.f.expand("@file"), file).unwrap();
     let execute = "reassignments --execute @file --journal @journal --yes";
-    let refusal = klamm(&case.f.line(execute)).await;
-    for line in refusal
-        .stderr
-        .lines()
-        .take_while(|line| !line.contains("# 2."))
-    {
-        if let Some(printed) = line.strip_prefix("    klamm ") {
-            let finished = klamm(&format!("{printed} --plan {}", case.f.expand("@p"))).await;
-            assert_eq!(finished.code, Some(0), "{finished}");
-        }
-    }
+    case.f.expect(execute, 1, "has put broker 2 last").await;
+
     case.set_retention(7).await;
     case.keep("", 0, "").await;
-    case.command = "restore @p";
+    case.command = "restore 2";
     case.keep("", 1, INCOMPLETE).await;
     case.recopy().await;
     case.keep("", 0, "").await;

@@ -196,7 +196,7 @@ impl<'a> Election<'a> {
     }
 
     /// Like [`Self::run`], for the `partitions` of a `selection`. This first restores a demoted
-    /// broker whose partitions are all selected, if `options` accept the evidence against it, or if
+    /// broker in the selected partitions, if `options` accept the evidence against it, or if
     /// it had only gaps and does not appear drained.
     pub async fn run_selected(
         &mut self,

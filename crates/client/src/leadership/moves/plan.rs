@@ -16,7 +16,7 @@ mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_plan::{Cluster, Move, Obstacle, Operation, Plan, Refusals, Step, View};
+use klamm_plan::{Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals, Step, View};
 use tokio::time::Instant;
 
 pub use self::options::ExecuteOptions;
@@ -64,6 +64,8 @@ pub struct Executor<'a> {
     is_take_back: bool,
     /// The partitions whose new replica order this run has requested.
     reordered: BTreeSet<TopicPartition>,
+    /// The only partitions that the run may change, if it is part of a narrower command.
+    selected: Option<BTreeSet<PartitionId>>,
     /// See [`Self::saved`].
     is_all_or_nothing: bool,
     admissions: Vec<Admission>,
@@ -109,6 +111,7 @@ impl<'a> Executor<'a> {
             forced: BTreeSet::new(),
             is_take_back: false,
             reordered: BTreeSet::new(),
+            selected: None,
             is_all_or_nothing: false,
             admissions: Vec::new(),
             followers: Vec::new(),
@@ -124,6 +127,11 @@ impl<'a> Executor<'a> {
         self.followers = drain.followers().to_vec();
         self.drain = Some(drain);
         self
+    }
+
+    /// Skips all moves except those of the `selected` partitions.
+    pub(super) fn select(&mut self, selected: BTreeSet<PartitionId>) {
+        self.selected = Some(selected);
     }
 
     /// Reorders replicas and elects leaders as planned. Per-partition errors do not stop the run;
@@ -229,7 +237,12 @@ impl<'a> Executor<'a> {
     /// either and is not blocked. An obstacle is recorded, because it may be gone in the final
     /// view.
     fn next_change(&mut self, change: &Move) -> Option<(bool, bool)> {
+        let is_left_out = |selected: &BTreeSet<_>| !selected.contains(&change.id());
         match self.step(change) {
+            Step::Change { .. } if self.selected.as_ref().is_some_and(is_left_out) => {
+                self.skip(change, Obstacle::NotAdmitted(self.preferred(change)));
+                None
+            }
             // The next pass chooses another successor.
             Step::Change { .. } if self.promotes_rival(change) => {
                 self.skip(change, Obstacle::Reordered);

@@ -48,7 +48,11 @@ impl Plan {
 
     /// Returns a plan with nothing to restore, whose file can hold the evidence against `broker`.
     pub fn without_changes(cluster: &Cluster, broker: BrokerId) -> Self {
-        let mut plan = Self::new(cluster, Operation::Drain([broker].into()), Vec::new());
+        // One partition tells this cluster from others that have the same id.
+        let first = cluster.partitions().take(1);
+        let moves = first.map(|(name, topic, partition)| Move::new(name, topic, partition));
+
+        let mut plan = Self::new(cluster, Operation::Drain([broker].into()), moves.collect());
         plan.state = State::Restored;
         plan
     }

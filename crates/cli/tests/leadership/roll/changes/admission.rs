@@ -212,7 +212,7 @@ async fn interrupted_roll_finishes_its_trial() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_broker_that_still_leads_gets_the_urgent_drain() {
+async fn failed_restore_drains_the_partitions_that_its_plan_lacks() {
     let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
     let admin = c.create_topic().await;
     let servers = c.servers();
@@ -232,15 +232,8 @@ async fn failed_broker_that_still_leads_gets_the_urgent_drain() {
             .await
             .unwrap();
 
-        let text = c
-            .expect(
-                &line("restore elect.json --exclude-listener APP"),
-                1,
-                "urgent: drain the broker",
-            )
-            .await;
-        let drain = text.lines().rfind(|line| line.contains("klamm drain 1 "));
-        c.expect(drain.expect(&text), 0, "").await;
+        let restore = line("restore elect.json --exclude-listener APP");
+        c.expect(&restore, 1, "the broker stays drained").await;
     };
     under_load(config(&servers), 3, commands).await;
     assert_eq!(

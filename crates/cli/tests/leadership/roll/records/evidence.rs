@@ -78,14 +78,17 @@ async fn apply_row(evidence: Evidence, command: &'static str) {
     }
 
     // A balance has a choice, and keeps the complete leaders.
-    if text == GAP && command.starts_with("balance") {
+    if command.starts_with("balance") {
         case.keep(FORCE, 0, text).await;
+        if text == SHORTER {
+            case.lose(accepting.0, accepting.1).await;
+        }
         return;
     }
 
     let finished = case.keep("", 1, text).await;
     let output = finished.to_string();
-    let has_demoted = command.starts_with("elect") && output.contains("klamm restore");
+    let has_demoted = output.contains("has put broker 2 last") && output.contains("klamm restore");
     assert!(
         has_demoted || output.contains("# 1. drain broker 2"),
         "{output}"

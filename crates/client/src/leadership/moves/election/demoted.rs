@@ -5,12 +5,12 @@
 //!
 //! An election runs that restore itself if its overrides name the evidence. It also does so for gaps,
 //! which expire, unless the broker appears drained, because the election may be a scheduled one.
-//! Either needs a selection of all the partitions that the restore elects.
+//! It elects only the partitions that it has selected, because an override accepts no other loss.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use klamm_plan::{Cluster, Move, Plan, Refusal, Unverified, drained_by_order};
+use klamm_plan::{Cluster, Move, PartitionId, Plan, Refusal, Unverified, drained_by_order};
 use tokio::time::Instant;
 
 use super::{Election, Selection};
@@ -65,14 +65,40 @@ impl Election<'_> {
         }
 
         let mut decisions = Vec::new();
+        let mut accepted = BTreeSet::new();
         for (path, plan) in self.list_records(&cluster, options) {
-            if is_restore_due(&plan, &cluster, options) && is_selected(&plan, &cluster, selection) {
-                decisions.extend(Box::pin(self.restore(path, options, notify)).await?);
+            if !is_restore_due(&plan, &cluster, options) {
+                continue;
+            }
+            let part = selected_part(&plan, &cluster, selection);
+            if part.as_ref().is_some_and(BTreeSet::is_empty) {
+                continue;
+            }
+
+            let restore = self.restore(path, part.clone(), options, notify);
+            decisions.extend(Box::pin(restore).await?);
+
+            let is_elected = |id: &PartitionId| self.is_elected(&topic_partition(id));
+            if part.is_some_and(|part| part.iter().all(is_elected)) {
+                accepted.extend(&plan.drained() - &unaccepted(&plan, options));
             }
         }
 
-        // A decision has the latest evidence, so it replaces the recorded one.
+        // This election has accepted those brokers, so their other partitions do not fail it.
         let mut refusals = self.list_refusals(&cluster, options);
+        for list in [&mut refusals.drained, &mut refusals.demoted] {
+            list.retain(|recorded| !accepted.contains(&recorded.broker));
+        }
+        for broker in accepted {
+            let mut remark = Admission::compared(broker);
+            remark.warn(format!(
+                "broker {broker} stays last in the partitions that this election has not selected, \
+                 until it is restored"
+            ));
+            decisions.push(remark);
+        }
+
+        // A decision has the latest evidence, so it replaces the recorded one.
         for decision in decisions {
             let is_same = |recorded: &Admission| recorded.broker == decision.broker;
             if refusals.drained.iter().any(is_same) {
@@ -212,10 +238,12 @@ impl Election<'_> {
         refusals
     }
 
-    /// Runs the ordinary restore of the record at `path`, and returns its decisions.
+    /// Runs the ordinary restore of the record at `path`, or only that of a `part` of its partitions.
+    /// Returns its decisions.
     async fn restore(
         &mut self,
         path: PathBuf,
+        part: Option<BTreeSet<PartitionId>>,
         options: &WaveOptions,
         notify: &mut impl FnMut(Event),
     ) -> Result<Vec<Admission>, LeadershipError> {
@@ -229,13 +257,12 @@ impl Election<'_> {
         };
 
         let view = boxed(read_view(self.admin, Default::default())).await?;
-        let mut unaccepted = plan.refused_brokers();
-        unaccepted.retain(|&broker| {
-            let evidence = plan.refusals().get(broker);
-            !evidence.is_some_and(|found| found.is_accepted(broker, &options.overrides))
-        });
+        let unaccepted = unaccepted(&plan, options);
         plan.begin_restore(&view.cluster)?;
         let mut executor = Executor::with_view(self.admin, plan, view, Instant::now().into_std());
+        if let Some(part) = part {
+            executor.select(part);
+        }
 
         let options = ExecuteOptions {
             batch_size: options.batch_size,
@@ -304,24 +331,40 @@ fn is_restore_due(plan: &Plan, cluster: &Cluster, options: &WaveOptions) -> bool
     !plan.refused_brokers().is_empty() && plan.drained().iter().all(may_return)
 }
 
-/// Whether `selection` has every partition that the restore of `plan` would elect. An override must
-/// not accept a loss in any other.
-fn is_selected(plan: &Plan, cluster: &Cluster, selection: &impl Selection) -> bool {
+/// Returns the refused brokers of `plan` whose evidence no override names.
+fn unaccepted(plan: &Plan, options: &WaveOptions) -> BTreeSet<BrokerId> {
+    let mut brokers = plan.refused_brokers();
+    brokers.retain(|&broker| {
+        let evidence = plan.refusals().get(broker);
+        !evidence.is_some_and(|found| found.is_accepted(broker, &options.overrides))
+    });
+    brokers
+}
+
+/// Returns the selected ones of the partitions that the restore of `plan` would elect, unless all of
+/// them are selected.
+fn selected_part(
+    plan: &Plan,
+    cluster: &Cluster,
+    selection: &impl Selection,
+) -> Option<BTreeSet<PartitionId>> {
     let mut reordered = cluster.clone();
-    let mut elected = Vec::new();
+    let mut elected = BTreeSet::new();
     for change in plan.moves() {
         if let Some(partition) = reordered.partition_mut(&change.topic, change.partition)
             && plan.drained().contains(&change.original[0])
             && partition.leader != Some(change.original[0])
         {
             partition.replicas.clone_from(&change.original);
-            elected.push(topic_partition(&change.id()));
+            elected.insert(change.id());
         }
     }
 
     let selected = selection.partitions(&reordered, ElectionType::Preferred);
     let selected: BTreeSet<_> = selected.into_iter().collect();
-    elected.iter().all(|name| selected.contains(name))
+    let count = elected.len();
+    elected.retain(|id| selected.contains(&topic_partition(id)));
+    (elected.len() < count).then_some(elected)
 }
 
 /// Whether the `forecast` of a restore proves that gaps of the `brokers` have ended. A denied read
