@@ -1,8 +1,11 @@
 //! What a roll records about the changes on each node.
 
+use std::collections::BTreeSet;
+
+use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::RollNode;
+use super::{RollNode, RollPlan};
 use crate::{Change, ChangeKind, Hazard, NodeProfile};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +25,28 @@ pub(super) struct Comparison {
     /// See [`RollNode::earlier_changes`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     earlier_changes: Vec<Change>,
+    /// The listeners that an earlier roll seems to have removed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) missing_listeners: BTreeSet<String>,
+}
+
+impl RollPlan {
+    /// Like [`RollNode::infer_baseline`], for listeners: the drained `broker` must return from its
+    /// restart with those that all other brokers have.
+    pub fn infer_listeners(&mut self, broker: BrokerId) {
+        let is_pending = |node: &&mut RollNode| node.id == broker && !node.is_touched();
+        if let Some(node) = self.nodes.iter_mut().find(is_pending) {
+            node.comparison.missing_listeners = self.listeners.infer_missing(broker);
+        }
+    }
+
+    /// Returns the names of the listeners that `broker` must have after its restart.
+    pub fn required_listeners(&self, broker: BrokerId) -> BTreeSet<&String> {
+        let own = self.listeners.of(broker).into_iter().flatten();
+        let node = self.node(broker).into_iter();
+        let missing = node.flat_map(|node| &node.comparison.missing_listeners);
+        own.map(|(name, _)| name).chain(missing).collect()
+    }
 }
 
 impl RollNode {

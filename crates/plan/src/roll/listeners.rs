@@ -108,6 +108,25 @@ impl ListenerBaseline {
             .unwrap_or_default()
     }
 
+    /// Returns the listeners that all peers have had, and that the baseline of `broker` lacks. If
+    /// there are any, those that no peer has had leave that baseline: they may have replaced the
+    /// missing ones, so a correction may remove them.
+    pub(super) fn infer_missing(&mut self, broker: BrokerId) -> BTreeSet<String> {
+        let Some(mut own) = self.of(broker).cloned() else {
+            return BTreeSet::new();
+        };
+
+        let mut missing = self.common_to_peers(broker);
+        missing.retain(|&name| !own.contains_key(name));
+        let missing: BTreeSet<_> = missing.into_iter().map(str::to_owned).collect();
+
+        if !missing.is_empty() {
+            own.retain(|name, _| !self.peers(broker, name).is_empty());
+            self.0.insert(broker.0, own);
+        }
+        missing
+    }
+
     /// Fails with a new fault in the `current` listeners of a restarted broker. Otherwise returns
     /// the old faults, and the changes that may be intended.
     pub fn compare(

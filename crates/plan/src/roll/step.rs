@@ -70,7 +70,9 @@ impl RollPlan {
             return [id].into();
         }
 
-        let has_earlier_changes = |node: &&&RollNode| !node.earlier_changes().is_empty();
+        let has_earlier_changes = |node: &&&RollNode| {
+            !node.earlier_changes().is_empty() || !node.comparison.missing_listeners.is_empty()
+        };
         if let Some(node) = pending.iter().find(has_earlier_changes) {
             return [node.id].into();
         }

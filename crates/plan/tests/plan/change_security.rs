@@ -1,6 +1,6 @@
 //! Changes of a listener's security.
 
-use klamm_plan::{Hazard, NodeProfile};
+use klamm_plan::{Expectations, Hazard, NodeProfile};
 
 use crate::change::{expect, profile};
 
@@ -85,5 +85,47 @@ fn change_that_keeps_the_clients_of_each_listener_is_not_risky() {
 
         assert!(!changes.is_empty(), "{before} -> {after}");
         assert_eq!(expect("").judge(&new, &changes, true), Ok(()), "{after}");
+    }
+}
+
+#[test]
+fn accepting_a_harmless_security_change_does_not_accept_a_risky_one() {
+    for (before, harmless, risky) in [
+        ("A:SASL_SSL", "A:SASL_SSL,B:SSL", "A:SSL,B:SSL"),
+        (
+            "A:SASL_SSL sasl=X",
+            "A:SASL_SSL sasl=X,Y",
+            "A:SASL_SSL sasl=Y",
+        ),
+        (
+            "A:SSL auth=required",
+            "A:SSL a.auth=required",
+            "A:SSL a.auth=none",
+        ),
+    ] {
+        let judge = |expected: &Expectations, after| {
+            let new = node(after);
+            expected.judge(&new, &new.changes_since(&node(before)), true)
+        };
+        let mismatch = judge(&expect("none"), harmless).unwrap_err();
+        let accepting = mismatch.accepted_by.unwrap();
+
+        assert_eq!(judge(&accepting, harmless), Ok(()));
+        assert!(judge(&accepting, risky).is_err(), "{before} -> {risky}");
+    }
+}
+
+#[test]
+fn security_key_on_which_brokers_disagree_is_expected_without_a_value() {
+    let changes = |after| node(after).changes_since(&node("A:SASL_SSL sasl=X"));
+    let first = changes("A:SASL_SSL sasl=X,Y");
+
+    for (second, expected) in [
+        ("A:SASL_SSL sasl=Y,X", "sasl.enabled.mechanisms=X,Y"),
+        ("A:SASL_SSL sasl=X,Z", MECHANISMS),
+    ] {
+        let accepting = expect("").allowing(&first, true).unwrap();
+        let accepting = accepting.allowing(&changes(second), true);
+        assert_eq!(accepting, Some(expect(expected)), "{second}");
     }
 }

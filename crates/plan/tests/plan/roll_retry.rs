@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
-use klamm_plan::{BrokerId, RollNode, RollPhase, RollPlan};
+use klamm_plan::{BrokerId, Listener, RollNode, RollPhase, RollPlan};
 
 use crate::change::{expect, profile};
 use crate::roll::{plan, view};
@@ -92,5 +92,51 @@ fn drained_broker_with_a_risky_difference_restarts_first() {
         // An operator has repaired it since.
         roll.record_profile(DRAINED, Some(&profile("")));
         assert_eq!(first(&roll), BTreeSet::from([BrokerId(1)]));
+    }
+}
+
+#[test]
+fn retry_with_expectations_accepts_a_restored_rack() {
+    let mut roll = retry("", ["broker.rack=a", "broker.rack=b"]);
+    let baseline = drained(&mut roll).baseline().unwrap();
+
+    for (new, is_accepted) in [("a.b=1 broker.rack=c", true), ("a.b=1", false)] {
+        let new = profile(new);
+        let result = expect("a.b=1").judge(&new, &new.changes_since(baseline), true);
+        assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+    }
+}
+
+#[test]
+fn drained_broker_must_return_with_the_listeners_of_all_peers() {
+    let view = view();
+    let listeners = |names: &str| {
+        let listener = |name: &str| (name.to_owned(), Listener::default());
+        names.split(' ').map(listener).collect()
+    };
+
+    for (own, peers, required, first) in [
+        ("A OPEN", ["A LOGIN"; 2], "A LOGIN", DRAINED),
+        ("A B", ["A B LOGIN", "A LOGIN"], "A B LOGIN", DRAINED),
+        ("A OWN", ["A LOGIN", "A"], "A OWN", BrokerId(1)),
+    ] {
+        let mut roll = plan(&view, &[], false, None);
+        for (id, names) in [(DRAINED.0, own), (1, peers[0]), (2, peers[1])] {
+            roll.listeners.record(BrokerId(id), listeners(names));
+        }
+
+        // Each step infers them again.
+        roll.infer_listeners(DRAINED);
+        roll.infer_listeners(DRAINED);
+        let mut roll = RollPlan::from_json(&roll.to_json()).unwrap();
+
+        let names = roll.required_listeners(DRAINED);
+        assert_eq!(Vec::from_iter(names), Vec::from_iter(required.split(' ')));
+        let step = roll.next_step(&view, &view.cluster, None, NonZeroUsize::MIN);
+        assert_eq!(step, BTreeSet::from([first]), "{own}");
+
+        // The correction does not count as a removal.
+        roll.listeners.record(DRAINED, listeners(required));
+        assert_eq!(roll.listeners.removed(), BTreeSet::new(), "{own}");
     }
 }

@@ -235,16 +235,24 @@ impl Roll<'_> {
         current: Listeners,
     ) -> Result<Vec<Unverified>, Rejection> {
         let baseline = &self.plan.listeners;
-        let mut names: BTreeSet<_> = current.keys().collect();
-        names.extend(baseline.of(id).into_iter().flat_map(Listeners::keys));
+        let mut names = self.plan.required_listeners(id);
+        names.extend(current.keys());
         names.retain(|name| self.checks_listener(name));
 
         let mut unverified = Vec::new();
         for name in names {
             if !current.contains_key(name) {
+                let detail = if baseline.of(id).is_some_and(|own| own.contains_key(name)) {
+                    format!("broker {id} no longer has listener {name}")
+                } else {
+                    format!(
+                        "broker {id} lacks listener {name}; it appeared drained before this roll, \
+                         so it was compared with the other brokers"
+                    )
+                };
                 return Err(Rejection {
                     cause: StopCause::ListenerRemoved(name.clone()),
-                    detail: format!("broker {id} no longer has listener {name}"),
+                    detail,
                     is_transient: false,
                 });
             }

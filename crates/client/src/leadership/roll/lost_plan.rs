@@ -39,6 +39,13 @@ impl Roll<'_> {
             return;
         }
 
+        // The broker may have been down when the plan was made.
+        self.record_listeners(view, |id| untouched.contains(&id))
+            .await;
+        for &id in &untouched {
+            self.plan.infer_listeners(id);
+        }
+
         // A peer that this roll has restarted counts with its settings from before.
         let baseline = |id| self.plan.node(id)?.baseline().cloned();
         let peers = &view.cluster.broker_ids() - &drained;

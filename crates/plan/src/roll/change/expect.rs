@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use super::value::{UNITS, canonical_key, canonical_value, is_same, shown};
+use super::security::is_security_key;
+use super::value::{SECRET, UNITS, canonical_key, canonical_value, is_same, shown};
 use super::{Change, ChangeKind, ExpectationError, NodeProfile, SettingSource, release};
 use crate::matches_glob;
 
@@ -161,8 +162,8 @@ impl Expectations {
     }
 
     /// Extends these expectations so that they allow the `changes` of a node, if that is possible.
-    /// Apart from a longer retention, this requires no new value, because the other nodes may
-    /// differ from that one.
+    /// The other nodes may differ from that one, so this requires a new value only for a longer
+    /// retention, and for a harmless change of a security key on which no brokers disagree.
     pub fn allowing<'c>(
         mut self,
         changes: impl IntoIterator<Item = &'c Change>,
@@ -171,24 +172,42 @@ impl Expectations {
         self.0.remove(&Expectation::Nothing);
 
         for change in changes {
+            let is_harmless = is_broker && change.hazard().is_none();
+            let retains_longer = is_harmless && change.concerns_retention();
+            let keeps_security =
+                is_harmless && is_security_key(&change.key) && change.after != SECRET;
+
+            if keeps_security {
+                self.drop_other_value(change);
+            }
             if self.allows(change) {
                 continue;
             }
 
-            let retains_longer =
-                is_broker && change.concerns_retention() && change.hazard().is_none();
-
             let expectation = match change.kind {
                 ChangeKind::Release => format!("release={}", change.after).parse().ok()?,
                 ChangeKind::Directory => Expectation::Directory,
-                // The key alone would also accept a shorter retention on the next broker.
-                _ if retains_longer => Expectation::Value(change.key.clone(), change.after.clone()),
+                // The key alone would also accept a risky change on the next broker.
+                _ if retains_longer || keeps_security => {
+                    Expectation::Value(change.key.clone(), change.after.clone())
+                }
                 _ => Expectation::Key(change.key.clone()),
             };
             self.0.insert(expectation);
         }
 
         Some(self)
+    }
+
+    /// Expects only the key of `change`, if its expected value differs from the new one.
+    fn drop_other_value(&mut self, change: &Change) {
+        let differs = |expectation: &Expectation| {
+            matches!(expectation, Expectation::Value(key, value)
+                if *key == change.key && !is_same(key, value, &change.after))
+        };
+        if self.0.extract_if(.., differs).count() > 0 {
+            self.0.insert(Expectation::Key(change.key.clone()));
+        }
     }
 
     fn releases(&self) -> impl Iterator<Item = &str> {
@@ -207,7 +226,7 @@ impl Expectations {
             ChangeKind::Default | ChangeKind::Unrecognized if expects_release => true,
             // A dynamic value can change at any time, without the restart.
             ChangeKind::Dynamic if change.hazard().is_none() => true,
-            _ => self.covers_key(&change.key),
+            _ => change.restores_rack() || self.covers_key(&change.key),
         }
     }
 

@@ -6,6 +6,13 @@ use super::{Change, ChangeKind, Hazard, NodeProfile, SettingSource};
 /// Stands for the rack that a broker has lost, which no other broker shows.
 const UNKNOWN_RACK: &str = "(unknown)";
 
+impl Change {
+    /// Whether this returns a rack to a broker whose lost rack was inferred.
+    pub(super) fn restores_rack(&self) -> bool {
+        self.key == "broker.rack" && self.before == UNKNOWN_RACK && !self.after.is_empty()
+    }
+}
+
 impl NodeProfile {
     /// Returns this profile without its risky differences from the values on which all `peers`
     /// agree. Any other difference stays, because brokers may always have differed.

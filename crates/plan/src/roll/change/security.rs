@@ -6,10 +6,16 @@
 use std::collections::BTreeSet;
 
 use super::NodeProfile;
+use super::value::without_listener_prefix;
 
 const PROTOCOLS: &str = "listener.security.protocol.map";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const CLIENT_AUTH: &str = "ssl.client.auth";
+
+/// Whether `key` can change the security of a listener.
+pub(super) fn is_security_key(key: &str) -> bool {
+    [PROTOCOLS, MECHANISMS, CLIENT_AUTH].contains(&without_listener_prefix(key))
+}
 
 /// Returns each key that has changed a listener's protocol or `ssl.client.auth`, or has removed one
 /// of its SASL mechanisms, with the name of that listener.

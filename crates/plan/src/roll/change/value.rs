@@ -91,7 +91,7 @@ pub(super) fn is_same(key: &str, a: &str, b: &str) -> bool {
     }
 }
 
-fn without_listener_prefix(key: &str) -> &str {
+pub(super) fn without_listener_prefix(key: &str) -> &str {
     key.strip_prefix("listener.name.")
         .and_then(|rest| rest.split_once('.'))
         .map_or(key, |(_listener, setting)| setting)
