@@ -7,7 +7,7 @@ use klamm_protocol::{BrokerId, SmallString};
 use serde::{Deserialize, Serialize};
 
 use super::drain::inference::drained_among;
-use crate::{Cluster, Partition, PartitionId};
+use crate::{Cluster, Partition, PartitionId, Topic, staying_behind};
 
 /// A broker has about its preferred leaders again at this percentage of them.
 const REGAINED_PERCENT: usize = 80;
@@ -48,7 +48,17 @@ impl Baseline {
     }
 
     /// Returns this baseline if `broker` has replicas in its topics, and is first in none of them.
-    pub(crate) fn if_demoted(self, broker: BrokerId, cluster: &Cluster) -> Option<Self> {
+    ///
+    /// A broker that [stays behind](staying_behind) regains leaders only if a command names it. Its
+    /// baseline omits the topics that still prefer it, such as one created since its restart.
+    pub(crate) fn if_demoted(mut self, broker: BrokerId, cluster: &Cluster) -> Option<Self> {
+        if staying_behind(cluster).contains(&broker) {
+            self.topics.retain(|name| {
+                let topic = cluster.topics.get(name.as_str());
+                topic.is_none_or(|topic| !prefers(topic, broker))
+            });
+        }
+
         let lists: Vec<_> = self.lists(broker, cluster).collect();
         let is_first = lists.iter().any(|list| list.replicas[0] == broker);
         (!lists.is_empty() && !is_first).then_some(self)
@@ -105,6 +115,11 @@ pub(crate) fn lists_of(
     partitions.iter().filter(move |partition| {
         partition.replicas.len() > 1 && partition.replicas.contains(&broker)
     })
+}
+
+/// Whether `broker` is first in a replicated partition of `topic`.
+pub(crate) fn prefers(topic: &Topic, broker: BrokerId) -> bool {
+    lists_of(broker, &topic.partitions).any(|partition| partition.replicas[0] == broker)
 }
 
 /// Returns how many of `partitions` each of their replicas would lead in an even placement.

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use super::inference::{drained_among, staying_behind};
-use crate::leaders::share::{Offer, choose, lists_of, share_of};
-use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State, Topic};
+use crate::leaders::share::{Offer, choose, lists_of, prefers, share_of};
+use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
 
 impl Plan {
     /// Returns an applied drain of `brokers`, whose restore returns their leadership. It is
@@ -124,6 +124,8 @@ fn share_moves(
     let mut followed = BTreeMap::<usize, usize>::new();
     for offer in &offers {
         let topic = &cluster.topics[offer.topic];
+
+        // A topic that prefers a drained broker anywhere is newer than the drain.
         let keeps_positions = prefers(topic, broker);
 
         for partition in &offer.partitions {
@@ -143,11 +145,6 @@ fn share_moves(
         }
     }
     moves
-}
-
-/// A topic that prefers a drained broker anywhere is newer than the drain.
-fn prefers(topic: &Topic, broker: BrokerId) -> bool {
-    lists_of(broker, &topic.partitions).any(|partition| partition.replicas[0] == broker)
 }
 
 /// Returns the position of a follower in its `count`th list of this length. The positions take
