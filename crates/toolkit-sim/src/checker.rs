@@ -174,6 +174,8 @@ pub(crate) struct Checker {
     pub(crate) turn: Option<Turn>,
     /// Each broker's number of preferred leaders at the start, or after the latest balance.
     shares: Shares,
+    /// See [`Limit::OverlappingRestore`].
+    has_overlapping_restore: bool,
     /// The brokers that have failed a trial in any run.
     pub(crate) failed_leaders: BTreeSet<BrokerId>,
     /// When each reorder of the toolkit took effect, except the demotions.

@@ -55,6 +55,8 @@ pub(crate) struct Operator {
     state_directory: PathBuf,
     /// Whether a drain has no `--plan`.
     uses_default_file: bool,
+    /// Whether the latest `restore ID` has found no file with the original lists.
+    has_inferred_drain: Cell<bool>,
     interruptions: RefCell<Vec<u64>>,
     /// The reaction to the next kill or failure.
     reaction: Cell<Reaction>,
@@ -84,6 +86,7 @@ impl Operator {
             forced: RefCell::default(),
             state_directory: plan_file.with_extension("state"),
             uses_default_file: false,
+            has_inferred_drain: Cell::default(),
             world,
             scenario,
             plan_file,

@@ -84,6 +84,9 @@ pub(crate) enum Milestone {
 /// A limit that the manual states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Limit {
+    /// A restore without a file cannot know which partitions the drain of another broker will take
+    /// back. Beside such a drain, the counts can end uneven by up to a third, plus one.
+    OverlappingRestore,
     /// A proven leader has no trial, even if a new follower cannot reach it.
     ProvenLeader,
     /// An idle partition cannot test its new leader, and the command says so.

@@ -126,6 +126,10 @@ impl Operator {
             .execute(&format!("restore {broker}"), restore)
             .await;
 
+        let is_other_absent = situation.incident.is_some() || !situation.drained.is_empty();
+        if exit.is_ok() && operator.has_inferred_drain.get() && is_other_absent {
+            self.world.checker().note_overlapping_restore();
+        }
         if exit.is_ok() && repaired.is_some() {
             self.world.checker().end_demotion(broker, is_recopied);
         }

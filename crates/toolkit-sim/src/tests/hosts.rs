@@ -43,7 +43,8 @@ fn pass_seeds(mut seeds: Range<u64>) -> Report {
         }
         total.add(report);
     }
-    assert!(total.has_passed(), "{total}");
+    println!("{total}");
+    assert!(total.has_passed());
     total
 }
 
@@ -155,6 +156,20 @@ fn restore_returns_the_leaders_on_a_host_that_has_only_repeated_the_demotion() {
     let topic = &mut scenario.cluster.topics[0];
     (topic.replication_factor, topic.min_isr) = (2, 1);
     pass_scenario(scenario);
+}
+
+#[test]
+fn timer_passes_again_although_a_new_topic_has_preferred_the_refused_broker() {
+    for damage in [Damage::HarmfulSetting, Damage::Compaction] {
+        pass(&[
+            Action::Damage(REFUSED, damage),
+            CreateTopic(REFUSED),
+            Timer(A),
+            Repair,
+            Action::Restore(B, REFUSED),
+            Verify,
+        ]);
+    }
 }
 
 #[test]

@@ -85,11 +85,12 @@ fn strict_election_defers_a_broker_that_differs() {
         "RaisesMinIsr",
     ] {
         let report = pass(&format!("elect-{defect}"));
-        assert_eq!(
-            report.count(Milestone::Admission("deferred")),
-            2,
-            "{defect}"
-        );
+
+        // After a demotion, the repetition reports its record.
+        let [deferred, drained] =
+            ["deferred", "drained"].map(|result| report.count(Milestone::Admission(result)));
+        assert!(deferred > 0, "{defect}");
+        assert_eq!(deferred + drained, 2, "{defect}");
         report.assert_order("node 1 exits", "(leader 1,");
     }
 }

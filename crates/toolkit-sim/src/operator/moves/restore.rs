@@ -89,6 +89,7 @@ impl Operator {
         self.close_stale(&mut file, cluster);
 
         let mut plan = self.find_drain(cluster, brokers, file.plan())?;
+        self.has_inferred_drain.set(plan.is_inferred());
         if are_recopied {
             let others = self.drain_files().except(&path);
             others.with_recopied(brokers).confirm_copies(cluster)?;
