@@ -52,7 +52,8 @@ pub use leaders::policy;
 pub use leaders::refusals::{Refusal, Refusals};
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
-    RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, SurvivingLog, plan_recovery,
+    RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, SurvivingLog, UncleanObstacle,
+    UnreadCause, UnreadLog, plan_recovery,
 };
 pub use replicas::placement::{
     Assignment, BrokerUsage, DiskSpace, Filling, FullestDisk, LogDirError, PlacementObstacle,
@@ -64,6 +65,7 @@ pub use replicas::reassignment::{
 };
 pub use replicas::reassignment::{DirMove, DirObstacle, DirObstacles, ReplicaDirs, ReplicaId};
 pub use replicas::reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
+pub use replicas::reassignment::{MoveSupport, SuspendedRetention};
 pub use roll::change::{
     Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
     SettingSource,

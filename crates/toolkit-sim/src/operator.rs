@@ -14,6 +14,7 @@ mod responder;
 mod retire;
 mod rival;
 mod roll;
+mod unclean;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -135,6 +136,9 @@ impl Operator {
             Command::Hooks => Box::pin(self.run_hooks()).await,
             Command::Hosts => Box::pin(self.run_hosts()).await,
             Command::Recover { to } => self.recover(to).await,
+            Command::Unclean { recovers, forced } => {
+                Box::pin(self.repeat_unclean(recovers, forced)).await
+            }
         }
         self.world.check(Checker::end_command);
     }

@@ -23,6 +23,7 @@ mod rolls;
 mod sampling;
 mod standing;
 mod sweep;
+mod unclean;
 mod unread;
 
 use std::time::Duration;

@@ -42,7 +42,7 @@ impl Checker {
             self.note_election(cluster, change);
         }
         self.check_demotion_holds(cluster, change);
-        if !self.confirmed.is_empty() {
+        if !self.confirmed.is_empty() || self.is_unattended {
             self.check_unclean_election(cluster, change, sent_at);
         }
         if change

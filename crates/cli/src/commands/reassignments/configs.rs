@@ -6,34 +6,28 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use klamm_client::leadership::read_view;
-use klamm_client::{
-    Admin, ConfigChange, ConfigOperation, ConfigResource, ConfigSource, DescribeConfigsOptions,
-};
+use klamm_client::{Admin, ConfigResource, ConfigSource, DescribeConfigsOptions};
 use klamm_plan::{BrokerId, Partition, View};
 
 use super::ReassignmentsArgs;
+use super::config_changes::{Changes, INCOMPLETE};
 use super::file::{File, MIN_ISR, Override};
-use crate::connect::{block_on, broker_target, client_problem, read_problem};
+use crate::connect::{block_on, broker_target, read_problem};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
-use crate::ui::output::{Output, show};
+use crate::ui::output::Output;
 use crate::ui::progress::reading;
-use crate::ui::table::{abridged, plural};
 
 const RATE: &str = "follower.replication.throttled.rate";
 const REPLICAS: &str = "follower.replication.throttled.replicas";
-/// The resources in one request. Apache Kafka's controller allows 10,000 records.
-const BATCH_SIZE: usize = 1_000;
-/// The number of resources that an error names for each cause.
-const MAX_NAMED: usize = 20;
-const INCOMPLETE: &str = "not all configs were changed";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Single steps, for use with kafka-reassign-partitions.sh")]
 #[group(multiple = false)]
 #[group(conflicts_with_all = ["selection", "partition", "cancel", "dry_run", "yes", "wait"])]
 #[group(conflicts_with_all = ["output", "generate", "goal", "exclude_topic", "execute", "journal"])]
+#[group(conflicts_with = "exclude_broker")]
 pub(super) struct ConfigArgs {
     /// Limit the file's new replicas to --throttle, even while an old replica's broker is down.
     #[arg(long, value_name = "FILE", group = "throttled")]
@@ -55,14 +49,6 @@ pub(super) enum Action {
     RestoreMinIsr,
 }
 
-/// One config change for each resource. A resource that fails does not hold up the others.
-#[derive(Default)]
-struct Changes {
-    planned: BTreeMap<ConfigResource, Vec<ConfigChange>>,
-    /// The resources that stay unchanged, by cause.
-    failed: BTreeMap<String, Vec<ConfigResource>>,
-}
-
 impl ConfigArgs {
     pub(super) fn action(&self) -> Option<(Action, &Path)> {
         let flags = [
@@ -82,6 +68,7 @@ pub(super) fn run(
 ) -> Result<Exit, Problem> {
     let target = broker_target(&args.connection, out)?;
     let file = File::read(path)?;
+    file.check_keys(path, out)?;
     if action != Action::SetThrottle && file.min_isr_overrides.is_empty() {
         return Err(
             Problem::misuse(format!("{} records no {MIN_ISR}", path.display()))
@@ -194,47 +181,5 @@ fn new_min_isr(
         Action::RestoreMinIsr => Ok(recorded.original),
         _ if is_capped || is_copying => Ok(Some(recorded.temporary)),
         _ => Err("replicas were added since the file was generated"),
-    }
-}
-
-impl Changes {
-    /// Plans to set a config, or to delete it if `value` is `None`.
-    fn plan(&mut self, resource: ConfigResource, name: &str, value: Option<impl ToString>) {
-        let set = value.map(|it| ConfigOperation::Set(it.to_string().into()));
-        let change = ConfigChange {
-            name: name.into(),
-            operation: set.unwrap_or(ConfigOperation::Delete),
-        };
-        self.planned.insert(resource, vec![change]);
-    }
-
-    fn fail(&mut self, resource: ConfigResource, cause: impl Into<String>) {
-        self.failed.entry(cause.into()).or_default().push(resource);
-    }
-
-    async fn apply(mut self, admin: &Admin, out: &Output) -> Result<Exit, Problem> {
-        let mut changed = 0;
-        while !self.planned.is_empty() {
-            let planned = std::iter::from_fn(|| self.planned.pop_first());
-            let batch = planned.take(BATCH_SIZE).collect();
-            let results = admin
-                .incremental_alter_configs(&batch, Default::default())
-                .await;
-            for (resource, result) in results.map_err(|error| client_problem(INCOMPLETE, &error))? {
-                match result {
-                    Ok(()) => changed += 1,
-                    Err(error) => self.fail(resource, error.to_string()),
-                }
-            }
-        }
-        show(&format!("{} changed\n", plural(changed, "config")), out)?;
-        if self.failed.is_empty() {
-            return Ok(Exit::Done);
-        }
-        let causes = (self.failed.iter())
-            .map(|(cause, resources)| format!("{}: {cause}", abridged(resources, MAX_NAMED)));
-        Err(Problem::failure(INCOMPLETE)
-            .because(Vec::from_iter(causes).join("\n"))
-            .next("resolve the causes, or remove those entries from the file, and repeat this command"))
     }
 }

@@ -11,11 +11,13 @@ pub(super) struct Target {
     /// Why the next step has to wait.
     pub(super) obstacle: Option<String>,
     pub(super) write_rate: WriteRate,
+    /// The bytes that the move lacked when the broker last reported its directories.
+    pub(super) remaining_bytes: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The broker has yet to get the replica, or to finish its copy.
+    /// The broker has yet to get the replica, or the partition's other steps must come first.
     Absent,
     /// The replica is in another directory.
     Waiting,
@@ -43,6 +45,7 @@ impl Target {
             stage: Stage::Absent,
             obstacle: None,
             write_rate: WriteRate::default(),
+            remaining_bytes: 0,
         }
     }
 
