@@ -210,13 +210,18 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
         let preferred = partition.replicas[0];
         let needs_successor = is_leader || is_drained(&preferred) || is_unfit(&preferred);
 
-        // A later drain stays behind this one, because its restore expects that list.
+        // A later drain stays behind this one, because its restore expects that list. Only an unfit
+        // broker must pass it.
         let is_demoted = |id: &BrokerId| {
             let is_avoided = self.avoided.contains(id) || self.already_drained.contains(id);
             is_drained(id) || is_avoided || is_unfit(id)
         };
         let mut tail = partition.replicas.iter().skip_while(|id| !is_drained(id));
-        if self.is_repeated && !needs_successor && tail.all(is_demoted) {
+        let drains_unfit = partition
+            .replicas
+            .iter()
+            .any(|id| is_drained(id) && is_unfit(id));
+        if self.is_repeated && !needs_successor && !drains_unfit && tail.all(is_demoted) {
             return None;
         }
 
