@@ -159,13 +159,23 @@ pub(crate) fn choose(
             held.push((offer.topic, partition.index));
         }
 
+        // A holder's other leaders in the topic count too, although the broker cannot take them.
+        let mut in_topic = BTreeMap::<BrokerId, usize>::new();
+        for partition in &cluster.topics[offer.topic].partitions {
+            if let Some(holder) = partition.preferred_leader() {
+                *in_topic.entry(holder).or_default() += 1;
+            }
+        }
+
         for _ in 0..(offer.due as usize).min(count - chosen.len()) {
             let holder = open
                 .iter_mut()
-                .max_by_key(|(id, held)| (held.len(), totals[*id]));
+                .filter(|(_, held)| !held.is_empty())
+                .max_by_key(|(id, _)| (in_topic[*id], totals[*id]));
             if let Some((id, held)) = holder
                 && let Some((topic, index)) = held.pop()
             {
+                in_topic.entry(*id).and_modify(|count| *count -= 1);
                 totals.entry(*id).and_modify(|total| *total -= 1);
                 chosen.insert((topic.clone(), index));
             }
