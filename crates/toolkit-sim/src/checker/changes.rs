@@ -79,6 +79,9 @@ impl Checker {
         let findings = cluster.partitions.values().filter_map(|it| {
             let leader = &cluster.nodes[it.state.leader().known()?];
             let change = leader.memory.defect?;
+            if !cluster.is_affected(it, change) {
+                return None;
+            }
             if it.traffic == Traffic::Idle && !tests_idle && !change.shows_in_comparison() {
                 return None;
             }

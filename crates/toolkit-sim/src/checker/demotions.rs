@@ -140,12 +140,18 @@ impl Checker {
 
 /// Whether the lists show a drain or a demotion of broker `id`.
 pub(super) fn stays_behind(cluster: &Cluster, id: BrokerId) -> bool {
-    let is_last = |id, ignored: &_| is_usually_last(cluster, id, &BTreeSet::new(), ignored);
-
-    // A later drain or demotion has put its own broker last.
-    let mut later: BTreeSet<_> = cluster.nodes.iter().map(|node| node.id).collect();
-    later.retain(|&other| is_last(other, &BTreeSet::new()));
-    is_last(id, &later)
+    // A later drain or demotion has put its own broker last, and hides the one before it.
+    let mut behind = BTreeSet::new();
+    loop {
+        let mut latest: BTreeSet<_> = cluster.nodes.iter().map(|node| node.id).collect();
+        latest.retain(|other| {
+            !behind.contains(other) && is_usually_last(cluster, *other, &BTreeSet::new(), &behind)
+        });
+        if latest.is_empty() {
+            return behind.contains(&id);
+        }
+        behind.extend(latest);
+    }
 }
 
 /// Whether broker `id` appears drained, if it is last in the `covered` partitions. Only drained

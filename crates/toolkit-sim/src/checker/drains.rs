@@ -3,6 +3,7 @@
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
+use super::demotions::stays_behind;
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition, Reorder};
 
@@ -14,6 +15,9 @@ impl Checker {
             if let [preferred, _, ..] = &partition.state.replicas()[..] {
                 self.found_drained.remove(preferred);
             }
+        }
+        if self.election_rules.repairs_skew {
+            self.found_drained.retain(|&id| stays_behind(cluster, id));
         }
     }
 
@@ -32,7 +36,9 @@ impl Checker {
 
         // Any other command may end a drain, as a restore or a transfer does.
         let rules = &self.election_rules;
-        if !rules.keeps_drains && !rules.drained.contains(&partition.state.leader()) {
+        let is_kept =
+            rules.keeps_drains && (!rules.repairs_skew || self.found_drained.contains(&promoted));
+        if !is_kept && !rules.drained.contains(&partition.state.leader()) {
             cluster.drained.remove(&promoted);
             return;
         }

@@ -28,6 +28,8 @@ pub(crate) struct ElectionRules {
     /// Whether all its moves must avoid the brokers that another command has drained. Those of a
     /// drain always must.
     pub(crate) keeps_drains: bool,
+    /// Whether a broker that is merely first in no list gets its share, as in a balance by counts.
+    pub(crate) repairs_skew: bool,
 }
 
 impl Checker {
@@ -206,6 +208,7 @@ impl ElectionRules {
             && let Some(defect) = node.memory.defect
             && cluster.defective_broker() == Some(id)
             && defect.shows_in_comparison()
+            && cluster.is_affected(partition, defect)
             && !leads_replicated(cluster, id)
         {
             findings.push(

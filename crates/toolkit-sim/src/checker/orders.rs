@@ -82,8 +82,13 @@ impl Checker {
             // A drain puts its broker behind one that another host has demoted.
             let is_drained =
                 |id| cluster.drained.contains(&id) || self.election_rules.drained.contains(&id);
+            let is_visible = |id| {
+                let is_compacted = partition.replica(id).is_some_and(|own| own.is_compacted);
+                let is_corrected = cluster.nodes[id].memory.defect.is_none();
+                is_refused_now(id) && !(is_compacted && is_corrected)
+            };
             let is_better =
-                |fit, unfit| self.turn.is_none() || is_refused_now(unfit) || !is_drained(fit);
+                |fit, unfit| self.turn.is_none() || is_visible(unfit) || !is_drained(fit);
 
             if let Some(id) = find_unfit_successor(partition, is_unfit, is_better) {
                 let replicas = partition.state.replicas();

@@ -148,6 +148,10 @@ impl Checker {
                         .iter()
                         .any(|it| it.id != id && it.rejects_writes())
             }
+            // A demotion moves no leader.
+            AdmissionResult::Drained if admission.detail.contains("put it last") => {
+                hosted.any(|it| it.once_unfit.contains(&id)) || cluster.has_lower_limit(id)
+            }
             AdmissionResult::Drained => return self.check_stays_drained(cluster, id),
             _ => return,
         };

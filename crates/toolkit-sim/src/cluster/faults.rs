@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_controller::{MAX_ELECTIONS_PER_ROUND, rebalance};
 use klamm_protocol::BrokerId;
 
-use super::{Cluster, Disconnect};
+use super::{Cluster, Disconnect, Partition};
 use crate::fault::{BadChange, Boundary, Fault, ScheduledFault, TriggeredFault};
 use crate::report::Milestone;
 use crate::scenario::{Access, Announcements, Change, TopicSpec};
@@ -111,6 +111,14 @@ impl Cluster {
         self.spec.change == Change::Setting
             && !self.nodes[id].memory.has_change
             && brokers.any(|node| node.memory.has_change)
+    }
+
+    /// Whether a leader with `defect` would harm `partition`. A topic's own min ISR wins.
+    pub(crate) fn is_affected(&self, partition: &Partition, defect: BadChange) -> bool {
+        let mut topics = self.spec.topics.iter();
+        let topic = topics.find(|topic| topic.name == partition.topic);
+        let has_own_min_isr = topic.is_some_and(|topic| self.spec.own_min_isr(topic).is_some());
+        defect != BadChange::RaisesMinIsr || !has_own_min_isr
     }
 
     /// Returns the broker that still has the scenario's defect.

@@ -122,9 +122,16 @@ impl Operator {
         operator.set_election_rules(BTreeSet::new());
         let restore =
             async |admin: &Admin| operator.restore_brokers(admin, brokers, is_recopied).await;
-        let exit = operator
-            .execute(&format!("restore {broker}"), restore)
-            .await;
+        let name = format!("restore {broker}");
+        let mut exit = operator.execute(&name, &restore).await;
+
+        // The restore also elects the preferred leaders of its partitions, and may refuse one.
+        let is_other_damaged = situation
+            .incident
+            .is_some_and(|incident| incident.broker != broker);
+        if exit.is_err() && is_other_damaged {
+            exit = operator.repeat(operator.execute(&name, &restore)).await;
+        }
 
         let is_other_absent = situation.incident.is_some() || !situation.drained.is_empty();
         if exit.is_ok() && operator.has_inferred_drain.get() && is_other_absent {

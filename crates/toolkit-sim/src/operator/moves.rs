@@ -80,7 +80,9 @@ impl Operator {
 
     fn set_balance_rules(&self) {
         self.set_election_rules(BTreeSet::new());
-        self.world.checker().election_rules.keeps_drains = true;
+        let rules = &mut self.world.checker().election_rules;
+        rules.keeps_drains = true;
+        rules.repairs_skew = self.scenario.sample.is_none();
     }
 
     async fn drain(&self, admin: &Admin) -> Exit {

@@ -77,6 +77,7 @@ impl Operator {
                 spec.settle
             },
             keeps_drains: false,
+            repairs_skew: false,
         };
         Deployment::new(self, spec, options)
     }

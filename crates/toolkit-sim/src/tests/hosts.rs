@@ -173,6 +173,19 @@ fn timer_passes_again_although_a_new_topic_has_preferred_the_refused_broker() {
 }
 
 #[test]
+fn failed_broker_goes_behind_one_that_was_drained_before() {
+    pass(&[
+        Action::DrainToFile(B, OTHER),
+        Action::Damage(REFUSED, Damage::FailedTrial),
+        Timer(A),
+        Action::RestoreFile(B, OTHER),
+        Repair,
+        Action::Restore(C, REFUSED),
+        Verify,
+    ]);
+}
+
+#[test]
 fn timer_ends_its_demotion_once_a_few_gaps_are_closed() {
     let mut scenario = Scenario::of_hosts(vec![
         Action::Damage(REFUSED, Damage::Gap),

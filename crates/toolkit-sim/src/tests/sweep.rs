@@ -91,7 +91,13 @@ fn strict_election_defers_a_broker_that_differs() {
             ["deferred", "drained"].map(|result| report.count(Milestone::Admission(result)));
         assert!(deferred > 0, "{defect}");
         assert_eq!(deferred + drained, 2, "{defect}");
-        report.assert_order("node 1 exits", "(leader 1,");
+
+        // Only t2 inherits the brokers' min ISR.
+        let harmful_election = match defect {
+            "RaisesMinIsr" => "t2-0 (leader 1,",
+            _ => "(leader 1,",
+        };
+        report.assert_order("node 1 exits", harmful_election);
     }
 }
 
