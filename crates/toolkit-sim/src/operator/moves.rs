@@ -62,6 +62,11 @@ impl Operator {
             if !self.complete("balance", balance).await && !self.plan_file.exists() {
                 return self.world.check(Checker::check_replica_order);
             }
+
+            // A repeated balance succeeds without the broker that the first one has demoted.
+            if self.has_demoted_broker() {
+                self.repair_faults().await;
+            }
             self.set_election_rules(BTreeSet::new());
             if self.restore(&BTreeSet::new()).await {
                 return;

@@ -1,7 +1,7 @@
 //! `klamm restore`, of a plan file or by the ids of brokers.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use klamm_client::leadership::PlanFile;
 use klamm_client::leadership::plan::{Cluster, Plan, PlanError, State, View};
@@ -33,11 +33,8 @@ impl Operator {
     pub(in crate::operator) async fn restore_refused(&self) {
         confirm_copies(&self.plan_file);
 
-        let entries = std::fs::read_dir(&self.state_directory)
-            .into_iter()
-            .flatten();
         let mut refused = Vec::new();
-        for path in entries.flatten().map(|entry| entry.path()) {
+        for path in self.default_files() {
             match read_plan(&path).map(|plan| plan.drained()) {
                 Some(brokers) if !brokers.is_empty() => refused.push(brokers),
                 _ => confirm_copies(&path),
@@ -120,6 +117,18 @@ impl Operator {
             return Ok(());
         }
         self.begin_restore(admin, file, plan, view).await
+    }
+
+    pub(super) fn has_demoted_broker(&self) -> bool {
+        let mut plans = self.default_files().filter_map(|path| read_plan(&path));
+        plans.any(|plan| !plan.drained().is_empty())
+    }
+
+    fn default_files(&self) -> impl Iterator<Item = PathBuf> {
+        let entries = std::fs::read_dir(&self.state_directory)
+            .into_iter()
+            .flatten();
+        entries.flatten().map(|entry| entry.path())
     }
 
     async fn restore_exactly(&self, admin: &Admin, drained: &BTreeSet<BrokerId>) -> Exit {
