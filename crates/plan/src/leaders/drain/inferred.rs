@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use super::inference::{drained_among, staying_behind};
+use super::inference::{drained_among, staying_behind, staying_behind_before};
 use crate::leaders::share::{Offer, choose, lists_of, prefers, scope_of, share_of};
 use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
 
@@ -81,7 +81,7 @@ impl Plan {
     pub fn repeats_demotion(&self, cluster: &Cluster) -> bool {
         let mut refused = self.refused_brokers();
         refused.retain(|&id| self.baseline(id).leaders == 0);
-        !refused.is_empty() && !refused.is_disjoint(&staying_behind(cluster))
+        !refused.is_empty() && !refused.is_disjoint(&staying_behind_before(cluster, Some(self)))
     }
 
     /// Whether this drain was [inferred](Self::infer_drain). Its brokers may have been refused on
