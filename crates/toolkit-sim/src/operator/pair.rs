@@ -90,8 +90,23 @@ impl Operator {
     /// it can undo its own `drain`. Returns whether a change of that drain was overwritten.
     fn adopt_orders(&self, drain: &EarlierDrain) -> bool {
         let drained = *self.scenario.nodes.first().expect("a node is selected");
+        let cluster = &mut *self.world.cluster();
+
+        // A restore returns only as many leaders as its broker lacks.
+        let has_other_leaders = drain.before.iter().any(|(place, before)| {
+            before[0] != drained && cluster.partitions[place].state.replicas()[0] == drained
+        });
+
         let mut is_overtaken = false;
-        for (place, partition) in &mut self.world.cluster().partitions {
+        for (place, partition) in &mut cluster.partitions {
+            let was_preferred = drain
+                .before
+                .get(place)
+                .is_some_and(|before| before[0] == drained);
+            if has_other_leaders && was_preferred {
+                partition.reassigned_at = Some(cluster.now);
+            }
+
             let present = partition.state.replicas();
             partition.assignment = match drain.before.get(place).zip(drain.after.get(place)) {
                 Some((before, after)) if after == present => before.clone(),
