@@ -23,7 +23,7 @@ use crate::{BalanceOptions, Cluster, Plan, State, View};
 const DRAINED_PERCENT: usize = 80;
 
 /// With fewer replica lists, a broker is too often last in most of them by chance.
-const MIN_LISTS: usize = 10;
+pub(super) const MIN_LISTS: usize = 10;
 
 /// Returns the live brokers that appear to be drained, from the lists of replicated partitions alone.
 /// Such a broker is first in none of them, or has ten or more and is last in at least 80% of those,

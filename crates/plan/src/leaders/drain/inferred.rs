@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use super::inference::{drained_among, staying_behind, staying_behind_before};
+use super::inference::{MIN_LISTS, drained_among, staying_behind, staying_behind_before};
 use crate::leaders::share::{Offer, choose, lists_of, prefers, scope_of, share_of};
 use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
 
@@ -81,7 +81,22 @@ impl Plan {
     pub fn repeats_demotion(&self, cluster: &Cluster) -> bool {
         let mut refused = self.refused_brokers();
         refused.retain(|&id| self.baseline(id).leaders == 0);
-        !refused.is_empty() && !refused.is_disjoint(&staying_behind_before(cluster, Some(self)))
+        if refused.is_empty() {
+            return false;
+        }
+
+        // The drain of another broker can hide that demotion in the original lists. With many
+        // lists, the broker is not first in none by chance.
+        let mut behind = staying_behind(cluster);
+        behind.retain(|&id| {
+            let topics = cluster.topics.values();
+            topics
+                .flat_map(|topic| lists_of(id, &topic.partitions))
+                .count()
+                >= MIN_LISTS
+        });
+        behind.extend(staying_behind_before(cluster, Some(self)));
+        !refused.is_disjoint(&behind)
     }
 
     /// Whether this drain was [inferred](Self::infer_drain). Its brokers may have been refused on
