@@ -63,11 +63,18 @@ impl Operator {
                 return self.world.check(Checker::check_replica_order);
             }
 
-            // A repeated balance succeeds without the broker that the first one has demoted.
-            if self.has_demoted_broker() {
-                self.repair_faults().await;
-            }
             self.set_election_rules(BTreeSet::new());
+
+            // A repeated balance succeeds without the broker that the first one has demoted. The
+            // later plan must be restored first.
+            if self.has_demoted_broker() {
+                let restore = async |admin: &Admin| self.restore_stored(admin).await;
+                if self.complete("restore", restore).await {
+                    self.repair_faults().await;
+                    return self.world.check(Checker::check_replica_order);
+                }
+                continue;
+            }
             if self.restore(&BTreeSet::new()).await {
                 return;
             }
