@@ -162,7 +162,6 @@ impl Operator {
             };
             if let Some((id, partitions)) = deployment.incomplete_replicas() {
                 self.recopy(id, &partitions).await;
-                Box::pin(self.restore_refused()).await;
                 // The plan lacks the elections that a roll without a drain has skipped, and the
                 // leaders that the copy has displaced.
                 if error.to_string().contains("all nodes have restarted") {
