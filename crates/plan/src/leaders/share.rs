@@ -7,7 +7,7 @@ use klamm_protocol::{BrokerId, SmallString};
 use serde::{Deserialize, Serialize};
 
 use super::drain::inference::drained_among;
-use crate::{Cluster, Partition, PartitionId};
+use crate::{Cluster, Partition, PartitionId, Topic, staying_behind};
 
 /// A broker has about its preferred leaders again at this percentage of them.
 const REGAINED_PERCENT: usize = 80;
@@ -46,7 +46,16 @@ impl Baseline {
     }
 
     /// Returns this baseline if `broker` has replicas in its topics, and is first in none of them.
+    ///
+    /// A broker that [stays behind](staying_behind) regains leaders only if a command names it. Its
+    /// baseline omits the topics that still prefer it, such as one created since its restart.
     pub(crate) fn if_demoted(mut self, broker: BrokerId, cluster: &Cluster) -> Option<Self> {
+        if staying_behind(cluster).contains(&broker) {
+            self.topics.retain(|name, _| {
+                let topic = cluster.topics.get(name.as_str());
+                topic.is_none_or(|topic| !prefers(topic, broker))
+            });
+        }
         for (name, count) in &mut self.topics {
             let topic = cluster.topics.get(name.as_str());
             *count = topic.map_or(0, |topic| topic.partitions.len()).min(*count);
@@ -154,6 +163,11 @@ pub(crate) fn lists_of(
         .filter(move |partition| is_list_of(broker, partition))
 }
 
+/// Whether `broker` is first in a replicated partition of `topic`.
+pub(crate) fn prefers(topic: &Topic, broker: BrokerId) -> bool {
+    lists_of(broker, &topic.partitions).any(|partition| partition.replicas[0] == broker)
+}
+
 /// Returns how many of `partitions` each of their replicas would lead in an even placement.
 pub(crate) fn share_of<'a>(partitions: impl Iterator<Item = &'a Partition>) -> f64 {
     let mut lists_by_length = BTreeMap::<usize, usize>::new();
@@ -191,13 +205,23 @@ pub(crate) fn choose(
             held.push((offer.topic, partition.index));
         }
 
+        // A holder's other leaders in the topic count too, although the broker cannot take them.
+        let mut in_topic = BTreeMap::<BrokerId, usize>::new();
+        for partition in &cluster.topics[offer.topic].partitions {
+            if let Some(holder) = partition.preferred_leader() {
+                *in_topic.entry(holder).or_default() += 1;
+            }
+        }
+
         for _ in 0..(offer.due as usize).min(count - chosen.len()) {
             let holder = open
                 .iter_mut()
-                .max_by_key(|(id, held)| (held.len(), totals[*id]));
+                .filter(|(_, held)| !held.is_empty())
+                .max_by_key(|(id, _)| (in_topic[*id], totals[*id]));
             if let Some((id, held)) = holder
                 && let Some((topic, index)) = held.pop()
             {
+                in_topic.entry(*id).and_modify(|count| *count -= 1);
                 totals.entry(*id).and_modify(|total| *total -= 1);
                 chosen.insert((topic.clone(), index));
             }
