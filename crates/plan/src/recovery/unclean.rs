@@ -40,6 +40,14 @@ pub enum UncleanObstacle {
         /// The broker whose log cannot be read yet.
         starting: BrokerId,
     },
+    /// The read of the quorum has failed, so a fenced broker is not known to be down.
+    #[error("broker {fenced} may be starting, and DescribeQuorum has failed")]
+    MayBeStarting {
+        /// The controller's choice.
+        winner: BrokerId,
+        /// The broker that may have the best log.
+        fenced: BrokerId,
+    },
     /// A running broker's log is unknown.
     #[error("failed to read the log on broker {unread}, which may be the best one")]
     UnreadLog {
@@ -60,6 +68,9 @@ pub enum UncleanObstacle {
     /// The partition is not offline yet, but this leader is dead or hung.
     #[error("its leader, broker {0}, does not work, but is not fenced")]
     FaultyLeader(BrokerId),
+    /// See [`RecoveryObstacle::ShuttingDown`].
+    #[error("{}", RecoveryObstacle::ShuttingDown(*.0))]
+    ShuttingDown(BrokerId),
     /// The comparison was outdated before the request.
     #[error("a replica's broker has started or stopped while the logs were compared")]
     ReplicasChanged,
@@ -72,10 +83,11 @@ impl UncleanObstacle {
             Self::BetterLog { .. } => "better_log",
             Self::StillServing { .. } => "still_serving",
             Self::UnverifiedStop(_) => "unverified_stop",
-            Self::Starting { .. } => "broker_starting",
+            Self::Starting { .. } | Self::MayBeStarting { .. } => "broker_starting",
             Self::UnreadLog { .. } | Self::DeniedRead { .. } => "unread_log",
             Self::UnknownReplicas => "unknown_replicas",
             Self::FaultyLeader(_) => "faulty_broker",
+            Self::ShuttingDown(_) => "shutting_down",
             Self::ReplicasChanged => "replicas_changed",
         }
     }
@@ -108,15 +120,6 @@ impl RecoveryPlan {
             return Err(UncleanObstacle::StillServing { winner, fenced });
         }
 
-        // A member of the ISR or the ELR has every committed record.
-        if self
-            .replica(winner)
-            .is_some_and(|replica| replica.is_clean_candidate)
-            && self.kafka_choice.is_some()
-        {
-            return Ok(Some(winner));
-        }
-
         // No replica order changes such an election, so a recovery could not do better.
         let is_overruled = matches!(self.election, Err(RecoveryObstacle::Overruled(_)));
         let is_denied = |broker| {
@@ -135,6 +138,7 @@ impl RecoveryPlan {
             Err(RecoveryObstacle::Unreadable { broker: unread, .. }) => {
                 Err(UncleanObstacle::UnreadLog { winner, unread })
             }
+            Err(RecoveryObstacle::ShuttingDown(id)) => Err(UncleanObstacle::ShuttingDown(id)),
             Err(_) => Err(UncleanObstacle::ReplicasChanged),
         }
     }

@@ -20,9 +20,12 @@ pub(super) fn error_name(obstacle: UncleanObstacle) -> &'static str {
         UncleanObstacle::BetterLog { .. } => "BETTER_LOG",
         UncleanObstacle::StillServing { .. } => "STILL_SERVING",
         UncleanObstacle::UnverifiedStop(_) => "UNVERIFIED_STOP",
-        UncleanObstacle::Starting { .. } => "BROKER_STARTING",
+        UncleanObstacle::Starting { .. } | UncleanObstacle::MayBeStarting { .. } => {
+            "BROKER_STARTING"
+        }
         UncleanObstacle::UnknownReplicas => "UNKNOWN_REPLICAS",
         UncleanObstacle::FaultyLeader(_) => "FAULTY_BROKER",
+        UncleanObstacle::ShuttingDown(_) => "SHUTTING_DOWN",
         UncleanObstacle::ReplicasChanged => "REPLICAS_CHANGED",
         _ => "UNREAD_LOG",
     }
@@ -49,6 +52,10 @@ pub(super) fn advice(obstacle: UncleanObstacle) -> String {
              still offline. To truncate its log instead, repeat this command with --force-broker \
              {winner}."
         ),
+        UncleanObstacle::MayBeStarting { winner, fenced } => format!(
+            "Check the controllers with 'klamm check', and repeat this command. To give up the \
+             records of broker {fenced} instead, add --force-broker {winner}."
+        ),
         UncleanObstacle::UnreadLog { winner, unread } => format!(
             "Run 'klamm recover', which names the cause, and elects the best replica once broker \
              {unread} can be read. To give up its records instead, choose another replica with \
@@ -71,6 +78,10 @@ pub(super) fn advice(obstacle: UncleanObstacle) -> String {
         UncleanObstacle::FaultyLeader(leader) => format!(
             "If broker {leader} has just crashed, repeat this command once the controller has \
              fenced it, usually within 20 s. Otherwise, run 'klamm check'."
+        ),
+        UncleanObstacle::ShuttingDown(broker) => format!(
+            "Repeat this command. If broker {broker} is shutting down, restart it instead, which \
+             keeps every committed record."
         ),
         _ => "Repeat this command.".to_owned(),
     }

@@ -563,3 +563,98 @@ async fn unclean_election_fails_if_the_eligible_replicas_cannot_be_read() {
     );
     assert_eq!(cluster.metadata().topics[0].partitions[0].leader_id, -1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn unclean_election_is_not_repeated_after_a_lost_response() {
+    let cluster = offline_with_a_choice();
+    let requests = Arc::new(Mutex::new(0));
+    for server in &cluster.brokers {
+        let requests = requests.clone();
+        server.on(move |_, _: ElectLeadersRequest| {
+            *requests.lock().unwrap() += 1;
+            Reply::Close
+        });
+    }
+
+    let admin = cluster.admin().await;
+    let mut election = Election::new(&admin, ElectionType::Unclean);
+    let names = [partition("t", 0)];
+    let result = election.run(&names, WaveOptions::default(), drop).await;
+
+    assert!(result.is_err());
+    assert_eq!(*requests.lock().unwrap(), 1);
+    assert_eq!(election.finish()[&names[0]], Outcome::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_quorum_read_refuses_an_unclean_election_beside_a_fenced_replica() {
+    let (winner, fenced) = (BrokerId(1), BrokerId(2));
+    let refused = skipped(UncleanObstacle::MayBeStarting { winner, fenced });
+    let denied = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    for (failing, error, forced, expected) in [
+        (&[1, 3][..], None, None, &refused),
+        (
+            &[1, 3],
+            Some(ErrorCode::UNKNOWN_SERVER_ERROR),
+            None,
+            &refused,
+        ),
+        (&[1, 3], None, Some(winner), &Outcome::Changed),
+        (&[1, 3], denied, None, &Outcome::Changed),
+        (&[1], None, None, &Outcome::Changed),
+        (&[3], None, None, &Outcome::Changed),
+    ] {
+        let cluster = offline_with_a_choice();
+        for &id in failing {
+            cluster
+                .broker(id)
+                .on(move |_, _: DescribeQuorumRequest| match error {
+                    Some(code) => Reply::Answer(DescribeQuorumResponse {
+                        error_code: code.0,
+                        ..Default::default()
+                    }),
+                    None => Reply::Silence,
+                });
+        }
+
+        let (outcome, _) = elect_uncleanly(&cluster, forced).await;
+        assert_eq!(outcome, *expected, "brokers {failing:?}, {error:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_unclean_election_fails_below_the_min_isr_of_a_readable_topic() {
+    let (denied, failed) = (
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode::UNKNOWN_SERVER_ERROR,
+    );
+    for (errors, expected) in [
+        ([ErrorCode::NONE; 2], "below"),
+        ([denied, ErrorCode::NONE], "below"),
+        ([denied, denied], "warning"),
+        ([denied, failed], "unreadable"),
+    ] {
+        let cluster = offline_with_a_choice();
+        set_leader(&cluster, 1);
+        large::set_isr(&cluster, 0, &[1]);
+        cluster.add_topic("a", [1]);
+        records::set_described(&cluster, move |_, resource| {
+            match errors[usize::from(resource.resource_name == "t")] {
+                ErrorCode::NONE => Ok(vec![("min.insync.replicas", "2", 1)]),
+                code => Err(code),
+            }
+        });
+
+        let admin = cluster.admin().await;
+        let mut election = Election::new(&admin, ElectionType::Unclean);
+        let names = [partition("a", 0), partition("t", 0)];
+        let found = match election.run(&names, WaveOptions::default(), drop).await {
+            Err(LeadershipError::BelowMinIsr { .. }) => "below",
+            Err(LeadershipError::Unreadable { .. }) => "unreadable",
+            Ok(()) if !election.unverified().is_empty() => "warning",
+            other => panic!("{errors:?}: {other:?}"),
+        };
+        assert_eq!(found, expected, "{errors:?}");
+        assert_eq!(election.finish()[&names[1]], Outcome::NotNeeded);
+    }
+}
