@@ -62,7 +62,19 @@ impl Operator {
             if !self.complete("balance", balance).await && !self.plan_file.exists() {
                 return self.world.check(Checker::check_replica_order);
             }
+
             self.set_election_rules(BTreeSet::new());
+
+            // A repeated balance succeeds without the broker that the first one has demoted. The
+            // later plan must be restored first.
+            if self.has_demoted_broker() {
+                let restore = async |admin: &Admin| self.restore_stored(admin).await;
+                if self.complete("restore", restore).await {
+                    self.repair_faults().await;
+                    return self.world.check(Checker::check_replica_order);
+                }
+                continue;
+            }
             if self.restore(&BTreeSet::new()).await {
                 return;
             }
@@ -80,7 +92,9 @@ impl Operator {
 
     fn set_balance_rules(&self) {
         self.set_election_rules(BTreeSet::new());
-        self.world.checker().election_rules.keeps_drains = true;
+        let rules = &mut self.world.checker().election_rules;
+        rules.keeps_drains = true;
+        rules.repairs_skew = self.scenario.sample.is_none();
     }
 
     async fn drain(&self, admin: &Admin) -> Exit {

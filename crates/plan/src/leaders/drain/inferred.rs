@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use super::inference::{drained_among, staying_behind};
-use crate::leaders::share::{Offer, choose, lists_of, scope_of, share_of};
-use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State, Topic};
+use super::inference::{MIN_LISTS, drained_among, staying_behind, staying_behind_before};
+use crate::leaders::share::{Offer, choose, lists_of, prefers, scope_of, share_of};
+use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
 
 /// A broker that lacks this percentage of its share is not merely last in a small topic by chance.
 const LACKING_PERCENT: usize = 20;
@@ -81,7 +81,22 @@ impl Plan {
     pub fn repeats_demotion(&self, cluster: &Cluster) -> bool {
         let mut refused = self.refused_brokers();
         refused.retain(|&id| self.baseline(id).leaders == 0);
-        !refused.is_empty() && !refused.is_disjoint(&staying_behind(cluster))
+        if refused.is_empty() {
+            return false;
+        }
+
+        // The drain of another broker can hide that demotion in the original lists. With many
+        // lists, the broker is not first in none by chance.
+        let mut behind = staying_behind(cluster);
+        behind.retain(|&id| {
+            let topics = cluster.topics.values();
+            topics
+                .flat_map(|topic| lists_of(id, &topic.partitions))
+                .count()
+                >= MIN_LISTS
+        });
+        behind.extend(staying_behind_before(cluster, Some(self)));
+        !refused.is_disjoint(&behind)
     }
 
     /// Whether this drain was [inferred](Self::infer_drain). Its brokers may have been refused on
@@ -143,6 +158,8 @@ fn share_moves(
     let mut followed = BTreeMap::<usize, usize>::new();
     for offer in &offers {
         let topic = &cluster.topics[offer.topic];
+
+        // A topic that prefers a drained broker anywhere is newer than the drain.
         let keeps_positions = prefers(topic, broker);
 
         for partition in &offer.partitions {
@@ -162,11 +179,6 @@ fn share_moves(
         }
     }
     moves
-}
-
-/// A topic that prefers a drained broker anywhere is newer than the drain.
-fn prefers(topic: &Topic, broker: BrokerId) -> bool {
-    lists_of(broker, &topic.partitions).any(|partition| partition.replicas[0] == broker)
 }
 
 /// Returns the position of a follower in its `count`th list of this length. The positions take
