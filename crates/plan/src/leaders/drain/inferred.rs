@@ -113,7 +113,7 @@ fn share_moves(
     appears_drained: bool,
     behind: &BTreeSet<BrokerId>,
 ) -> Vec<Move> {
-    let share = cluster.balanced_counts().get(&broker).copied().unwrap_or(0);
+    let share = balanced_share(cluster, broker);
     let preferred = cluster
         .partitions()
         .filter(|(.., partition)| partition.preferred_leader() == Some(broker));
@@ -179,6 +179,21 @@ fn share_moves(
         }
     }
     moves
+}
+
+/// Returns how many partitions a balance would give `broker` after a complete drain. The start decides
+/// a balance's ties, so a start from the present lists could raise the share in a repeated restore.
+fn balanced_share(cluster: &Cluster, broker: BrokerId) -> usize {
+    let mut drained = cluster.clone();
+    for topic in drained.topics.values_mut() {
+        for partition in &mut topic.partitions {
+            partition.replicas.sort_by_key(|&id| id == broker);
+            if partition.leader == Some(broker) {
+                partition.leader = partition.preferred_leader();
+            }
+        }
+    }
+    drained.balanced_counts().get(&broker).copied().unwrap_or(0)
 }
 
 /// Returns the position of a follower in its `count`th list of this length. The positions take
