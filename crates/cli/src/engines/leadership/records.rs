@@ -129,15 +129,20 @@ impl<'a> Procedure<'a> {
         let mut lines = self.lines();
         lines.push("# see docs/guides/refused-broker.md".to_owned());
 
-        let mut next = self.advice();
-        if self.is_demoted {
-            next = format!(
-                "klamm has put broker {} last in the affected replica lists, so that Kafka does \
-                 not elect it there; {next}",
-                self.broker
-            );
+        problem.next(self.next_step()).commands(lines)
+    }
+
+    /// Returns the [advice](Self::advice), after a note of any demotion.
+    pub(crate) fn next_step(&self) -> String {
+        if !self.is_demoted {
+            return self.advice();
         }
-        problem.next(next).commands(lines)
+        format!(
+            "klamm has put broker {} last in the affected replica lists, so that Kafka does not \
+             elect it there; {}",
+            self.broker,
+            self.advice()
+        )
     }
 
     /// Returns the sentence that introduces the steps.

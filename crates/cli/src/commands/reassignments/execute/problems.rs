@@ -178,7 +178,7 @@ fn incompatible(what: &str, refusals: &[Admission], view: &View) -> Problem {
     }
 
     let next = match (procedures.first(), &refusals[0].saved_in) {
-        (Some(procedure), _) => procedure.advice(),
+        (Some(procedure), _) => procedure.next_step(),
         (None, Some(file)) => format!(
             "repair the broker, run '{}', and repeat this command",
             saved_drains::restore_of(file)
