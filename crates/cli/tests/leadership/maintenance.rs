@@ -35,6 +35,16 @@ async fn restore_of_a_repeated_drain_reports_the_drained_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn maintenance_of_a_broker_that_only_follows_changes_no_list() {
+    let f = Fixture::new(&[&[2, 3, 1], &[3, 2, 1], &[2, 3, 1], &[3, 2, 1]]).await;
+    let before = f.partitions().await;
+
+    f.run("drain 1").await;
+    f.expect("restore 1", 0, STILL_DRAINED).await;
+    assert_eq!(f.partitions().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn exact_restore_does_not_warn_of_a_topic_in_which_the_broker_was_placed_last() {
     let f = Fixture::new(EVEN).await;
     f.create("last", &[[2, 3, 1].as_slice(), &[3, 2, 1]].repeat(3))

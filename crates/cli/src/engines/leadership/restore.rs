@@ -19,8 +19,7 @@ pub(super) fn plan_restore(
     out: &Output,
 ) -> Result<Plan, Problem> {
     let unrestored = stored.filter(|plan| !plan.drained().is_empty());
-    let has_originals = |plan: &&Plan| !plan.moves().is_empty() && !plan.repeats_demotion(cluster);
-    if let Some(plan) = unrestored.filter(has_originals) {
+    if let Some(plan) = unrestored.filter(|plan| !plan.needs_inference(cluster)) {
         return Ok(plan.clone());
     }
 

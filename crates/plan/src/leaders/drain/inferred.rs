@@ -76,6 +76,13 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Whether the restore of this drain's brokers needs an [inferred](Self::infer_drain) plan instead.
+    /// An empty drain without evidence does not, because its broker may only ever have followed.
+    pub fn needs_inference(&self, cluster: &Cluster) -> bool {
+        let has_only_evidence = self.moves.is_empty() && !self.refused_brokers().is_empty();
+        has_only_evidence || self.repeats_demotion(cluster)
+    }
+
     /// Whether this plan has refused a broker that an earlier demotion had left without leaders. Its
     /// restore would return none, so the broker needs an [inferred](Self::infer_drain) one.
     pub fn repeats_demotion(&self, cluster: &Cluster) -> bool {
