@@ -191,7 +191,7 @@ impl Refusals {
         Self(self.0.extract_if(.., is_stale).collect())
     }
 
-    /// Notes which of the brokers are first in no list, whoever has put them behind.
+    /// Records each refused broker that is the preferred leader of no partition as demoted.
     pub fn note_demoted(&mut self, cluster: &Cluster) {
         for (&id, refusal) in &mut self.0 {
             if refusal.demoted_in.is_none() {
